@@ -1,17 +1,17 @@
 """Finds the writes that each failover lost, for all keys at once.
 
 With asynchronous replication, a new primary has the old primary's writes up to some point, the
-*cut*, and none after it. One cut explains all losses of a failover, so it is found once and not for
-each key: the old primary's operations are undone, the last one first, until the new primary's
-replies can follow. Each primary's operations are replayed in their own order, even where two
-primaries replied at the same time.
+*cut* or rollback point, and none after it. One cut explains all losses of a failover, so it is
+found once and not for each key: the old primary's operations are undone, newest first, until the
+new primary's replies are valid in the resulting state. Each primary's operations are replayed
+separately, even where two primaries replied at the same time.
 
 For example, n1 acknowledges `SET x 1`, `SET x 2` and `SET y 3` in turn, and its successor n2
-replies 1 to `GET x`. Undoing the last two writes explains that reply, so the cut is after `SET x
-1`.
+replies 1 to `GET x`. Undoing the last two writes explains that reply, so the cut directly follows
+`SET x 1`.
 
-This explains a history but proves nothing. `search` must show for at least one key that no order
-explains the replies without a loss.
+A cut explains a history, but does not prove that writes were lost. For that, the module `search`
+must show for at least one key that no order explains the replies without a loss.
 """
 
 from __future__ import annotations
@@ -49,30 +49,33 @@ MAX_ROUNDS: Final = 40
 # The number of rollback points to try, going backwards from the start of a fault.
 CUTS_NEAR_FAULT: Final = 64
 FAULT_DELAY_NS: Final = 50_000_000  # The time allowed for a fault to take effect.
-# Each shard's search budgets count executed operations. This budget applies to the rollback points
-# that are tried from one starting position.
+# Each shard has budgets for finding rollback points, counted in executed operations. This budget
+# limits the rollback points that are tried from one starting position.
 MAX_EXECUTED_PER_START: Final = 50_000
-# The budget for trying rollback points without reordering operations.
+# The operations that a shard may execute to try rollback points without reordering.
 MAX_EXECUTED: Final = 100_000
-# The budget for trying rollback points that need another order of the operations.
+# The operations that a shard may execute to try rollback points that need reordering.
 MAX_SEARCHED: Final = 30_000
 SCRIPT_COST: Final = 20  # a script is charged to the budgets as this many operations
 # The number of operations before a rollback point that a search may reorder.
 SEARCH_WINDOW: Final = 128
+# The number of rollback points that are tried with reordering, from each starting position.
 SEARCHES_PER_START: Final = 24
-MAX_ALTERNATIVES: Final = 3  # concurrent writes that are tried as the first lost write
+# The maximum number of concurrent writes that are tried as the first lost write.
+MAX_ALTERNATIVES: Final = 3
 # Changes of primary, as (time in ns, shard, new primary).
 Changes = Sequence[tuple[int, str, str | None]]
+# For each key: the keys that multi-key operations link it with, and the operations on those keys.
 Groups = Mapping[bytes, tuple[set[bytes], list[AppOperation]]]
 
 
 class _CutSearchStart(NamedTuple):
-    """Where a backward search for a cut begins, as indexes into the log.
+    """The starting position of a backward search for a rollback point.
 
     Attributes:
-        term: The first operation of the old primary's term.
-        cut: The first cut to try.
-        tries: The number of cuts to try.
+        term: The index in the undo log of the first operation of the old primary's term.
+        cut: The first rollback point to try, as the number of logged operations that survive.
+        tries: The maximum number of rollback points to try.
     """
 
     term: int
@@ -81,15 +84,25 @@ class _CutSearchStart(NamedTuple):
 
 
 class Term(NamedTuple):
-    """The operations that one primary received, in order of invocation. `until`: when the next
-    primary was first seen, in ns."""
+    """The period in which one node was the primary of a shard.
+
+    Attributes:
+        operations: The operations that this primary received, in order of invocation.
+        until: The time at which the next primary was first observed, in ns.
+    """
 
     operations: list[AppOperation]
     until: int
 
 
 class _KeyAccess(NamedTuple):
-    """An operation of a new primary on a key, with the key's lifetime just before it."""
+    """An operation of a new primary on a key that a lost write had changed.
+
+    Attributes:
+        ret: The history index of the operation's reply.
+        op: The operation.
+        lifetime: The key's expiry time just before the operation; see `Keyspace.lifetime`.
+    """
 
     ret: int
     op: AppOperation
@@ -97,13 +110,13 @@ class _KeyAccess(NamedTuple):
 
 
 class FailoverExplanation(msgspec.Struct):
-    """The explanation of a history by failovers.
+    """The lost writes and stale reads with which failovers explain a history.
 
     Attributes:
         lost: The lost acknowledged writes.
         stale: The stale reads that a replaced primary served.
         left: The operations that no failover undid.
-        unexplained: Those of them whose replies remain unexplained.
+        unexplained: The operations whose replies are still unexplained after the rollbacks.
     """
 
     lost: list[LostWrite] = []
@@ -122,7 +135,14 @@ class _UndoableReplay(Replay):
     def __init__(
         self, model: ServerModel, keyspace: Keyspace, former: Container[int], *, searches: bool
     ) -> None:
-        """`former`: the calls of the operations that only old primaries can have executed."""
+        """Prepare a replay that starts from the state in `keyspace`.
+
+        Args:
+            model: The model of the server.
+            keyspace: The initial state, which the replay modifies until `roll_back` is called.
+            former: The invocation indexes of the unanswered operations sent to old primaries.
+            searches: Whether to search for another order if a reply is unexplained.
+        """
         super().__init__(
             model, keyspace, searches=searches, may_execute=self._may_execute, independent_keys=True
         )
@@ -136,7 +156,11 @@ class _UndoableReplay(Replay):
             self._touched |= op.keys
 
     def _may_execute(self, op: AppOperation) -> bool:
-        """An old primary's write can only precede the current primary's writes to its keys."""
+        """Return whether an operation in flight may still take effect at this point of the replay.
+
+        An unanswered write that was sent to an old primary cannot take effect after the current
+        primary has written one of its keys.
+        """
         return op.call not in self._former or self._touched.isdisjoint(op.keys)
 
     def _finalize(self, spans: Sequence[UndoSpan]) -> None:
@@ -159,8 +183,10 @@ class _UndoLog:
         self._savepoints: list[Savepoint] = []
 
     def execute(self, op: AppOperation) -> bool:
-        """Execute an operation; return whether its reply is correct. If not, its keys become
-        unknown."""
+        """Execute and log an operation; return whether its reply is correct.
+
+        After an incorrect reply, the values of the operation's keys become unknown.
+        """
         keyspace = self.keyspace
         near = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
         changed = keyspace.keys if op.whole else op.keys if may_change(keyspace, op) else ()
@@ -186,23 +212,33 @@ class _UndoLog:
 
 
 class FailoverExplainer:
-    """Explains the operations on a database by the writes that each new primary lacked."""
+    """Explains the replies of one database by finding the writes that each new primary lacked."""
 
     def __init__(self, model: ServerModel, changes: Changes, faults: Sequence[int]) -> None:
-        """`faults`: the start times of the faults, in ns."""
+        """Store the events of the run that determine where to look for lost writes.
+
+        Args:
+            model: The model of the server.
+            changes: The changes of primary, as (time in ns, shard, new primary).
+            faults: The start times of the faults, in ns.
+        """
         self._model = model
         self._changes = changes
         self._faults = faults
 
     def occurred(self, operations: Sequence[AppOperation]) -> bool:
-        """Return whether some shard's operations were answered in more than one term."""
+        """Return whether a failover occurred: some shard's operations span more than one term."""
         return any(len(terms) > 1 for terms in terms_of(operations, self._changes))
 
     def explain(
         self, operations: Sequence[AppOperation], unknown: Iterable[bytes]
     ) -> FailoverExplanation:
-        """Explain operations, given in order of invocation. `unknown`: the keys whose initial value
-        is unknown."""
+        """Replay each shard term by term, and return the lost writes and stale reads.
+
+        Args:
+            operations: The operations on one database, in order of invocation.
+            unknown: The keys whose initial value is unknown.
+        """
         found = FailoverExplanation()
         discarded: set[int] = set()
         for terms in terms_of(operations, self._changes):
@@ -218,7 +254,15 @@ class FailoverExplainer:
 
 
 class _ShardReplay:
-    """The successive primaries of a shard. `discarded`: the operations that failovers undid."""
+    """Replays the terms of one shard's primaries in order, and rolls back the writes that were
+    lost.
+
+    Attributes:
+        lost: The lost acknowledged writes that a later operation revealed.
+        stale: The stale reads that a replaced primary served.
+        unexplained: The operations whose replies no rollback explains.
+        discarded: All operations that failovers undid, including reads.
+    """
 
     def __init__(self, model: ServerModel, log: _UndoLog, faults: Sequence[int]) -> None:
         self.lost: list[LostWrite] = []
@@ -228,14 +272,17 @@ class _ShardReplay:
         self._model = model
         self._log = log
         self._faults = faults
-        self._open: list[AppOperation] = []  # the unanswered operations
+        self._open: list[AppOperation] = []  # Unanswered operations that may have taken effect.
         # The unanswered operations sent to old primaries, by invocation index.
         self._former: set[int] = set()
         # Lost writes that no read has revealed yet.
         self._unseen: list[tuple[AppOperation, dict[bytes, KeyLoss]]] = []
-        self._unexplainable: set[tuple[bool, int]] = set()  # calls that no rollback explains
-        self._executed = 0  # The number of operations executed while looking for cuts.
-        self._searched = 0  # The number of operations executed while reordering around cuts.
+        # The replies that no rollback explains, as (the `whole` mode of `_try_rollback`, invocation
+        # index). They are not tried again.
+        self._unexplainable: set[tuple[bool, int]] = set()
+        self._executed = 0  # The number of operations executed while trying rollback points.
+        # The number of operations executed while reordering operations around rollback points.
+        self._searched = 0
         self._reordered = 0  # The number of successful reorderings.
         # For each primary's term: its first index in the log, and its end time in ns.
         self._terms: list[tuple[int, int]] = []
@@ -247,6 +294,8 @@ class _ShardReplay:
         self._open += [op for op in term.operations if not op.known]
         before = len(self.discarded)
         self._undo_after(min((op.ret for op in completed), default=OPEN))
+        # Searching for another order is expensive, so it is enabled only when no rollback helps.
+        # Each rollback changes the state, so the term is then replayed again.
         searches = False
         for _ in range(MAX_ROUNDS):
             trial = _UndoableReplay(
@@ -270,12 +319,18 @@ class _ShardReplay:
         self._terms.append((len(self._log.done), term.until))
         self._apply_and_report(self.discarded[before:], order)
         touched = set[bytes]().union(*(op.keys for op in order if not op.is_read))
+        # An unanswered write to an old primary can no longer take effect once the new primary has
+        # written one of its keys.
         self._open = [
             op for op in self._open if op.call not in self._former or touched.isdisjoint(op.keys)
         ]
 
     def _undo_after(self, end: int) -> None:
-        """Undo the operations that were invoked after the new primary's first reply."""
+        """Undo the logged operations, starting with the first that was invoked after index `end`.
+
+        `end` is the new primary's first reply. A later operation on the old primary went to a stale
+        primary, so the new primary cannot have it.
+        """
         done = self._log.done
         first = next((i for i, op in enumerate(done) if op.call > end), len(done))
         while len(done) > first:
@@ -292,16 +347,16 @@ class _ShardReplay:
         *,
         whole: bool,
     ) -> bool:
-        """Roll back the operations that contradict some replies; return whether the log changed.
+        """Roll back operations to explain more replies; return whether the undo log changed.
 
-        The last term is tried first. An earlier failover may have lost writes that nobody has read
+        Terms are tried newest first. An earlier failover may have lost writes that nobody has read
         until now.
 
         Args:
             operations: The operations of the new primary.
-            unexplained: Those whose replies are unexplained.
-            whole: All its operations must follow, not only those up to the unexplained reply. That
-                is impossible if two failovers have lost writes to the same keys.
+            unexplained: The new primary's operations whose replies are unexplained.
+            whole: Whether all replies on the keys must fit, not only those up to the unexplained
+                reply. That is impossible if two failovers have lost writes to the same keys.
         """
         log, before, reordered = self._log, len(self.discarded), self._reordered
         groups = _connected_key_groups(operations)
@@ -312,7 +367,8 @@ class _ShardReplay:
             if op.keys and (whole, op.call) not in self._unexplainable:
                 first_by_group.setdefault(id(groups[next(iter(op.keys))]), op)
         unexplained = list(first_by_group.values())
-        later_terms: list[tuple[int, list[AppOperation]]] = []  # the terms of later primaries
+        # (end time, operations) of each undone term
+        later_terms: list[tuple[int, list[AppOperation]]] = []
         while unexplained and self._terms:
             groups = _connected_key_groups(
                 [*chain.from_iterable(members for _, members in later_terms), *operations]
@@ -357,7 +413,8 @@ class _ShardReplay:
         return len(self.discarded) > before or self._reordered > reordered
 
     def _try_total_loss(self, operations: Sequence[AppOperation]) -> bool:
-        """Undo everything, if only an empty server explains the new primary's replies."""
+        """Undo the whole log if the new primary's replies fit an empty server; return whether they
+        do."""
         undone = [self._log.undo() for _ in range(len(self._log.done))]
         if undone and self._can_follow(operations, OPEN - 1):
             self.discarded += undone
@@ -369,18 +426,18 @@ class _ShardReplay:
     def _retain_concurrent(
         self, undone: list[AppOperation], keys: set[bytes]
     ) -> list[AppOperation]:
-        """Execute again the undone operations that may have preceded the first lost one.
+        """Re-execute the undone operations that may have preceded the first lost operation.
 
         The replay orders concurrent operations on different keys arbitrarily, so the writes that a
-        replica received need not be a prefix of its order. An operation must be lost only if it
-        follows a lost one in real time, on its connection or on one of its keys.
+        replica received need not be a prefix of the replay's order. An operation must be lost only
+        if it follows a lost operation in real time, on its connection, or on one of its keys.
 
         Args:
-            undone: The operations that were just undone, the last one first.
+            undone: The operations that were just undone, newest first.
             keys: The keys whose replies show the loss.
 
         Returns:
-            The operations that remain lost, the last one first.
+            The operations that remain lost, newest first.
         """
         lost, lost_keys = list[AppOperation](), set(keys)
         first_reply, connections = OPEN, set[int]()
@@ -426,10 +483,10 @@ class _ShardReplay:
     def _cut_with_search(
         self, starts: Iterable[_CutSearchStart], keys: set[bytes], later: Sequence[AppOperation]
     ) -> bool:
-        """Like `_roll_back_to_cut`, but also try other orders of the operations around each cut.
+        """Like `_roll_back_to_cut`, but also reorder the operations around each rollback point.
 
-        The old primary's replies may allow several orders of concurrent writes, of which only the
-        new primary's replies show the real one.
+        The old primary's replies may allow several orders of concurrent writes. Only the new
+        primary's replies show which order was the real one.
         """
         for start in starts:
             undone: list[AppOperation] = []
@@ -481,7 +538,8 @@ class _ShardReplay:
         return found[:MAX_ALTERNATIVES]
 
     def _reorder(self, later: Sequence[AppOperation], without: Sequence[AppOperation]) -> bool:
-        """Reorder the log's tail, omitting `without`, so that the replies of `later` become valid.
+        """Reorder the last logged operations, except `omitted`, so that the replies of `later` are
+        valid.
 
         Returns whether such an order exists. If not, the log is unchanged.
         """
@@ -504,11 +562,11 @@ class _ShardReplay:
     def _advance_cut(
         self, known: int, keys: set[bytes], members: Sequence[AppOperation], until: int
     ) -> bool:
-        """Restore discarded operations one by one until the replies of `members` become valid.
+        """Restore discarded operations one by one until the replies of `later` become valid.
 
         The rollback for a previous key group may have gone further back than necessary, and undone
-        writes that this group needs. Only the entries of `discarded` from index `known` on are
-        restored. On failure, nothing changes and False is returned.
+        writes that this group needs. Only the entries of `discarded` from index `first_restorable`
+        on are restored. On failure, nothing changes and False is returned.
         """
         log, restored = self._log, list[AppOperation]()
         while len(self.discarded) > known:
@@ -523,8 +581,15 @@ class _ShardReplay:
         return False
 
     def _cut_search_starts(self, start: int, until: int) -> list[_CutSearchStart]:
-        """Return where to search for a term's cut: at each fault that may have interrupted
-        replication, the last one first, and then at the end of the term."""
+        """Return the positions from which to search backwards for a term's rollback point.
+
+        Replication most likely stopped when a fault began, so the faults come first, the latest
+        fault before the others. The last position is the end of the term.
+
+        Args:
+            start: The index in the undo log at which the term begins.
+            until: The end time of the term, in ns.
+        """
         done = self._log.done
         times = [_completion_time(op) for op in done[start:]]
         faults = [fault for fault in self._faults if min(times, default=until) < fault < until]
@@ -537,6 +602,11 @@ class _ShardReplay:
     def _can_follow(
         self, members: Sequence[AppOperation], until: int, *, searches: bool = False
     ) -> bool:
+        """Return whether the replies up to history index `until` are valid after the logged
+        operations.
+
+        The keyspace is restored afterwards, and the work is charged to the budget.
+        """
         trial = _UndoableReplay(self._model, self._log.keyspace, self._former, searches=searches)
         trial.run(members, until)
         order = trial.roll_back()
@@ -549,8 +619,15 @@ class _ShardReplay:
     def _apply_and_report(
         self, discarded: Sequence[AppOperation], order: Sequence[AppOperation]
     ) -> None:
-        """Execute the operations of a primary, and find the earlier losses that they show."""
+        """Log a new primary's operations, and report the lost writes and stale reads that they
+        reveal.
+
+        Args:
+            discarded: The operations that the failover to this primary undid, newest first.
+            order: The new primary's operations, in order of execution.
+        """
         log = self._log
+        # Execute the discarded operations temporarily, to learn which of them had a lasting effect.
         self._unseen += effective_lost_writes(
             self._model, log.keyspace, log.execute, reversed(discarded)
         )
@@ -582,8 +659,16 @@ class _ShardReplay:
         losses: Mapping[bytes, KeyLoss],
         later: Mapping[bytes, list[_KeyAccess]],
     ) -> None:
-        """Report a lost write if the new primary used one of its keys before the key expired or was
-        overwritten. `later`: the uses of each key, in the order of their replies."""
+        """Report a lost write if the new primary used one of its keys while the loss was visible.
+
+        A loss stops being visible when the key expires or is overwritten. If no operation has used
+        the keys yet, the write is set aside until the next term.
+
+        Args:
+            write: The lost write.
+            losses: How each key differs without the write.
+            uses_by_key: The new primary's operations on each key, in the order of their replies.
+        """
         readers, remaining = [], {}
         for key, loss in losses.items():
             op, remaining[key] = self._next_use(write, key, loss, later[key])
@@ -602,12 +687,17 @@ class _ShardReplay:
     def _next_use(
         self, write: AppOperation, key: bytes, loss: KeyLoss, uses: Sequence[_KeyAccess]
     ) -> tuple[AppOperation | None, KeyLoss]:
-        """Return the first operation that overwrites a key or should have seen a write to it, and
-        the loss at that moment. A stale primary may acknowledge the write long after the new
-        primary first used the key."""
+        """Return the first operation that overwrites `key` or should have observed `write`.
+
+        The second result is the key's loss at that moment. Operations that completed before the
+        write began are skipped, because a stale primary may acknowledge the write long after the
+        new primary first used the key.
+        """
         for i in range(bisect_right(uses, write.call, key=_reply_index), len(uses)):
             op, now = uses[i].op, loss._replace(actual_until=uses[i].lifetime)
             exists = now.effect_at(op.value[3]) == now.change
+            # EXISTS and TYPE do not reveal the loss if the key exists both with and without the
+            # write.
             if exists and op.value[0][0] in EXISTENCE_READS:
                 continue
             if op.call > write.ret or overwrites(self._model, op, key):
@@ -620,10 +710,11 @@ def _reply_index(op: AppOperation | _KeyAccess) -> int:
 
 
 def _sort_by_real_time(order: Sequence[AppOperation]) -> list[AppOperation]:
-    """Return an equivalent order that respects real time across keys, too.
+    """Return an equivalent execution order that also respects real time across different keys.
 
-    A replay that reorders the operations on some keys moves them behind those on other keys. Here
-    each operation gets the latest position that its reply and its successors on its keys allow.
+    A replay that reorders the operations on some keys moves them behind the operations on other
+    keys. To correct that, each operation gets the latest position that its reply and its successors
+    on its keys allow.
     """
     next_on: dict[bytes, int] = {}
     positions: dict[AppOperation, int] = {}
@@ -640,8 +731,12 @@ def _sort_by_real_time(order: Sequence[AppOperation]) -> list[AppOperation]:
 def _late_reads(
     order: Sequence[AppOperation], reads: Sequence[AppOperation]
 ) -> Mapping[int, Sequence[AppOperation]]:
-    """Return the old primary's reads that began after a write of the new primary had completed, by
-    the index of that write. Reads that overlap another write are left out: they may be correct."""
+    """Return the old primary's reads that began after the new primary had written one of their
+    keys.
+
+    The reads are grouped by the index in `order` of the last such write, which they must reflect.
+    Reads that overlap a write are omitted, because they may be correct.
+    """
     writes: dict[bytes, list[int]] = {}
     for index, op in enumerate(order if reads else ()):
         if not op.is_read:
@@ -684,7 +779,7 @@ def _connected_key_groups(operations: Iterable[AppOperation]) -> Groups:
 
 
 def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[Term]]:
-    """Return for each shard the terms of its primaries, in order."""
+    """Split operations into the terms of the primaries; return each shard's terms in order."""
     times: dict[str, list[int]] = {}
     for op in operations:
         if op.known:
@@ -693,6 +788,7 @@ def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[
         members.sort()
     named = {node for _, _, node in changes}
     shard = changes[0][1] if changes else ""
+    # A node that replied but appears in no change of primary starts a term at its first reply.
     others = [(members[0], shard, node) for node, members in times.items() if node not in named]
     changes = sorted([*changes, *others], key=lambda change: change[0])
     begins: dict[str | None, list[tuple[int, int]]] = {}
@@ -718,8 +814,16 @@ def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[
 
 
 def _term_start_time(times: Sequence[int], after: int, until: int) -> int:
-    """Estimate when a former primary was promoted again: at the end of the longest gap in its
-    replies since it was replaced.
+    """Estimate when a former primary was promoted again.
+
+    The estimate is the end of the longest gap between the node's replies since it was replaced. The
+    observed time of the promotion cannot be used, because it may be later than the node's first
+    replies as the new primary.
+
+    Args:
+        times: The times of the node's replies, in ns and sorted.
+        after: The time at which the preceding primary was first observed.
+        until: The time at which the node was observed as the primary again.
     """
     end = until + PROMOTION_DETECTION_DELAY_NS
     bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]

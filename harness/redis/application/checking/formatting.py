@@ -9,13 +9,15 @@ from typing import Any, Final
 from harness.history.operations import Pair
 from harness.history.script_events import strip_call_numbers
 
-CONNECTIONS: Final = 1_000_000  # a process number modulo this value is the connection number
+# A history's process number, modulo this value, is the number of the connection.
+CONNECTIONS: Final = 1_000_000
 # The display limit for a command's key, and separately for its remaining arguments.
 MAX_ARGUMENT_CHARS: Final = 48
 MAX_REPLY_CHARS: Final = 80
 MAX_NESTED: Final = 3  # maximum commands displayed for a transaction or script
+# Matches a long value that the recorder shortened to its beginning, its size and its hash.
 _DIGEST: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
-# The recording inserts a number as their first argument, to identify each call.
+# Commands into which the recorder inserts a call number (`#n`) as the first argument.
 _NUMBERED: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
 Words = Sequence[Any]
 WritesOf = Callable[[Words], Sequence[Words]]  # returns the writes that a script call executed
@@ -38,7 +40,7 @@ def command_name(pair: Pair) -> str:
 
 
 def is_error(reply: Any) -> bool:
-    """Return whether a reply, in the form that histories have, is an error."""
+    """Return whether a reply from a history is an error, which is stored as `[["error", code]]`."""
     match reply:
         case [["error", _]]:
             return True
@@ -46,14 +48,15 @@ def is_error(reply: Any) -> bool:
 
 
 def describe_command(pair: Pair, writes_of: WritesOf = lambda args: ()) -> str:
-    """Return the command of an operation, see `command_text`."""
+    """Return an operation's command, abbreviated for a message by `command_text`."""
     return command_text(pair.value[1][0], writes_of)
 
 
 def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
-    """Return a command in short, with binary values replaced by their size.
+    """Format a command for a message: abbreviated, and with binary values replaced by their size.
 
-    A script is named by the writes that it executed, or else by its keys.
+    A script is described by the writes that it executed, or by its first key if those are not
+    known.
     """
     name = str(args[0]).upper()
     if name == "EXEC":
@@ -80,12 +83,12 @@ def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
 
 
 def describe_reply(pair: Pair) -> str:
-    """Return the reply of an operation, see `reply_text`."""
+    """Return an operation's reply, abbreviated for a message by `reply_text`."""
     return reply_text(pair.value[1][1])
 
 
 def reply_text(reply: Any) -> str:
-    """Return a reply in short, with binary values replaced by their size."""
+    """Format a reply for a message: abbreviated, and with binary values replaced by their size."""
     return "nothing" if reply in ([], ()) else _truncate(_format_reply(reply), MAX_REPLY_CHARS)
 
 
@@ -106,8 +109,11 @@ def _format_plain_command(args: Words) -> str:
 
 
 def _format_value(arg: Any) -> str:
-    """Return an argument or a string in a reply. Histories store an argument that is not UTF-8 as a
-    list of one Latin-1 string, and a long value as its beginning with a digest."""
+    """Format a command's argument, or a string in a reply, for a message.
+
+    Histories store an argument that is not UTF-8 as a list of one Latin-1 string, and a long value
+    as its beginning followed by a digest.
+    """
     is_text = isinstance(arg, str)
     text = arg if is_text else str(arg[0])
     digest = _DIGEST.fullmatch(text)

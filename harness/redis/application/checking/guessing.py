@@ -1,10 +1,13 @@
 """Checks writes to keys that the model loses track of, by guessing the server's choices.
 
-A command with an effect that the model cannot determine makes its keys unknown, so the earlier
-writes to them are unchecked. Here the history is replayed again with a possible effect for each
-such command. If every reply then fits, including those of the final read, a correct server could
-have produced the history, and those writes are checked like any others. A replay with a reply that
-does not fit is discarded: a guess never proves a violation.
+A command whose effect the model cannot determine makes its keys unknown, so the earlier writes to
+those keys are unchecked. This module replays the history again, and assumes one possible effect for
+each such command. If every reply then fits, including the replies of the final read, a correct
+server could have produced the history, and the earlier writes count as checked. A replay with a
+reply that does not fit is discarded: a guess never proves a violation.
+
+For example, a script runs SPOP on the set {a, b}, and the final read returns {a}. A replay that
+guesses that `a` was popped is discarded. A replay that guesses `b` explains the final read.
 """
 
 from __future__ import annotations
@@ -19,10 +22,10 @@ from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.write_coverage import TrackingReplay, WriteCoverage
 
 MAX_ATTEMPTS: Final = 16
-MAX_REPLAYED: Final = 200_000  # operations, in all attempts
-Databases = Sequence[
-    tuple[list[AppOperation], set[bytes]]
-]  # operations, and initially unknown keys
+# The maximum number of operations that all attempts together may replay.
+MAX_REPLAYED: Final = 200_000
+# For each database: its operations, and the keys whose initial value is unknown.
+Databases = Sequence[tuple[list[AppOperation], set[bytes]]]
 
 
 def improved_coverage(
@@ -32,14 +35,14 @@ def improved_coverage(
     windows: Sequence[RiskWindow],
     operations: int,
 ) -> WriteCoverage:
-    """Return the coverage with the fewest unchecked writes at risk that guesses can achieve.
+    """Replay with guesses, and return the coverage that leaves the fewest at-risk writes unchecked.
 
     Args:
         coverage: The coverage without guesses.
         model: The model of the server.
-        prepare: Returns the databases of the history anew.
-        windows: The intervals in which writes were at risk.
-        operations: The size of the history.
+        prepare: Returns a fresh copy of each database's operations, because a replay modifies them.
+        windows: The intervals in which a fault could have lost writes.
+        operations: The number of operations in the history.
     """
     if not _count_unchecked_at_risk(coverage):
         return coverage
@@ -52,6 +55,7 @@ def improved_coverage(
                 names = {key for each in attempt.unchecked() if each.at_risk for key in each.keys}
                 suspects = {key for key in guesses.keys if key_text(key) in names}
             else:
+                # If the unexplained reply uses no guessed key, any of the guesses may be the cause.
                 suspects = guesses.keys & unexplained or set(guesses.keys)
             if not suspects:
                 break
@@ -62,8 +66,11 @@ def improved_coverage(
 def _replay(
     model: ServerModel, databases: Databases, coverage: WriteCoverage
 ) -> frozenset[bytes] | None:
-    """Replay and count all operations. Return the keys of the first that the replay cannot
-    explain; None if it explains all."""
+    """Replay each database and add its writes to `coverage`.
+
+    Returns the keys of the first operation that the replay cannot explain, or None if it explains
+    every reply.
+    """
     for operations, unknown in databases:
         replay = TrackingReplay(model, model.keyspace(unknown))
         replay.run(operations)

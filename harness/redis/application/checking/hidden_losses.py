@@ -1,14 +1,20 @@
-"""Finds the writes whose loss a script could have seen without contradicting the model.
+"""Finds the writes whose loss a script could have observed without contradicting the model.
 
 If the model cannot interpret a script to its end, the results of the script's commands are not
-checked, and its writes are taken from its trace. Such a script can read stale data, and the
-evidence can then be replaced, moved, deleted or left to expire.
+checked, and its writes are taken from its trace (the commands that MONITOR showed). Such a script
+can read stale data, and the evidence can then be replaced, moved, deleted or left to expire.
 
-So the loss of each write at risk is simulated: after the fault, its keys revert to their values
-before the write, and the later operations are executed on them. The loss is *hidden* if such a
-script gets another result and no reply contradicts it. That needs no list of reading or replacing
-commands, and covers every command that the model knows. A script hides nothing if its trace and
-its reply can be reproduced from the data without the loss.
+This module therefore simulates the loss of each write that a fault put at risk: after the fault,
+the write's keys revert to their earlier values, and the later operations are executed on those
+values. The loss is *hidden* if such a script gets a different result and no reply contradicts the
+loss. The simulation needs no list of reading or replacing commands, and covers every command that
+the model knows. A script hides nothing if its trace and its reply can be reproduced from the data
+without the loss.
+
+For example, `SET tokens 5` is acknowledged just before a failover. A script then calls TIME, reads
+`tokens` and stores a new value. If the SET was lost, the script read an older value, but the stored
+value fits every later read. So the SET counts as unchecked, unless the script can be reproduced
+with `tokens` = 5.
 """
 
 from __future__ import annotations
@@ -25,7 +31,8 @@ from harness.redis.application.checking.model import Keyspace, PartialScript, Se
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.values import commands_in
 
-# The budget, in simulated operations. Beyond it, the remaining losses count as hidden.
+# The simulation may execute MAX_STEPS operations, plus STEPS_PER_OPERATION for each operation of
+# the history. When this budget is used up, the remaining losses count as hidden.
 MAX_STEPS: Final = 20_000
 STEPS_PER_OPERATION: Final = 2
 # Commands that never make two different values equal. The set is only an optimization and may be
@@ -36,11 +43,13 @@ Commands = Callable[[AppOperation], Iterable[Sequence[bytes]]]
 
 
 class _Loss(msgspec.Struct, eq=False):
-    """The simulated loss of a write.
+    """The simulated loss of one write.
 
     Attributes:
-        values: Copies of the keys that differ without the write.
-        seen: A script has got another result because of the loss.
+        write: The write that is assumed to be lost.
+        window: The risk window of the fault that could have lost the write.
+        values: Snapshots of the keys whose values differ without the write.
+        seen: Whether a script has received a different result because of the loss.
     """
 
     write: AppOperation
@@ -50,13 +59,15 @@ class _Loss(msgspec.Struct, eq=False):
 
 
 class _LosslessStep(msgspec.Struct):
-    """An operation in the history without a loss.
+    """The execution of one operation in the history without data loss, as a basis for comparison.
 
     Attributes:
-        before, after: Copies of its keys.
-        writes: The keys that each of its write commands names.
-        scripts: Its partly interpreted scripts.
-        is_explained: Its reply agrees with the model.
+        op: The operation.
+        before: Snapshots of the operation's keys before it was executed.
+        after: Snapshots of the same keys afterwards.
+        writes: The keys of each write command in the operation.
+        scripts: The operation's script calls that the model could only partly interpret.
+        is_explained: Whether the recorded reply agrees with the model.
     """
 
     op: AppOperation
@@ -76,18 +87,19 @@ def hidden_losses(
     commands_of: Commands,
     unknown: Iterable[bytes],
 ) -> dict[AppOperation, frozenset[bytes]]:
-    """Return the writes whose loss may be hidden, each with the affected keys.
+    """Return the writes whose loss a partly interpreted script may have hidden, each with its keys.
 
     Args:
         model: The model of the server.
         order: The operations on one database, in the order in which the replay executed them.
-        partial: Those with a script that was not interpreted to its end.
-        at_risk: The writes that a fault could have lost, with the windows that contain them.
+        partial: The operations with a script that was not interpreted to its end.
+        at_risk: The writes that a fault could have lost, with the risk windows that contain them.
         commands_of: Returns the commands that an operation and its scripts executed.
         unknown: The keys that may have had a value before the first operation.
     """
     if not partial or not at_risk:
         return {}
+    # Only a loss that can reach the keys of a partly interpreted script can be hidden.
     keys = _connected_keys(order, {key for op in partial for key in op.keys})
     order = [op for op in order if op.whole or not keys.isdisjoint(op.keys)]
     last = max((i for i, op in enumerate(order) if op in partial), default=-1)
@@ -95,6 +107,7 @@ def hidden_losses(
         return {}
     simulation = _LossSimulation(model, model.keyspace(unknown), order, commands_of)
     for position, op in enumerate(order):
+        # After the last such script, only the losses that a script has observed still matter.
         if position > last and not simulation.has_seen_losses:
             break
         windows = at_risk.get(op, ()) if position < last else ()
@@ -119,9 +132,10 @@ class _LossSimulation:
         self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
         # Simulated losses whose fault has not taken effect yet, by risk window and node.
         self._pending: dict[tuple[RiskWindow, str | None], list[_Loss]] = {}
-        # the simulated losses that affect each key
+        # For each key, the simulated losses that currently affect it. The inner dict is an ordered
+        # set.
         self._active: dict[bytes, dict[_Loss, None]] = {}
-        self._seen: set[_Loss] = set()  # the active losses that a script has seen
+        self._seen: set[_Loss] = set()  # The active losses that a script has observed.
         self._hidden: dict[AppOperation, frozenset[bytes]] = {}
         self._last_flush = max((i for i, op in enumerate(order) if op.whole), default=-1)
         self._last_replaced = {
@@ -136,6 +150,8 @@ class _LossSimulation:
         return bool(self._seen)
 
     def finish(self) -> dict[AppOperation, frozenset[bytes]]:
+        """Return the writes with hidden losses: a script observed the loss, and no reply refuted
+        it."""
         for loss in list(self._seen):
             self._finish_loss(loss, is_hidden=True)
         return self._hidden
@@ -147,8 +163,17 @@ class _LossSimulation:
         keys: Collection[bytes],
         windows: Sequence[RiskWindow],
     ) -> None:
-        """Execute the next operation. `windows`: those in which it is at risk."""
+        """Execute the next operation without data loss, and once for each loss that affects its
+        keys.
+
+        Args:
+            position: The index of the operation in the execution order.
+            op: The operation.
+            keys: The keys that the operation uses; all keys for a flush.
+            windows: The risk windows in which the operation could itself be lost.
+        """
         keyspace = self._keyspace
+        # A loss takes effect when another node replies, or when the fault's effect becomes visible.
         for window, node in [*self._pending]:
             if op.known and (_node(op) != node or _completion_time(op) >= window.visible_at):
                 for loss in self._pending.pop((window, node)):
@@ -176,8 +201,10 @@ class _LossSimulation:
             pending.append(_Loss(op, window, values))
 
     def _writes(self, op: AppOperation, keys: Collection[bytes]) -> list[Collection[bytes]]:
-        """Return the keys that each write command of an operation names. If its commands are not
-        all known, it counts as one write that names all its `keys`."""
+        """Return the keys of each write command in an operation.
+
+        If some of its commands are unknown, the operation counts as one write to all of `keys`.
+        """
         model = self._model
         if op.whole or op.f == "other" or has_untraced_script(model, op):
             return [keys]
@@ -185,7 +212,7 @@ class _LossSimulation:
         return [keys] if None in uses else [use[1] for use in uses if use and use[0]]
 
     def _execute_with_loss(self, loss: _Loss, step: _LosslessStep, position: int) -> None:
-        """Execute an operation on the keys as they are after a loss."""
+        """Execute an operation on the values that its keys would have after a simulated loss."""
         self._steps_left -= 1
         if self._steps_left < 0:
             self._finish_loss(loss, is_hidden=True)
@@ -201,6 +228,8 @@ class _LossSimulation:
             if is_optional:
                 return
             if step.is_explained:
+                # The reply is correct only without the loss, so the checker would have noticed the
+                # loss.
                 self._finish_loss(loss, is_hidden=False)
                 return
             scratch.forget(step.before)
@@ -211,11 +240,12 @@ class _LossSimulation:
             return
         affected = loss.values.keys() & step.before.keys()
         replaced = self._model.replaced_key(*op.value[:2]) if op.f == "write" and op.known else None
-        if affected == {replaced}:  # the result is the same, even if the model cannot compute it
+        # The operation replaces the only affected key with data from other keys. The result is the
+        # same with and without the loss, even if the model cannot compute it.
+        if affected == {replaced}:
             self._drop(loss, affected.pop())
-        for (
-            command_keys
-        ) in step.writes:  # only a command that names both keys carries data between them
+        # Only a command that names two keys can carry a difference from one key to the other.
+        for command_keys in step.writes:
             if not affected.isdisjoint(command_keys):
                 affected |= step.before.keys() & command_keys
         values = {key: scratch.copy(key) for key in sorted(affected)}
@@ -224,7 +254,15 @@ class _LossSimulation:
     def _update(
         self, loss: _Loss, values: Mapping[bytes, Any], lossless: Mapping[bytes, Any], position: int
     ) -> None:
-        """Store the values that some keys have with a loss, after the operation at a position."""
+        """Store the values that keys have with a loss, and finish the loss if its outcome is
+        decided.
+
+        Args:
+            loss: The simulated loss.
+            values: Snapshots of the keys with the loss.
+            lossless: Snapshots of the same keys without the loss.
+            position: The index of the operation after which the snapshots were taken.
+        """
         for key, value in values.items():
             states = [self._model.state_of({key: v}, ((), ())) for v in (value, lossless[key])]
             is_known = not any(map(self._model.is_open, states))
@@ -240,12 +278,14 @@ class _LossSimulation:
             self._finish_loss(loss, is_hidden=loss.seen)
 
     def _drop(self, loss: _Loss, key: bytes) -> None:
-        """Note that a key has the same value with and without a loss."""
+        """Stop tracking a key for a loss, because its value is the same with and without the
+        loss."""
         loss.values.pop(key, None)
         self._active.get(key, {}).pop(loss, None)
 
     def _stays_different(self, key: bytes, value: Any, lossless: Any, position: int) -> bool:
-        """Return whether a key's values differ until the end, so that the final read shows it."""
+        """Return whether a key keeps differing with and without a loss until the final read checks
+        it."""
         if max(self._last_replaced.get(key, -1), self._last_flush) > position:
             return False
         scratch = self._model.keyspace()
@@ -256,13 +296,14 @@ class _LossSimulation:
         return self._model.totals_differ(value, lossless)
 
     def _replaced_by(self, command: Sequence[bytes], op: AppOperation) -> Iterable[bytes]:
-        """Return the keys on which a command may remove the difference between two values."""
+        """Return the keys on which a command may erase the difference that a lost write left."""
         name, use = (
             command[0].upper(),
             None if op.f == "other" else self._model.key_access_of(command),
         )
         if op.f == "read" or name in _PRESERVING or (use is not None and not use[0]):
             return ()
+        # A TTL that ends after the last operation cannot remove the key during the run.
         if name in _TTL_UNITS_MS and len(command) > 2 and command[2].isdigit():
             expires_ms = op.value[2] + int(command[2][:20]) * _TTL_UNITS_MS[name]
             if expires_ms - self._model.slack_ms > self._end_ms:
@@ -270,6 +311,7 @@ class _LossSimulation:
         return op.keys if use is None or name.startswith((b"EVAL", b"FCALL")) else use[1]
 
     def _finish_loss(self, loss: _Loss, *, is_hidden: bool) -> None:
+        """Stop simulating a loss. If the loss is hidden, add its write to the result."""
         self._seen.discard(loss)
         for key in loss.values:
             self._active.get(key, {}).pop(loss, None)
@@ -281,9 +323,10 @@ def _may_be_seen(loss: _Loss, step: _LosslessStep, with_loss: Sequence[PartialSc
     """Return whether a loss may have changed what a script did, unnoticed by the model.
 
     Args:
-        loss: The loss.
-        step: The operation without the loss.
-        with_loss: Its partly interpreted scripts when it is executed with the loss.
+        loss: The simulated loss.
+        step: The execution of the operation without the loss.
+        with_loss: The operation's partly interpreted script calls when it is executed with the
+            loss.
     """
     for script in step.scripts if step.is_explained else (*step.scripts, *with_loss):
         expected, actual = (
@@ -307,7 +350,7 @@ def has_untraced_script(model: ServerModel, op: AppOperation) -> bool:
 
 
 def completed_in_window(window: RiskWindow, op: AppOperation) -> bool:
-    """Return whether an operation was answered within a window."""
+    """Return whether an operation completed in a fault's risk window, on an affected node."""
     return window.start <= _completion_time(op) < window.end and window.node in (None, _node(op))
 
 

@@ -36,7 +36,10 @@ KeyHistory = Sequence[tuple[AppOperation, Sequence[Sequence[bytes]]]]
 
 
 def may_be_invisible(command: Sequence[bytes]) -> bool:
-    """Return whether `invisible_writes` may yield a command, so that the history must keep it."""
+    """Return whether the loss of a command may be undetectable (see `invisible_writes`).
+
+    The streaming check must leave such a command in the history.
+    """
     names = [arg.upper() for arg in command[:2]]
     return names[0] == b"XIDMPRECORD" or names == [b"XGROUP", b"DELCONSUMER"]
 
@@ -45,13 +48,16 @@ def invisible_writes(
     history: KeyHistory, counts_records: Callable[[], bool] = lambda: False
 ) -> Iterator[tuple[AppOperation, str]]:
     """Yield the writes that even a complete final read does not check, each with the reason.
-    `counts_records` returns whether the model checks the number of idempotency records.
 
-    The model accepts consumers that it does not expect, because a blocked XREADGROUP creates one
-    even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer is gone,
-    which a read of this key cannot show after the stream has moved to another key.
+    The model accepts consumers that it does not expect, because a blocked XREADGROUP creates a
+    consumer even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer
+    is gone, which a read of this key cannot show after the stream has moved to another key.
+
+    Args:
+        history: The answered operations on one key, with the commands that they executed.
+        counts_records: Returns whether the model checks the number of idempotency records.
     """
-    consumers: dict[bytes, Any] = {}  # by group: the last reply to XINFO CONSUMERS
+    consumers: dict[bytes, Any] = {}  # The last reply to XINFO CONSUMERS for each group.
     has_moved = False
     for op, commands in reversed(history):
         has_moved = has_moved or any(command[0].upper() in _MOVING for command in commands)
@@ -77,16 +83,19 @@ def unread_metadata(
     history: KeyHistory,
     visible_at: Callable[[AppOperation], int | None],
 ) -> Iterator[tuple[AppOperation, str]]:
-    """Yield the writes at risk whose TTL or consumer group nothing read after the fault, each with
-    the reason. Earlier releases read only values at the end of a run.
+    """Yield the at-risk writes to a TTL or consumer group that nothing read after the fault.
+
+    Each write comes with the reason to report. This occurs in runs of earlier releases, whose final
+    read fetched only the values.
 
     Args:
         model: The model of the server.
-        key: A key that exists at the end.
-        history: The answered operations on it.
-        visible_at: Returns from when a read shows the loss of a write; None if it was not at risk.
+        key: A key that exists at the end of the run.
+        history: The answered operations on the key, with the commands that they executed.
+        visible_at: Returns the time from which a read would reveal the loss of a write, or None if
+            the write was not at risk.
     """
-    read_at = {  # by command: the start of its last read
+    read_at = {  # For each read command, the time at which it was last invoked.
         command[0].upper(): op.pair.invoke.time
         for op, commands in history
         if op.is_read
@@ -119,7 +128,11 @@ def unread_metadata(
 
 
 def _may_only_change_ttl(model: ServerModel, key: bytes, history: KeyHistory) -> bool:
-    """Return whether the last operation stores a value that a key with a TTL has had before."""
+    """Return whether the last operation may have changed only the key's TTL.
+
+    That is possible if the operation stores a value that the key has had before, and some command
+    on the key involves a TTL.
+    """
     args = (arg.upper() for _, commands in history for each in commands for arg in each)
     if (_TTL_WRITES | _TTL_OPTIONS).isdisjoint(args):
         return False
@@ -129,16 +142,18 @@ def _may_only_change_ttl(model: ServerModel, key: bytes, history: KeyHistory) ->
 
 
 def _value_after_overwrite(model: ServerModel, key: bytes, op: AppOperation) -> Any:
-    """Return a copy of a key after a write that replaces it regardless of its value; else None."""
+    """Return a snapshot of `key` after `op` if `op` overwrites it unconditionally; otherwise
+    None."""
     if op.f in ("read", "other") or (op.f == "exec" and op.value[1] is None):
         return None
+    # Start with the key unknown. It becomes known only if the write ignores the previous value.
     keyspace = model.keyspace(op.keys)
     keyspace.execute(op.f, (op.value[0], None, *op.value[2:]), False)
     return None if key in keyspace.unknown else keyspace.copy(key)
 
 
 def _lists_consumer(reply: Any, consumer: bytes) -> bool:
-    """Return whether a reply to XINFO CONSUMERS, which has one character per byte, lists one."""
+    """Return whether a reply to XINFO CONSUMERS lists a consumer. Replies are Latin-1 strings."""
     return type(reply) is tuple and any(
         type(each) is tuple and each[:2] == ("name", consumer.decode("latin-1")) for each in reply
     )

@@ -1,4 +1,7 @@
-"""Explains a reply by operations in flight that the server executed first.
+"""Explains a reply by first executing other operations that are still in flight.
+
+For example, clients A and B both send `INCR x`, and A's reply, 2, arrives before B's reply, 1. A's
+reply is explained by executing B's command early.
 
 Three strategies are tried, the cheapest first: whole pipelines, the order that the replies of
 identical commands imply, and a bounded depth-first search.
@@ -16,23 +19,24 @@ from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.preconditions import preconditions
 from harness.redis.application.checking.replay_state import ReplayState
 
-MAX_ATTEMPTS: Final = 200  # operations that one depth-first search executes
+MAX_ATTEMPTS: Final = 200  # The maximum number of operations that one depth-first search executes.
 # Counter commands whose successive replies decrease. Other integer replies are assumed to increase.
 DECREMENTS: Final = ("DECR", "DECRBY")
-Sighting = tuple[int, int]  # the position of a reply in the history, and an index within the reply
+# Where a written value appeared in a reply, as (history index of the reply, index of the element
+# within the reply).
+Sighting = tuple[int, int]
 NEVER_SEEN: Final[Sighting] = OPEN, 0
 
 
 class Lookahead:
-    """Executes operations before their replies arrive."""
+    """Executes in-flight operations before their replies arrive, to explain an earlier reply."""
 
     def __init__(self, state: ReplayState) -> None:
         self._state = state
         self._attempts_left = 0
         self._follows_sightings = True
-        self._trail: list[
-            tuple[AppOperation, Savepoint]
-        ] = []  # executed to explain the current reply
+        # The operations that were tentatively executed to explain the current reply.
+        self._trail: list[tuple[AppOperation, Savepoint]] = []
 
     @cached_property
     def _sightings(self) -> dict[int, Sighting]:
@@ -42,7 +46,10 @@ class Lookahead:
         return first_sightings(self._state.operations)
 
     def explains(self, op: AppOperation) -> bool:
-        """Execute an operation after operations in flight; return whether its reply is correct."""
+        """Execute an operation, preceded by the in-flight operations that its reply requires.
+
+        Returns whether the operation then gets its recorded reply.
+        """
         state = self._state
         writes = sorted(state.concurrent_writes(op), key=lambda o: o.ret)
         if (
@@ -55,6 +62,8 @@ class Lookahead:
         if self._try_order_from_replies(op, writes):
             state.spans[-1].done.append(op)
             return True
+        # First execute the writes only in the order in which their values later appear in replies.
+        # If that fails, allow any order.
         for self._follows_sightings in (True, False):
             self._attempts_left = MAX_ATTEMPTS
             if self._search(op, frozenset({op.connection})):
@@ -84,7 +93,11 @@ class Lookahead:
         return self._execute_pipelines(op, pipelines)
 
     def _execute_pipelines(self, op: AppOperation, pipelines: Iterable[list[AppOperation]]) -> bool:
-        """Execute pipelines up to that of an operation, skipping those with incorrect replies."""
+        """Execute pipelines in the given order, up to the pipeline that contains `op`.
+
+        A pipeline with an incorrect reply is undone and skipped. Returns whether `op` was executed;
+        if not, all pipelines are undone.
+        """
         for pipeline in pipelines:
             start, self._attempts_left = len(self._trail), len(pipeline)
             if not all(map(self._try_execute_early, pipeline)):
@@ -99,8 +112,12 @@ class Lookahead:
     # --- the order that replies imply
 
     def _try_order_from_replies(self, op: AppOperation, writes: Sequence[AppOperation]) -> bool:
-        """Execute an operation after concurrent writes with the same command, in the order that
-        their replies imply. Those writes have correct replies, so they stay even on failure."""
+        """Execute concurrent writes of the same command in the order that their replies imply, then
+        `op`.
+
+        Returns whether `op` gets its recorded reply. The other writes got their recorded replies,
+        so they remain executed even on failure.
+        """
         state = self._state
         same = [o for o in writes if o.known and o.value[0][0] == op.value[0][0]]
         if type(op.value[1]) is int and str(op.value[0][0]).upper() not in DECREMENTS:
@@ -119,7 +136,10 @@ class Lookahead:
         return correct
 
     def _precondition_holds(self, op: AppOperation) -> bool | None:
-        """Return whether an operation would get its reply now; None if only executing it shows."""
+        """Return whether an operation would get its recorded reply in the current state.
+
+        Returns None if that cannot be determined without executing the operation.
+        """
         keyspace, times = self._state.keyspace, op.value[2:]
         reads = preconditions(op.f, *op.value[:2]) if op.known and len(op.keys) == 1 else []
         if not reads or keyspace.maybe_expired_keys(op.keys, *times):
@@ -129,9 +149,15 @@ class Lookahead:
     # --- depth-first search
 
     def _search(self, op: AppOperation, waiting: frozenset[int]) -> bool:
-        """Execute a pipeline up to an operation, and the concurrent writes that its replies need.
-        On failure, the keyspace is unchanged. `waiting`: the connections whose operations must
-        follow this operation."""
+        """Execute a pipeline up to `op`, together with the concurrent writes that its replies need.
+
+        Returns whether that succeeded. On failure, the keyspace is unchanged.
+
+        Args:
+            op: The operation whose reply must be explained.
+            waiting: The connections whose operations must not be executed as concurrent writes,
+                because they have to follow `op`.
+        """
         start = len(self._trail)
         for each in (*self._state.sent_before(op), op):
             while not self._try_execute_early(each):
@@ -144,11 +170,13 @@ class Lookahead:
         return True
 
     def _execute_enabling_write(self, op: AppOperation, waiting: frozenset[int]) -> bool:
-        """Execute a write after which an operation gets its reply; return whether there is one."""
+        """Find and execute a concurrent write after which `op` gets its reply; return whether one
+        exists."""
         start = len(self._trail)
         for write in self._candidates(op, waiting):
             if self._search(write, waiting | {write.connection}):
                 if self._try_execute_early(op):
+                    # `op` was executed only as a test. The caller executes it again.
                     self._undo(len(self._trail) - 1)
                     return True
                 self._undo(start)
@@ -173,7 +201,8 @@ class Lookahead:
     # --- tentative execution
 
     def _try_execute_early(self, op: AppOperation) -> bool:
-        """Execute an operation early if its reply is correct now; return whether it is."""
+        """Tentatively execute an operation if it gets its recorded reply now; return whether it
+        does."""
         if self._attempts_left == 0:
             return False
         self._attempts_left -= 1
@@ -205,13 +234,15 @@ class Lookahead:
 
 
 def first_sightings(operations: Sequence[AppOperation]) -> dict[int, Sighting]:
-    """Return for each write, by call, where its last argument first appeared in a reply.
+    """Return where each write's last argument first appeared in a reply, by invocation index.
 
-    This hints at the order of concurrent writes: the order in which elements entered a queue shows
-    only when they leave it.
+    The last argument is usually the written value, so this hints at the order of concurrent writes.
+    For example, the order in which elements entered a queue shows only when they leave it.
     """
     seen: dict[tuple[bytes, str], Sighting] = {}
-    scanned: dict[tuple[bytes, int], int] = {}  # equal long replies are often one object
+    # Equal long replies often share one object, which needs to be scanned only for its earliest
+    # reply.
+    scanned: dict[tuple[bytes, int], int] = {}
     for op in operations:
         reply = op.value[1]
         if op.known and len(op.keys) == 1 and op.f != "exec":

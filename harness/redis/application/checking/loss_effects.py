@@ -20,8 +20,9 @@ from harness.redis.application.checking.operations import AppOperation
 TTL_PART: Final = "deadline"
 GROUP_PART: Final = "group"
 PENDING_PART: Final = "pending"
-# Commands that add to a part's value, so that earlier writes matter too. Commands that change bytes
-# or bits within a value are not among them: they may replace exactly what an earlier write set.
+# Commands that add to the existing value, so that the earlier writes still matter. Commands that
+# change bytes or bits within a value are not listed, because they may replace exactly what an
+# earlier write set.
 ACCUMULATING_COMMANDS: Final = frozenset(
     {"APPEND", "DECR", "DECRBY", "HINCRBY", "HINCRBYFLOAT", "INCR", "INCRBY", "INCRBYFLOAT",
      "ZINCRBY"}
@@ -29,12 +30,12 @@ ACCUMULATING_COMMANDS: Final = frozenset(
 
 
 class KeyLoss(NamedTuple):
-    """How a key differs without the lost writes. Times are Unix milliseconds.
+    """How a key differs because writes were lost. Times are Unix milliseconds.
 
     Attributes:
         expected_until: When the key would have expired with the writes; 0 if they deleted it.
-        actual_until: When it expires without them; 0 if it is absent.
-        change: What differs while the key exists either way.
+        actual_until: When the key expires without the writes; 0 if it is absent.
+        change: The kind of difference while the key exists both with and without the writes.
     """
 
     expected_until: int
@@ -55,8 +56,9 @@ class LostWrite(NamedTuple):
     """An acknowledged write that was lost.
 
     Attributes:
-        revealed_by: The first operation that shows the loss.
-        losses: The keys that still differed then; empty if the write's effect is not known.
+        write: The lost write.
+        shown: The first operation that reveals the loss.
+        losses: How each key still differed at that moment; empty if the write's effect is unknown.
     """
 
     write: AppOperation
@@ -79,10 +81,10 @@ def visible_losses(losses: Mapping[bytes, KeyLoss], op: AppOperation) -> dict[by
 
 
 class _KeyPart:
-    """A field, member, element, value or TTL of a key.
+    """A field, member, element, value or TTL of a key, with the lost writes that determine it.
 
     Attributes:
-        writes: The writes because of which it differs from its value before the lost operations.
+        writes: The lost writes that make this part differ from its original value.
     """
 
     def __init__(self, before: Any) -> None:
@@ -92,6 +94,15 @@ class _KeyPart:
         self._before = before
 
     def change(self, op: AppOperation, difference: Any, *, adds: bool) -> None:
+        """Record that a write changed this part of the key.
+
+        Args:
+            op: The write.
+            difference: (old value, new value), or the change in a list element's number of
+                occurrences.
+            adds: Whether the write adds to the value, as INCR does, so that earlier writes still
+                matter.
+        """
         if type(difference) is int:
             self._count(op, difference)
         elif difference[1] == self._before:
@@ -100,6 +111,10 @@ class _KeyPart:
             self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
 
     def _count(self, op: AppOperation, delta: int) -> None:
+        """Record that a write added or removed occurrences of a list element.
+
+        A push and a pop of the same element cancel out, so neither is reported as lost.
+        """
         before, self._before = self._before, self._before + delta
         cancelled = min(abs(before), abs(delta)) if before * delta < 0 else 0
         del self.writes[:cancelled]
@@ -110,7 +125,11 @@ class _KeyChanges:
     """The changes that the lost operations made to a key."""
 
     def __init__(self, model: ServerModel, keyspace: Keyspace, key: bytes, absent: Any) -> None:
-        """`absent`: the copy of a key that does not exist."""
+        """Start tracking a key from its current value in `keyspace`.
+
+        `absent` is the snapshot of a key that does not exist, which represents the key after it
+        expires.
+        """
         self._model, self._keyspace, self._key, self._absent = model, keyspace, key, absent
         self._first = self._current = keyspace.copy(key)
         self._first_until = self._until = keyspace.lifetime(key)
@@ -118,8 +137,9 @@ class _KeyChanges:
         self._parts: dict[Hashable, _KeyPart] = {}
 
     def update(self, op: AppOperation) -> None:
-        """Note that the key has changed or expired during an operation."""
+        """Record that the key changed or expired during an operation."""
         after = self._keyspace.copy(self._key)
+        # A read changes a key only by deleting it when it has expired.
         expired = op.is_read or 0 < self._until <= op.value[2]
         if expired and self._last is not None:
             self._change(self._last, self._absent, adds=False)
@@ -128,9 +148,12 @@ class _KeyChanges:
             self._until = self._keyspace.lifetime(self._key)
 
     def _change(self, op: AppOperation, after: Any, *, adds: bool) -> None:
+        """Attribute to `op` each part of the key that differs between the current snapshot and
+        `after`."""
         differences = self._model.differences(self._current, after)
         self._current = after
         if differences is None:
+            # The value is unknown, so no difference can be attributed to a write.
             self._parts.clear()
         elif differences:
             self._last = op
@@ -146,7 +169,7 @@ class _KeyChanges:
         """Return the writes that still have an effect."""
         found = [op for part in self._parts.values() for op in part.writes]
         if not found and self._last and self._model.differences(self._first, self._current):
-            return [self._last]  # the same elements are in another order
+            return [self._last]  # The list has the same elements in another order.
         return found
 
     def loss(self) -> KeyLoss:
@@ -172,12 +195,13 @@ def effective_lost_writes(
     execute: Callable[[AppOperation], object],
     lost: Iterable[AppOperation],
 ) -> list[tuple[AppOperation, dict[bytes, KeyLoss]]]:
-    """Return the acknowledged writes that still have an effect after all lost operations, each
-    with the keys that show it.
+    """Return the acknowledged writes that still have an effect after all the lost operations.
+
+    Each write comes with the keys that it affects, and how each of those keys differs.
 
     Args:
         model: The model of the server.
-        keyspace: The state without the lost operations; afterwards the state with them.
+        keyspace: The state without the lost operations. On return, it includes their effects.
         execute: Executes an operation in the keyspace.
         lost: The lost operations, in order of execution.
     """
@@ -212,13 +236,14 @@ def overwrites(model: ServerModel, op: AppOperation, key: bytes) -> bool:
         commands = zip(args[2], reply, strict=False) if op.f == "exec" else [(args, reply)]
         if any(model.replaced_key(*each) == key for each in commands):
             return True
+    # Start with the key unknown. It becomes known only if the operation ignores the previous value.
     keyspace = model.keyspace(op.keys)
     keyspace.execute(op.f, (args, None, *times), False)
     return key not in keyspace.unknown
 
 
 def _adds_to_value(model: ServerModel, op: AppOperation, key: bytes) -> bool:
-    """Return whether an operation adds to the value of a key."""
+    """Return whether an operation adds to the existing value of a key, as INCR and APPEND do."""
     args = op.value[0]
     commands: Sequence[Any] = args[2] if args[0] == "EXEC" else (args,)
     return any(
