@@ -22,14 +22,20 @@ from harness.redis.application.checking.loss_effects import LostWrite
 
 MAX_GROUPS: Final = 8  # The maximum number of key groups reported for each term.
 MAX_KEYS: Final = 1000  # The maximum number of keys listed for each group.
-NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
+NO_TTL_S: Final = 10**11  # A lifetime above this number of seconds means that the key has no TTL.
+# A random token after a colon: at least 20 characters, with upper case, lower case and digits.
 _TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
+# A part of a key name, between separators, that contains a digit.
 _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
-_REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # matches a run of wildcards, as a UUID produces
+# Several wildcards in a row, which is what a UUID turns into.
+_REPEATED: Final = re.compile(r"\*([-_.]\*)+")
 
 
 def key_name_pattern(key: str) -> str:
-    """Return the name of a key with * for each random token and each part that has a digit."""
+    """Return a key's name with its variable parts replaced by `*`, so `user:42` becomes `user:*`.
+
+    Random tokens, and parts that contain a digit, count as variable.
+    """
     return _REPEATED.sub("*", _VARIES.sub("*", _TOKEN.sub("*", key)))
 
 
@@ -38,7 +44,13 @@ def losses_by_term(
     lost: Iterable[LostWrite],
     describe: Callable[[Pair], str] = describe_command,
 ) -> list[Term]:
-    """Return distinct lost writes, by term. `describe`: formats a command."""
+    """Summarize the lost writes for each term of a primary that acknowledged some of them.
+
+    Args:
+        recorded: The history.
+        lost: The lost writes, without duplicates.
+        describe: Formats the command of an operation.
+    """
     promotions = Promotions(recorded)
     by_term: dict[tuple[str, int], list[LostWrite]] = {}
     for each in sorted(lost, key=_acknowledgement_time):
@@ -74,11 +86,15 @@ def losses_by_term(
 def next_primary(
     promotions: Promotions, node: str, sent: int, shown: int
 ) -> tuple[int, str] | None:
-    """Return the promotion (time, new primary) that replaced the node which acknowledged a lost
-    write.
+    """Return the promotion, as (time, new primary), that replaced the node that lost a write.
 
-    The promotion precedes the write if `node` was a stale primary. `sent` is the time of the write,
-    and `shown` the time of the read that revealed the loss.
+    The promotion precedes the write if the node was a stale primary.
+
+    Args:
+        promotions: The promotions of the run.
+        node: The node that acknowledged the write.
+        sent: The time of the write, in ns.
+        shown: The time of the read that revealed the loss, in ns.
     """
     return promotions.other_primary(node, sent) or promotions.after(node, sent, shown)
 
@@ -86,8 +102,10 @@ def next_primary(
 def key_groups(
     lost: Iterable[LostWrite], describe: Callable[[Pair], str] = describe_command
 ) -> list[KeyGroup]:
-    """Return the keys of lost writes by pattern and effect: long-lived keys first, and among keys
-    of a similar lifetime the largest group."""
+    """Group the keys of lost writes by name pattern and by the effect of the loss.
+
+    Groups of long-lived keys come first. Among groups with a similar TTL, the largest comes first.
+    """
     groups: dict[tuple[str, Effect | None], KeyGroup] = {}
     group_of: dict[bytes, KeyGroup] = {}
     for each in lost:
@@ -104,6 +122,7 @@ def key_groups(
                 group.count += 1
                 if len(group.keys) < MAX_KEYS:
                     group.keys.append(text)
+            # A write to several keys of one group counts once.
             group.writes += id(group) not in counted_in
             counted_in.add(id(group))
             ttl_s = _ttl_s(each, key)
@@ -115,12 +134,13 @@ def key_groups(
 
 
 def key_lifetime_rank(lost: LostWrite) -> float:
-    """Return a number that is greater for a lost write to longer-lived keys."""
+    """Return a sort key for a lost write that grows with the longest TTL among its keys."""
     return max((_order_of_magnitude(_ttl_s(lost, key)) for key in lost.keys), default=0)
 
 
 def _ttl_s(lost: LostWrite, key: bytes) -> int | None:
-    """Return for how long a key lives after a lost write; None if it has no TTL."""
+    """Return the seconds from a lost write until its key expires; None if the key has no known
+    TTL."""
     loss = lost.losses.get(key)
     if loss is None:
         return None
@@ -137,6 +157,8 @@ def _acknowledgement_time(lost: LostWrite) -> int:
 
 
 def _active_faults(recorded: Recorded, begin: int, end: int) -> Iterator[tuple[str, int, float]]:
+    """Yield (name, number, start in seconds) of each fault that was active between two times in
+    ns."""
     for fault, healed in recorded.events.faults():
         until = None if healed is None else healed.ended or healed.time
         if fault.happened and fault.time <= end and (until is None or until >= begin):

@@ -13,19 +13,23 @@ class PartialScript(Protocol):
     """An executed call of a script that the model could not interpret to its end.
 
     Attributes:
-        call: The command that called it.
+        call: The command that called the script, such as an EVAL with its arguments.
     """
 
     call: Hashable
 
     @property
     def results(self) -> Sequence[tuple[Sequence[bytes], str | None]]:
-        """The keys and the predicted result of each of its commands; None if it is not known."""
+        """The keys and the predicted result of each of the script's commands.
+
+        A result is None if the model cannot predict it.
+        """
         ...
 
     @property
     def is_reproducible(self) -> bool:
-        """Whether a correct server with the model's data could have run it exactly as recorded."""
+        """Whether a correct server with the model's data could have run the script exactly as
+        recorded."""
         ...
 
 
@@ -33,13 +37,13 @@ class Keyspace(Protocol):
     """The contents of a database, as far as the operations determine them. Updated in place.
 
     Attributes:
-        watches: The WATCHes whose keys are unchanged, with those keys.
-        broken: The WATCHes of which a key has changed.
+        watches: The WATCHes whose keys are unchanged, each with its keys.
+        broken: The WATCHes with a modified key, whose EXEC must abort.
         unknown: The keys that may hold any value.
         reasons: For each key, the last command that could not be modelled.
         written: The keys that have changed.
         used: The undeclared keys that scripts used, with their previous contents. The caller of
-            `execute` clears it.
+            `execute` clears this mapping.
         has_unnamed_keys: Whether keys may exist that no operation has named.
         unbounded: Whether a script may have written any key.
     """
@@ -52,12 +56,15 @@ class Keyspace(Protocol):
     used: dict[bytes, Any]
     has_unnamed_keys: bool
     unbounded: bool
-    skipped: set[str]  # commands with at least one unchecked reply
-    script_runs: dict[Any, Any]  # (commands, is_partial), by a call's arguments and times
+    skipped: set[str]  # The names of the commands with at least one unchecked reply.
+    # For each script call, identified by its arguments and times: the commands that it executed,
+    # and whether the model could only partly interpret it.
+    script_runs: dict[Any, Any]
     guesses: Guesses | None
     # Set this to a list to collect the script calls that the model could only partly interpret.
     partial_scripts: list[PartialScript] | None
-    expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
+    # The last command whose reply was compared, and the reply that the model computed for it.
+    expected: tuple[Any, Any] | None
 
     @property
     def keys(self) -> list[bytes]:
@@ -65,20 +72,25 @@ class Keyspace(Protocol):
         ...
 
     def execute(self, f: str, value: Any, known: bool) -> bool:
-        """Execute an operation, and return whether its reply is correct.
+        """Execute an operation, and return whether its recorded reply is correct.
 
-        After an incorrect reply, the contents of the keys that it wrote are undefined.
+        After an incorrect reply, the contents of the keys that the operation wrote are undefined.
+        For the parameters, see the attributes of `AppOperation`.
         """
         ...
 
     def counts_records(self) -> bool:
-        """Return whether XINFO STREAM is checked against the number of idempotency records."""
+        """Return whether the model checks the count of idempotency records in XINFO STREAM
+        replies."""
         ...
 
     def maybe_expired_keys(
         self, keys: Iterable[bytes], called: int, returned: int | None
     ) -> Sequence[bytes]:
-        """Return the keys that may or may not have expired between two times."""
+        """Return the keys that may or may not have expired between a request and its reply.
+
+        `called` and `returned` are Unix times in ms; `returned` is None if no reply arrived.
+        """
         ...
 
     def expire(self, keys: Iterable[bytes]) -> None:
@@ -90,11 +102,19 @@ class Keyspace(Protocol):
         ...
 
     def listing_mismatches(self, words: Any, seen: Any) -> Sequence[tuple[bytes, bool]]:
-        """Return (key, is listed) for each key that a listing unexpectedly includes or omits."""
+        """Return (key, is listed) for each key that a listing unexpectedly includes or omits.
+
+        Args:
+            words: The listing command, such as KEYS or SCAN, with its arguments.
+            seen: The recorded reply.
+        """
         ...
 
     def is_possible_key_count(self, seen: int, unsure: Collection[bytes]) -> bool:
-        """Return whether `seen` is a possible key count. Keys in `unsure` may or may not exist."""
+        """Return whether `seen` is a possible reply to DBSIZE.
+
+        Keys in `unsure` may or may not exist.
+        """
         ...
 
     def copy(self, key: bytes) -> Any:
@@ -106,8 +126,9 @@ class Keyspace(Protocol):
         ...
 
     def lifetime(self, key: bytes) -> int:
-        """Return a key's earliest expiry time: 0 if it is absent, unlimited if it may have no
-        TTL.
+        """Return a key's earliest expiry time in Unix milliseconds.
+
+        The result is 0 if the key is absent, and effectively infinite if the key may have no TTL.
         """
         ...
 
@@ -126,12 +147,23 @@ class Transfers(Protocol):
     recording: bool
 
     def target(self, words: Sequence[Any]) -> tuple[str, bytes] | None:
-        """Return the database and key to which a command moves or copies, if it names them."""
+        """Return the destination (database, key) of a MOVE or COPY; None if the command names
+        none."""
         ...
 
     def add(self, words: Sequence[Any], reply: Any, times: Any, database: str) -> Any:
-        """Add an executed command that has a `target`; `reply` is None if it was not seen. Return
-        the words of the destination's operation; None if no other database has changed."""
+        """Register an executed MOVE or COPY, for which `target` returned a destination.
+
+        Args:
+            words: The command with its arguments.
+            reply: The reply, or None if it was not observed, as in a script.
+            times: The Unix times in ms of the request and the reply.
+            database: The source database.
+
+        Returns:
+            The synthetic command that stores the value in the destination database, or None if no
+            other database has changed.
+        """
         ...
 
     def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
@@ -141,11 +173,12 @@ class Transfers(Protocol):
         ...
 
     def unparsed_payload(self, words: Sequence[Any]) -> str | None:
-        """Return the payload of a RESTORE as a reply shows it, if the model cannot parse it."""
+        """Return a RESTORE's payload, in the form of a DUMP reply, if the model cannot parse it."""
         ...
 
     def add_restore(self, words: Sequence[Any], dump: Sequence[Any], dump_times: Any) -> None:
-        """Add a RESTORE whose `unparsed_payload` a DUMP has returned."""
+        """Link a RESTORE whose payload the model cannot parse to the DUMP that returned the
+        payload."""
         ...
 
     def contents(self) -> Hashable:
@@ -153,15 +186,15 @@ class Transfers(Protocol):
         ...
 
     def clear_values(self) -> None:
-        """Make all destinations unknown."""
+        """Discard the transferred values, so that every destination key becomes unknown."""
         ...
 
 
 class Guesses(Protocol):
-    """Possible effects for the writes that leave a choice to the server.
+    """Guessed outcomes of the writes whose effect the server chooses, such as SPOP in a script.
 
     Attributes:
-        keys: The keys whose values were guessed since the last `vary`.
+        keys: The keys whose values were guessed since the last call of `vary`.
     """
 
     keys: set[bytes]
@@ -176,13 +209,17 @@ class Guesses(Protocol):
 class ServerModel(Model, Protocol):
     """A server model that can check arbitrary commands.
 
+    In the methods, `words` is a command with its arguments as the history stores them, `seen` is
+    its recorded reply, and `f` is the kind of operation (see `AppOperation`).
+
     Attributes:
         slack_ms: The tolerated clock error.
-        clustered: Each node has only some of the keys.
-        shared: The database may contain keys that the history does not show.
+        clustered: Whether each node has only some of the keys.
+        shared: Whether the database may contain keys that the history does not show.
     """
 
-    is_engine: bool  # the server is built on the model's engine
+    # Whether the server under test executes commands with the same engine as the model.
+    is_engine: bool
     slack_ms: int
     clustered: bool
     shared: bool
@@ -212,7 +249,8 @@ class ServerModel(Model, Protocol):
         ...
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
-        """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
+        """Register the source of scripts and libraries, by SHA-1, and the recorded details of
+        calls."""
         ...
 
     def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
@@ -220,12 +258,15 @@ class ServerModel(Model, Protocol):
         ...
 
     def data_flow(self, command: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
-        """Return the keys whose data a command may store in other keys, and the keys that it may
-        change; None if they are not known."""
+        """Return (source keys, destination keys) of a command; None if they are not known.
+
+        The command may copy data from the source keys, and may change the destination keys.
+        """
         ...
 
     def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
-        """Return the key that an answered command has replaced with data from its other keys."""
+        """Return the key that a completed command overwrote with data from its other keys, if
+        any."""
         ...
 
     def new_transfers(self) -> Transfers:
@@ -233,15 +274,18 @@ class ServerModel(Model, Protocol):
         ...
 
     def guessing(self) -> AbstractContextManager[Guesses]:
-        """Return a context in which new keyspaces guess effects instead of forgetting keys."""
+        """Return a context manager within which new keyspaces guess the server's choices.
+
+        Outside this context, a write whose effect the server chooses makes its keys unknown.
+        """
         ...
 
     def forget_steps(self) -> None:
-        """Empty the cache of steps, whose results depend on the transferred values."""
+        """Clear the cached results of `step`, which become stale when transferred values change."""
         ...
 
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
-        """Return the commands that a call of a script executed; None if they were not observed."""
+        """Return the commands that a script call executed; None if MONITOR did not observe them."""
         ...
 
     def is_bounded(self, words: Sequence[Any]) -> bool:
@@ -255,18 +299,21 @@ class ServerModel(Model, Protocol):
     def restrict_to_keys(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
         """Return (f, value) of an operation restricted to `keys`; falsy if nothing remains.
 
-        The operation must not tie these keys to other keys.
+        `keys` must consist of whole groups from `linked_key_groups`.
         """
         ...
 
     def keyspace(self, unknown: Iterable[bytes] = ()) -> Any:
-        """Return an empty `Keyspace`, in which some keys may hold anything."""
+        """Return a new `Keyspace` that is empty, except that the `unknown` keys may hold any
+        value."""
         ...
 
     def state_of(self, kept: Mapping[bytes, Any], watched: Any) -> Any:
-        """Return the model state for the key snapshots `kept`.
+        """Return the immutable model state, as `step` uses it, for snapshots of keys.
 
-        `watched` is the pair (items of `watches`, `broken`), both as tuples.
+        Args:
+            kept: The snapshot of each key, from `Keyspace.copy`.
+            watched: The items of `Keyspace.watches` and of `Keyspace.broken`, as a pair of tuples.
         """
         ...
 
@@ -286,16 +333,21 @@ class ServerModel(Model, Protocol):
         ...
 
     def totals_differ(self, first: Any, second: Any) -> bool:
-        """Return whether two copies of a key still differ after the same increments and appends,
-        which treat an absent key, field or member as zero or empty."""
+        """Return whether two snapshots of a key would still differ after equal increments and
+        appends.
+
+        Those commands treat an absent key, field or member as zero or empty, so an absent counter
+        and a counter of 0 do not differ.
+        """
         ...
 
     def values_differ(self, first: Any, second: Any) -> bool:
-        """Return whether a read of the value alone distinguishes two copies of a key."""
+        """Return whether two snapshots of a key differ in their value, ignoring metadata such as
+        TTLs."""
         ...
 
     def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
-        """Return a command of a history as the server received it."""
+        """Convert a command from its form in the history to the bytes that the server received."""
         ...
 
     def width(self, state: Any) -> int:
@@ -303,7 +355,7 @@ class ServerModel(Model, Protocol):
         ...
 
     def is_open(self, state: Any) -> bool:
-        """Return whether some keys may hold anything in a state."""
+        """Return whether a model state contains keys whose value is unknown."""
         ...
 
     def load(self, keyspace: Any, state: Any, keys: Iterable[bytes]) -> None:

@@ -2,7 +2,8 @@
 
 After `RENAME a b`, a read of `a` gives the same reply whether or not the earlier writes to `a` were
 lost. Only `b` can show the loss, so those writes are unchecked if the RENAME is unchecked on `b`.
-The same holds for a copy, such as SUNIONSTORE, if its source later changes or expires.
+The same holds for a command that copies data, such as SUNIONSTORE, if its source key later changes
+or expires.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from harness.redis.application.checking.loss_effects import overwrites
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 
-Flow = tuple[Collection[bytes], Collection[bytes]]  # the sources and destinations of a write
+# The source keys and the destination keys of a write.
+Flow = tuple[Collection[bytes], Collection[bytes]]
 
 
 def moved_writes(
@@ -28,24 +30,30 @@ def moved_writes(
     exists: Callable[[bytes], bool],
     checks_value: Callable[[AppOperation, bytes], bool],
 ) -> Iterator[tuple[AppOperation, bytes, str, int]]:
-    """Yield each such write with its key, the reason, and the time in ns of the last read of the
-    value before it moved (-1 if there was none).
+    """Yield the writes whose data later moved to a key on which it could not be checked.
 
     Args:
         model: The model of the server.
         order: The operations on one database, in the order in which the replay executed them.
-        writes: The writes among them.
-        unchecked: Why writes are unchecked, by write and key.
+        writes: The operations in `order` that are writes.
+        unchecked: The reason why a write is unchecked, by write and key.
         commands_of: Returns the commands that an operation and its scripts executed.
         exists: Returns whether a key may exist at the end.
         checks_value: Returns whether a read compared the whole value of a key with the model.
+
+    Yields:
+        The write, its key, the reason why it is unchecked, and the time in ns of the last read of
+        the value before it moved (-1 if there was none).
     """
     written = {key for op in writes for key in op.keys}
-    moved: dict[bytes, str] = {}  # the keys whose current value will move, with the reason
+    # The keys whose current value will move to an unchecked key, with the reason to report.
+    moved: dict[bytes, str] = {}
     read_at: dict[bytes, int] = {}
     changed: set[bytes] = set()  # the keys that later commands write
+    # Walk backwards, so that the unchecked status spreads from each destination to its sources.
     for op in reversed(order):
         if op.whole and op.known:
+            # A flush erased all earlier writes, so they do not matter.
             return
         reasons = {key: moved[key] for key in sorted(op.keys) if key in moved}
         if op not in writes:
@@ -62,6 +70,7 @@ def moved_writes(
             changed.update(destinations)
             gaps = sorted(key for key in destinations if key in reasons)
             for key in sources if gaps else ():
+                # A source that stays unchanged until the end is checked by the final read.
                 if gaps != [key] and (key in changed or not exists(key)):
                     moved[key] = reasons[key] = reasons[gaps[0]]
                     read_at.pop(key, None)
@@ -70,8 +79,12 @@ def moved_writes(
 def _flows(
     model: ServerModel, op: AppOperation, commands_of: Commands, keys: Collection[bytes]
 ) -> Iterator[Flow]:
-    """Yield the flow of data in each command of an operation. A script can also pass data in its
-    variables, which only its trace shows. `keys`: the keys that a pattern of SORT may match."""
+    """Yield (source keys, destination keys) for each command of an operation.
+
+    A script can also pass data between keys in its variables, which only its trace shows. Without a
+    trace, data may therefore flow between any of the operation's keys. `keys` are the keys that a
+    BY or GET pattern of SORT may match.
+    """
     if op.f == "other" or has_untraced_script(model, op):
         yield op.keys, op.keys
         return

@@ -23,14 +23,17 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
     """An operation of the application that was executed, or may have been.
 
     Attributes:
+        f: The kind of operation: `read`, `write`, `exec` (a transaction), `script`, or `other` (a
+            command whose effect the model cannot determine).
         value: The command, its reply, and the Unix times in ms of the request and the reply.
         known: Whether a reply arrived.
-        call: The position of the request in the history.
-        ret: The position of the reply; OPEN without a reply.
-        keys: The keys that it uses.
-        is_flush: Whether it is FLUSHALL or FLUSHDB, which use all keys.
+        call: The history index of the request, which also identifies the operation.
+        ret: The history index of the reply; OPEN without a reply.
+        keys: The keys that the operation uses.
+        whole: Whether the operation is FLUSHALL or FLUSHDB, which affect the whole database.
         pair: The operation as it was recorded.
-        connection: NO_CONNECTION for a SCAN iteration, which other commands may interrupt.
+        connection: The number of the connection; NO_CONNECTION for a SCAN iteration, which other
+            commands may interrupt.
     """
 
     f: str
@@ -45,28 +48,32 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
 
     @property
     def is_read(self) -> bool:
+        """Whether the operation has no effect. WATCH is excluded, because it affects a later
+        EXEC."""
         return self.f == "read" and self.value[0][0] != "WATCH"
 
     @property
     def node(self) -> str:
-        """The node that received it; empty if that is not known."""
+        """The node that received the operation; empty if that is not known."""
         return (self.pair.done.node if self.pair.done is not None else None) or ""
 
     @property
     def is_scripted(self) -> bool:
-        """Whether it runs a script, which may use keys that it does not name."""
+        """Whether the operation runs a script, which may use keys that the operation does not
+        name."""
         if self.f == "exec":
             return any(str(args[0]).startswith(_CALLS) for args in self.value[0][2])
         return self.f == "script"
 
     @property
     def is_undelivered(self) -> bool:
-        """Whether its reply was recorded, but never reached the application."""
+        """Whether the server's reply was recorded, but never reached the application."""
         return self.pair.done is not None and self.pair.done.how == "unheard"
 
     @property
     def disconnected(self) -> bool:
-        """Whether the connection closed before the reply, so later commands got none either."""
+        """Whether the connection closed before the reply, so that its later commands got no reply
+        either."""
         done = self.pair.done
         return not self.known and (done is None or done.error == NO_REPLY)
 
@@ -80,8 +87,10 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
     keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
     for p in pairs:
         known = p.type == "ok"
+        # A refused command and an unanswered read have no effect, and no reply to check.
         if p.type == "fail" or (p.invoke.f == "read" and not known):
             continue
+        # The streaming check has already verified this operation.
         if p.done is not None and p.done.how == VERIFIED:
             continue
         group, value = p.value
@@ -94,6 +103,7 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
         if args[0] == "WATCH":
             watched[args[1]] = op.keys
         elif args[0] == "EXEC":
+            # The result of an EXEC depends on the keys that it watches.
             op.keys = op.keys.union(*(watched.get(number, ()) for number in args[1]))
         elif op.whole:  # a flush is recorded once for each group of keys
             flush_id = database, args
@@ -105,7 +115,7 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
 
 
 class _ReplyFreezer:
-    """Converts replies to hashable values. Replies that share a list share the result too."""
+    """Converts replies to hashable values, once for each list object that several replies share."""
 
     def __init__(self) -> None:
         # Cached by id(). That is safe because the history keeps each list alive.
@@ -129,7 +139,10 @@ def _operation_from_pair(p: Pair, value: Any, known: bool, model: ServerModel) -
 
 
 def as_delivered(operations: Iterable[AppOperation]) -> Iterator[AppOperation]:
-    """Yield the operations with only the replies that the application received."""
+    """Yield the operations as the application experienced them.
+
+    A write whose reply was not delivered becomes an unanswered write, and such a read is omitted.
+    """
     for op in operations:
         if not op.is_undelivered:
             yield op
@@ -140,7 +153,7 @@ def as_delivered(operations: Iterable[AppOperation]) -> Iterator[AppOperation]:
 
 
 def listing_as_exists_read(listing: AppOperation, key: bytes, *, exists: bool) -> AppOperation:
-    """Return the presence or absence of a key in a listing as an EXISTS of that key."""
+    """Return a synthetic EXISTS that states whether a key listing, such as KEYS, included `key`."""
     key_arg = (key.decode("latin-1"),)
     invoke, done = listing.pair.invoke, listing.pair.done
     assert done is not None, "it was answered"

@@ -1,9 +1,12 @@
 """Enforces the order of pipelined commands, which a connection sends without awaiting replies.
 
-A server executes them in the order in which they were sent, but their intervals overlap, which
-alone would allow any order. So the search gets each command with its position in the pipeline, and
-its states hold each connection's next position. This adds no states, because the set of executed
-operations determines these positions.
+A server executes pipelined commands in the order in which they were sent. But their intervals
+overlap, so the linearizability search alone would allow any order. The search therefore gets each
+command with its position in the pipeline, and each search state holds every connection's next
+position. This adds no states, because the set of executed operations determines the positions.
+
+For example, a connection pipelines `SET x 1` and `GET x`, and the GET returns nil. By their
+intervals alone, the GET could precede the SET. With their positions, no valid order exists.
 """
 
 from __future__ import annotations
@@ -22,7 +25,8 @@ from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import NO_CONNECTION, AppOperation
 
-# Converts a search budget into a limit on alternative states; see `_SearchModel`.
+# For each configuration in its budget, a search may execute this many additional alternatives of a
+# state; see `_SearchModel`.
 ALTERNATIVES_PER_CONFIGURATION: Final = 5
 
 
@@ -30,9 +34,8 @@ class Pipelines:
     """The operations in flight, by connection."""
 
     def __init__(self) -> None:
-        self._sent: dict[
-            int, dict[int, AppOperation]
-        ] = {}  # by connection and call, in order of sending
+        # Indexed by connection and then by invocation index, in the order of sending.
+        self._sent: dict[int, dict[int, AppOperation]] = {}
 
     def begin(self, op: AppOperation) -> None:
         if op.keys or op.whole:
@@ -56,21 +59,25 @@ class Pipelines:
         return len(pipeline) > 1 and op.call in pipeline
 
     def after(self, op: AppOperation) -> Iterator[AppOperation]:
-        """Yield the operations that follow an operation in its pipeline."""
+        """Yield the in-flight operations that were sent after `op` on the same connection."""
         pipeline = self._sent.get(op.connection, {})
         return (other for call, other in pipeline.items() if call > op.call)
 
     def before(self, op: AppOperation) -> Iterator[AppOperation]:
-        """Yield the operations of its pipeline that must have been executed before an operation."""
+        """Yield the in-flight operations on the same connection that must have been executed before
+        `op`."""
         for call, other in self._sent.get(op.connection, {}).items():
             if call >= op.call:
                 return
+            # An earlier command without a result may have been refused, so it is optional. It is
+            # required only if both commands lack a reply because the connection closed.
             if other.known or (other.disconnected and op.disconnected):
                 yield other
 
 
 def pipeline_keys(operations: Iterable[AppOperation]) -> list[frozenset[bytes]]:
-    """Return the keys of each run of overlapping operations on one connection."""
+    """Return the keys of each pipeline, which is a series of overlapping operations on a
+    connection."""
     last: dict[int, AppOperation] = {}
     current: dict[int, frozenset[bytes]] = {}
     finished: list[frozenset[bytes]] = []
@@ -90,8 +97,9 @@ class _Position(NamedTuple):
     Attributes:
         pipeline: The number of the pipeline.
         place: The number of earlier operations in the pipeline.
-        required: The place up to which the pipeline must have been executed. The operations from
-            there on have no reply, and may have been refused.
+        required: The number of operations at the start of the pipeline that must precede this
+            operation. The operations between `required` and `place` have no reply, and may have
+            been refused.
     """
 
     pipeline: int
@@ -104,10 +112,11 @@ class _BudgetExceeded(Exception):
 
 
 class _SearchModel:
-    """A model that begins in a given state, and limits the alternatives that it executes.
+    """Wraps the server model for a search: sets the initial state, and limits the total work.
 
-    A budget counts configurations, but one state may stand for many alternatives: each unanswered
-    write may double them, if its key may have expired.
+    A budget counts configurations, but one model state may represent many alternative keyspaces:
+    each unanswered write may double their number, if its key may have expired. So this model also
+    counts the alternatives, and raises `_BudgetExceeded` if there are too many.
     """
 
     recurs = True
@@ -150,8 +159,18 @@ class _PipelinedModel(_SearchModel):
 def search_linearization(
     model: ServerModel, state: Any, operations: Iterable[AppOperation], until: int, budget: Budget
 ) -> tuple[Sequence[AppOperation], Outcome]:
-    """Search for an order that explains the replies up to `until`, beginning in a state. Return the
-    operations in order of invocation, to which the outcome's indexes refer, and the outcome."""
+    """Search for an order of the operations that explains their replies and respects pipelines.
+
+    Args:
+        model: The model of the server.
+        state: The model state before the operations.
+        operations: The operations to order.
+        until: A history index. Operations that complete later are treated as still in flight.
+        budget: The limits of the search.
+
+    Returns:
+        The operations in order of invocation, and the outcome, whose indexes refer to that list.
+    """
     by_call = sorted(operations, key=lambda op: op.call)
     entries = [_entry(op, until) for op in by_call]
     searched = _SearchModel(model, state, budget)
@@ -166,7 +185,7 @@ def search_linearization(
 
 
 def _positions(operations: Sequence[AppOperation]) -> dict[int, _Position]:
-    """Return the positions of the operations on connections that use pipelining, by index."""
+    """Return the pipeline position of each operation on a pipelining connection, by list index."""
     by_connection: dict[int, list[int]] = {}
     for i, op in enumerate(operations):
         if op.connection != NO_CONNECTION:
@@ -174,6 +193,7 @@ def _positions(operations: Sequence[AppOperation]) -> dict[int, _Position]:
     found: dict[int, _Position] = {}
     pipeline = 0
     for indexes in by_connection.values():
+        # Without overlapping operations, real time already enforces the connection's order.
         if all(operations[i].ret < operations[j].call for i, j in pairwise(indexes)):
             continue
         required = 0
@@ -186,5 +206,5 @@ def _positions(operations: Sequence[AppOperation]) -> dict[int, _Position]:
 
 
 def _entry(op: AppOperation, until: int) -> Entry:
-    """Return an operation as the search sees it, if the history ended at `until`."""
+    """Convert an operation to an entry for the search, as if the history ended at index `until`."""
     return Entry(op.f, op.value, op.known, op.call, op.ret if op.ret <= until else OPEN)

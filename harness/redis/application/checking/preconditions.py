@@ -10,31 +10,42 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-Precondition = tuple[tuple[Any, ...], Any]  # a read, and the reply that it must get
+# A read command, and the reply that it must get just before the write.
+Precondition = tuple[tuple[Any, ...], Any]
 Words = Sequence[Any]
 Rule = Callable[[Words, Any], list[Precondition]]
 
 
 def _push_precondition(args: Words, reply: Any) -> list[Precondition]:
+    """Require the list's length before a push: the reply minus the number of pushed elements."""
     return [(("LLEN", args[1]), reply - len(args[2:]))]
 
 
 def _pop_rule(index: str) -> Rule:
+    """Return a rule for pops: the list element at `index` must equal the reply."""
     return lambda args, reply: [(("LINDEX", args[1], index), reply)] if len(args) == 2 else []
 
 
 def _increment_rule(sign: int) -> Rule:
+    """Return a rule for counters: the stored value must be the reply minus the signed increment."""
+
     def rule(args: Words, reply: Any) -> list[Precondition]:
         amount = int(args[2]) if args[2:] else 1
         before = reply - sign * amount
         stored = [(("GET", args[1]), str(before))]
+        # Redis treats a missing key as a counter of 0.
         return stored if before else [*stored, (("GET", args[1]), None)]
 
     return rule
 
 
 def _membership_rule(read: str, *, if_present: int) -> Rule:
-    """Test whether a single member exists. `if_present`: the write's reply if it does."""
+    """Return a rule for writes of a single member or field, whose reply shows whether it existed.
+
+    Args:
+        read: The command that tests whether the member exists.
+        if_present: The write's reply if the member exists.
+    """
 
     def rule(args: Words, reply: Any) -> list[Precondition]:
         single = reply in (0, 1) and len(args) == (4 if args[0].upper() == "HSET" else 3)
@@ -56,8 +67,11 @@ _RULES: Final[Mapping[str, Rule]] = {
 
 
 def preconditions(f: str, args: Words, reply: Any) -> list[Precondition]:
-    """Return conditions of which one holds if and only if a write would get its reply. The list is
-    empty if no read can test that."""
+    """Return (read, reply) pairs that test whether a write would get its recorded reply.
+
+    The write gets its reply if and only if one of the reads gets the paired reply. The list is
+    empty if no read can test the write.
+    """
     name = args[0].upper() if f == "write" and isinstance(args[0], str) else ""
     rule = _RULES.get(name)
     returns_integer = name not in ("LPOP", "RPOP")

@@ -1,4 +1,9 @@
-"""Explains a reply by another order of the most recent operations on the same keys."""
+"""Explains a reply by reordering the most recently executed operations on the same keys.
+
+For example, `SET x 1` and `SET x 2` overlap and are answered in that order, so the replay ends with
+x = 2. A later `GET x` returns 1. Executing the two writes in the opposite order explains that
+reply.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +21,11 @@ from harness.redis.application.checking.replay_state import ReplayState
 
 # How many spans (batches of recent operations) successive search attempts reorder.
 SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)
-MAX_MOVED_SPANS: Final = 6  # spans over which an operation may move
-MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find one operation's position
+# The maximum number of spans across which `move_earlier` moves an operation.
+MAX_MOVED_SPANS: Final = 6
+# The maximum number of operations that are re-executed to find a position for one operation.
+MAX_REEXECUTED: Final = 2_000
+# Each operation of a replay adds this many steps to the budget for searches with pipelines.
 STEPS_PER_OP: Final = 20
 # When an operation is moved earlier, at most this many later commands of its pipeline move too.
 MAX_FOLLOWING: Final = 32
@@ -29,22 +37,27 @@ SCRIPT_BUDGET: Final = Budget(configurations=200)
 
 
 class Reordering:
-    """Executes the most recent operations in another order. `bound`: the operations whose order was
-    found without the other keys of their pipelines, which a full search must still check."""
+    """Re-executes the most recent operations of a replay in another order, to explain a reply.
+
+    Attributes:
+        bound: The operations that were ordered without regard to the other keys of their pipelines.
+            Each is extended with those keys, which a full search must still check together.
+    """
 
     def __init__(self, model: ServerModel, state: ReplayState) -> None:
         self.bound: list[AppOperation] = []
         self._model = model
         self._state = state
         self._budget = BUDGET  # The current budget of a search that involves pipelines.
-        self._steps = 0  # the remaining budget of the searches with pipelines
+        self._steps = 0  # The remaining budget for all searches that involve pipelines.
 
     def start(self, operations: Sequence[AppOperation]) -> None:
         """Start a replay of operations, given in order of invocation."""
         self._steps = 1_000_000 + STEPS_PER_OP * len(operations)
 
     def note_unexplained(self, op: AppOperation) -> None:
-        """Note that no order explains an operation's reply."""
+        """Record an unexplained operation in `bound` if pipelines or other operations link it to
+        more keys."""
         keys = self._connected_keys(
             op, self._state.merge_last_spans(len(self._state.spans)).done, pipelined=True
         )
@@ -52,9 +65,12 @@ class Reordering:
             self.bound.append(replace(op, keys=keys))
 
     def move_earlier(self, op: AppOperation) -> bool:
-        """Execute an operation before others that were answered first, if that explains its reply.
-        The earlier commands of its pipeline move with it, and perhaps the later ones. If that
-        fails, the keyspace is restored."""
+        """Move an operation before operations that were answered earlier, if that explains its
+        reply.
+
+        The earlier commands of its pipeline move with it, and possibly the later commands too.
+        Returns whether a valid position exists. If not, the keyspace is restored.
+        """
         span_count = 2
         while (
             span_count < min(MAX_MOVED_SPANS, len(self._state.spans))
@@ -75,6 +91,8 @@ class Reordering:
                 own.insert(0, other)
                 continue
             if other.ret < min(each.call for each in (op, *own)):
+                # `other` completed before the moved operations began, so real time forbids moving
+                # further.
                 break
             if other.whole or not all(other.keys.isdisjoint(each.keys) for each in (op, *own)):
                 if min(budget_left, self._state.reexecutions_left) <= 0:
@@ -102,8 +120,11 @@ class Reordering:
         return all(try_execute(self._state.keyspace, o) for o in order)
 
     def search(self, op: AppOperation) -> bool:
-        """Search for an order of the most recent operations that also explains a reply. Orders that
-        respect all pipelines are tried first."""
+        """Search for an order of the most recent operations that also explains the reply of `op`.
+
+        Orders that respect all pipelines are tried first. Returns whether an order was found and
+        applied.
+        """
         if self._search_spans(op, pipelined=True):
             return True
         bound = self._keys_linked_by_pipelines(
@@ -112,6 +133,10 @@ class Reordering:
         return bool(bound) and self._search_spans(op, pipelined=False)
 
     def _search_spans(self, op: AppOperation, *, pipelined: bool) -> bool:
+        """Search ever more of the recent spans for an order that explains the reply of `op`.
+
+        With `pipelined`, the search also includes the keys that pipelines link to the keys of `op`.
+        """
         for span_count in SEARCH_DEPTHS:
             if span_count > len(self._state.spans):
                 break
@@ -142,16 +167,20 @@ class Reordering:
             self.bound.append(replace(op, keys=op.keys | others))
 
     def _keys_linked_by_pipelines(self, op: AppOperation, span: UndoSpan) -> frozenset[bytes]:
-        """Return the other keys that pipelines connect with an operation's keys. Their operations
-        may refute the order that explains its reply."""
+        """Return the additional keys that only pipelines link to the keys of `op`.
+
+        The operations on those keys may refute an order that explains the reply of `op`.
+        """
         keys = self._connected_keys(op, span.done, pipelined=True)
         return keys - self._connected_keys(op, span.done, pipelined=False)
 
     def _connected_keys(
         self, op: AppOperation, others: Sequence[AppOperation], *, pipelined: bool
     ) -> frozenset[bytes]:
-        """Return an operation's keys and the keys that recent or pending operations connect with
-        them. `pipelined`: a pipeline connects keys, too."""
+        """Return the keys of `op`, and all keys that recent or in-flight operations link to them.
+
+        With `pipelined`, the keys of one pipeline count as linked too.
+        """
         key_sets = [o.keys for o in others]
         if pipelined:
             key_sets += _writing_pipelines([*others, *self._state.pipelines])
@@ -170,7 +199,10 @@ class Reordering:
     def _reorder_keys(
         self, op: AppOperation, span: UndoSpan, keys: frozenset[bytes], others: list[AppOperation]
     ) -> bool:
-        """Search for an order of a span's operations on some keys, and apply it if there is one."""
+        """Search for a valid order of `op` and `others`, starting from the beginning of `span`.
+
+        If an order exists, it is applied to `keys` in the keyspace, and True is returned.
+        """
         keyspace, model = self._state.keyspace, self._model
         saved = {key: span.saved[key] if key in span.saved else keyspace.copy(key) for key in keys}
         watches = tuple(
@@ -211,8 +243,10 @@ class Reordering:
 
 
 def _writing_pipelines(operations: Sequence[AppOperation]) -> list[frozenset[bytes]]:
-    """Return the keys of each pipeline that uses a written key. In other pipelines, such as those
-    of the final read, the order does not matter."""
+    """Return the keys of each pipeline that uses a key that one of the operations writes.
+
+    In other pipelines, such as those of the final read, the order does not matter.
+    """
     writes = [op for op in operations if not op.is_read]
     written = {key for op in writes for key in op.keys}
     has_flush = any(op.whole for op in writes)

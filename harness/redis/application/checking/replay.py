@@ -1,11 +1,16 @@
 """Replays an application's operations in the order of their replies.
 
-That order respects real time, so the history is linearizable if the model returns the same replies.
-This takes microseconds for each operation, whereas a search keeps every state that it has visited.
-Most replies arrive in the order of execution. Where two do not, an operation in flight is executed
-first, or a short search reorders the last operations on the same keys. A reply that remains
-unexplained is not yet a violation: another order of much earlier operations may explain it (see
-`search`).
+That order respects real time, so the history is linearizable if the model returns the recorded
+replies. A replay takes microseconds for each operation, whereas a search stores every state that it
+has visited.
+
+Most replies arrive in the order of execution. Where a reply does not fit, an operation in flight is
+executed first (`lookahead`), or a short search reorders the last operations on the same keys
+(`reordering`). For example, if `GET x` returns 1 while `SET x 1` is still in flight, the SET is
+executed before the GET and skipped when its own reply arrives.
+
+A reply that remains unexplained is not yet a violation: another order of much earlier operations
+may explain it (see `search`).
 """
 
 from __future__ import annotations
@@ -22,7 +27,9 @@ from harness.redis.application.checking.reordering import Reordering
 from harness.redis.application.checking.replay_state import ReplayState
 from harness.redis.application.checking.unnamed_keys import UnnamedKeyTracker
 
-OPS_PER_SPAN: Final = 16  # operations between two savepoints to which a search can return
+# Executed operations are grouped into spans of this size. Each span begins with a savepoint, from
+# which a search can try another order.
+OPS_PER_SPAN: Final = 16
 MAX_SPANS: Final = 32  # Only this many recent spans of operations can still be reordered.
 # Commands after which it is known whether a key exists.
 SHOWING_EXISTENCE: Final = frozenset(
@@ -35,8 +42,9 @@ class Replay:
     """Replays the operations on one database.
 
     Attributes:
-        unexplained: The operations whose replies it could not explain.
-        listing_reads: A read of a single key for each unexpected entry or omission in a listing.
+        unexplained: The operations whose replies the replay could not explain.
+        listing_reads: A synthetic EXISTS for each key that a listing, such as KEYS, unexpectedly
+            included or omitted.
         miscounts: The DBSIZE operations with a wrong reply.
     """
 
@@ -49,8 +57,16 @@ class Replay:
         may_execute: Callable[[AppOperation], bool] = lambda op: True,
         independent_keys: bool = False,
     ) -> None:
-        """`keyspace`: the initial state. `searches`: whether a short search may look for another
-        order. `may_execute`, `independent_keys`: see `ReplayState`."""
+        """Prepare a replay that starts from the state in `keyspace`.
+
+        Args:
+            model: The model of the server.
+            keyspace: The initial state, which the replay modifies.
+            searches: Whether to run a short search for another order if a reply does not fit.
+            may_execute: Returns whether an operation in flight may still be executed.
+            independent_keys: Whether an operation may overtake its connection's operations on other
+                keys.
+        """
         self.unexplained: list[AppOperation] = []
         self.listing_reads: list[AppOperation] = []
         self.miscounts: list[AppOperation] = []
@@ -59,12 +75,16 @@ class Replay:
         self._lookahead = Lookahead(self._state)
         self._reordering = Reordering(model, self._state)
         self._unnamed = UnnamedKeyTracker(keyspace)
-        # Keys whose existence may depend on the order of writes, with the last write's reply.
+        # The keys whose existence may depend on the order of concurrent writes, each with the
+        # history index of the last such write's reply.
         self._contended: dict[bytes, int] = {}
 
     def run(self, operations: Sequence[AppOperation], until: int = OPEN) -> None:
-        """Replay operations, given in order of invocation. With `until`, stop at that position or
-        at the first unexplained reply."""
+        """Replay operations, given in order of invocation.
+
+        If `until` is passed, the replay stops at that history index or at the first unexplained
+        reply.
+        """
         state = self._state
         state.start(operations)
         self._reordering.start(operations)
@@ -120,6 +140,8 @@ class Replay:
             self.unexplained.append(op)
             reordering.note_unexplained(op)
             state.spans[-1].save(op.keys)
+            # Make the keys unknown, so that one unexplained reply does not cause further
+            # mismatches. The operations up to here can no longer be reordered.
             keyspace.forget(op.keys)
             state.spans[-1].done.append(op)
             self._finalize(state.spans)
@@ -130,8 +152,11 @@ class Replay:
             del state.spans[:-MAX_SPANS]
 
     def _track_contended_keys(self, op: AppOperation, *, in_flight: bool) -> None:
-        """Track the keys whose existence may depend on the order of concurrent writes, until an
-        operation that overlaps no other shows whether they exist."""
+        """Track the keys whose existence may depend on the order of concurrent writes.
+
+        The replay may have chosen the wrong order, so DBSIZE must accept such a key as present or
+        absent. Tracking ends when an operation that overlaps no other shows whether the key exists.
+        """
         for key in op.keys if in_flight or self._contended else ():
             last = self._contended.get(key, -1)
             if not op.is_read and (in_flight or op.call < last):
@@ -154,8 +179,9 @@ class Replay:
             return
         for key, exists in self._state.keyspace.listing_mismatches(*listing.value[:2]):
             if listing.call in self._state.in_flight.get(key, ()):
-                continue  # the read of this key is already among the operations
+                continue  # A synthetic EXISTS for this key and listing is already in flight.
             if exists and self._unnamed.has_scripts_in_flight:
+                # A script in flight may have created the key without declaring it.
                 continue
             read = listing_as_exists_read(listing, key, exists=exists)
             self.listing_reads.append(read)
@@ -169,7 +195,9 @@ class Replay:
         concurrent = [op for op in last if op.ret > listing.call]
         if self._unnamed.has_scripts_in_flight or (
             last and len(concurrent) == len(last)
-        ):  # operations older than the retained spans may be concurrent too
+            # Accept any count if unknown keys may be changing: a script is in flight, or even the
+            # operations before the retained spans may overlap the DBSIZE.
+        ):
             return True
         if self._state.flushes or any(op.whole for op in concurrent):
             return True

@@ -10,6 +10,8 @@ from harness.redis.application.checking.model import Keyspace
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.pipelines import Pipelines
 
+# A replay may re-execute MIN_REEXECUTIONS operations, plus REEXECUTIONS_PER_OP for each of its
+# operations. This keeps its cost linear in the length of the history.
 MIN_REEXECUTIONS: Final = 50_000
 REEXECUTIONS_PER_OP: Final = 5
 
@@ -19,11 +21,12 @@ class ReplayState:
 
     Attributes:
         operations: All operations of the replay, in order of invocation.
-        in_flight: The operations in flight, by key and call.
-        flushes: The flushes in flight, by call.
+        in_flight: The operations in flight, by key and invocation index.
+        flushes: The FLUSHALL and FLUSHDB operations in flight, by invocation index.
         pipelines: The operations in flight, by connection.
-        early: The calls of the operations that were executed before their reply arrived.
-        spans: The most recently executed operations, which can still be reordered.
+        early: The invocation indexes of the operations that were executed before their reply
+            arrived.
+        spans: The most recently executed operations, in batches that can still be reordered.
         reexecutions_left: The remaining budget for executing operations more than once.
     """
 
@@ -34,11 +37,13 @@ class ReplayState:
         *,
         independent_keys: bool,
     ) -> None:
-        """
+        """Create the state of a replay that has not started yet.
+
         Args:
-            keyspace: The initial state.
+            keyspace: The initial contents of the database.
             may_execute: Returns whether an operation in flight may still be executed.
-            independent_keys: An operation may overtake its connection's operations on other keys.
+            independent_keys: Whether an operation may overtake its connection's operations on other
+                keys.
         """
         self.keyspace = keyspace
         self.may_execute = may_execute
@@ -57,14 +62,14 @@ class ReplayState:
         self.reexecutions_left = MIN_REEXECUTIONS + REEXECUTIONS_PER_OP * len(operations)
 
     def begin(self, op: AppOperation) -> None:
-        """Note that an operation was sent."""
+        """Register an operation as in flight, because its request was sent."""
         self.pipelines.begin(op)
         if op.whole:
             self.flushes[op.call] = op
         self.mark_in_flight(op)
 
     def end(self, op: AppOperation) -> None:
-        """Note that an operation's reply arrived."""
+        """Remove an operation from those in flight, because its reply arrived."""
         self.pipelines.end(op)
         self.flushes.pop(op.call, None)
         self.clear_in_flight(op)
@@ -81,7 +86,8 @@ class ReplayState:
                 del self.in_flight[key]
 
     def add_unnamed_keys(self, op: AppOperation) -> None:
-        """Add to an executed operation the keys that its scripts used without naming them."""
+        """Extend the keys of an executed operation with the undeclared keys that its scripts
+        used."""
         used = self.keyspace.used
         for key in used.keys() - op.keys:
             self.spans[-1].saved.setdefault(key, used[key])

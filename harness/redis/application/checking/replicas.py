@@ -1,11 +1,11 @@
 """The check `replica-values`: replicas return only values that the application wrote.
 
 A replica may lag without limit, and after a failover it may have writes that the new primary never
-had. So its reads are not ordered with the other operations. But it can only return a value that the
-application had sent to that key before, in a command that was not refused.
+had. So replica reads are not ordered with the other operations. But a replica can only return a
+value that the application had sent to that key before, in a command that was not refused.
 
-The check does not search for the primary's state that a read shows. Concurrent and lost writes
-allow too many states, and a wrong guess would be a false positive.
+The check does not try to match each read with a past state of the primary. Concurrent and lost
+writes allow too many states, and a wrong guess would be a false positive.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ NEVER_WRITTEN: Final = TYPES["application-value-never-written"]
 
 
 class _WrittenValues:
-    """The position in the history from which a key may hold each value. Databases are not
-    distinguished, because keys can move between them."""
+    """Records the history index from which each key may hold each value.
+
+    Databases are not distinguished, because keys can move between them.
+    """
 
     def __init__(self, recorded: Recorded, model: ServerModel) -> None:
         self._values: dict[tuple[bytes | None, str], int] = {}
@@ -36,6 +38,7 @@ class _WrittenValues:
         # keys.
         self._anything: dict[bytes | None, int] = {}
         if not all(event.what.empty for event in recorded.events.of(TrafficSeen)):
+            # The servers had data before the run, so any key may hold any value from the start.
             self._anything[None] = 0
         for p in recorded.pairs:
             if p.type == "fail" or p.invoke.f == "read":
@@ -47,10 +50,11 @@ class _WrittenValues:
                     self._values.setdefault((key, value), p.invoke.index)
 
     def is_unknown(self, key: bytes, position: int) -> bool:
-        """Return whether a key may have held anything before a position."""
+        """Return whether a key may have held an arbitrary value before a history index."""
         return min(self._anything.get(key, OPEN), self._anything.get(None, OPEN)) < position
 
     def has(self, key: bytes, value: str, position: int) -> bool:
+        """Return whether a write of `value` to `key` was invoked before a history index."""
         return self._values.get((key, value), OPEN) < position
 
 

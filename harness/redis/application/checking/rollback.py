@@ -1,10 +1,15 @@
 """Finds the earlier state to which a group of keys was rolled back, and the writes that were lost.
 
-With asynchronous replication, a new primary has the writes up to some point, the *cut*, and none
-after it. The latest cut that explains the later replies is chosen, so that no write is reported as
-lost that may have survived. If a further reply refutes that cut, the search resumes from there.
+With asynchronous replication, a new primary has the writes up to some point, the *cut* or rollback
+point, and none after it. The latest cut that explains the later replies is chosen, so that no write
+is reported as lost that may have survived. If a further reply refutes that cut, the search resumes
+with the next candidate.
 
-Unlike `failovers`, this needs no knowledge of the primaries, so it also covers restarts.
+For example, `SET x 1`, `SET x 2`, `SET x 1` and `SET x 3` are acknowledged in turn, and `GET x`
+then returns 1. The cuts after the first and the third write both explain the read. The later cut is
+chosen, so only `SET x 3` is reported as lost.
+
+Unlike `failovers`, this module needs no knowledge of the primaries, so it also covers restarts.
 """
 
 from __future__ import annotations
@@ -18,23 +23,27 @@ from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 
-MAX_SURVIVORS: Final = 2  # concurrent writes after a cut that may have survived
-SURVIVOR_WINDOW: Final = 16  # writes after a cut among which survivors are sought
+# Concurrent writes may have been executed in another order than the assumed one, so a write after a
+# rollback point may have survived. At most this many such survivors are tried.
+MAX_SURVIVORS: Final = 2
+SURVIVOR_WINDOW: Final = 16  # Survivors are sought among this many writes after a rollback point.
 MAX_CUTS_WITH_SURVIVORS: Final = 1_000
 # The model steps spent on one rollback point before falling back on a full search.
 MAX_STEPS_PER_CUT: Final = 40
+# The maximum number of full searches for one rollback.
 MAX_SEARCHES: Final = 20
 MAX_STEPS: Final = 20_000  # The budget of model steps for all candidate rollback points together.
 
-Explains = Callable[[Any, Iterable[AppOperation]], bool]  # whether operations can follow a state
+# Tests whether operations have a valid order that begins in a given model state.
+Explains = Callable[[Any, Iterable[AppOperation]], bool]
 
 
 class _RollbackPoint(NamedTuple):
-    """A candidate for the writes that survived.
+    """A candidate for the set of writes that survived a rollback.
 
     Attributes:
-        prefix: The number of surviving writes at the beginning.
-        survivors: Later writes that survived too, as they may have been executed earlier.
+        prefix: The number of writes that survived, counted from the first write.
+        survivors: Later writes that survived too, because they may have been executed earlier.
         with_unanswered: Whether unanswered operations may have been executed after the rollback.
     """
 
@@ -44,17 +53,23 @@ class _RollbackPoint(NamedTuple):
 
 
 class Rollback:
-    """The search for one rollback, and its result so far.
+    """A resumable search for the point to which a group of keys was rolled back.
 
     Attributes:
-        before: The state just before the rollback.
-        state: The state after it.
-        lost: The writes that it undid.
-        retained: The writes that survived it.
+        before: The model state just before the rollback.
+        state: The model state after the rollback.
+        lost: The writes that the rollback undid.
+        retained: The writes that survived the rollback.
     """
 
     def __init__(self, model: ServerModel, writes: Sequence[AppOperation], state: Any) -> None:
-        """`writes`: those that were executed from `state` until the rollback, in order."""
+        """Compute the state after each write, because each is a candidate for the rollback point.
+
+        Args:
+            model: The model of the server.
+            writes: The writes that were executed before the rollback, in order.
+            state: The model state before the first write.
+        """
         self.state: Any = None
         self.lost: list[AppOperation] = []
         self.retained: list[AppOperation] = []
@@ -63,7 +78,8 @@ class Rollback:
         self._states = [state]
         for op in writes:
             self._states.append(self._step(self._states[-1], op.f, op.value, op.known))
-            # Without the reads, the model lacks a value that this write depends on.
+            # The reads were omitted, so the model may lack a value that this write depends on. No
+            # rollback point is tried in that case.
             if self._states[-1] is INCONSISTENT:
                 self._writes = ()
                 break
@@ -71,7 +87,8 @@ class Rollback:
         self._refuted: set[Any] = set()  # states that the later operations cannot follow
         self._indexes = {id(op): i for i, op in enumerate(self._writes)}
         self.before = self._states[-1]
-        # Unknown keys before a flush would explain every reply, so such a cut proves nothing.
+        # If keys were unknown before a flush, a rollback to that state would explain any reply.
+        # Such a rollback proves nothing, so it is excluded.
         earliest = 1 + max(
             (i for i, op in enumerate(self._writes) if op.whole and model.is_open(self._states[i])),
             default=-1,
@@ -88,14 +105,14 @@ class Rollback:
         until: int,
         search: Explains,
     ) -> bool:
-        """Find the latest cut that explains the replies up to `until`; return whether there is one.
+        """Find the latest rollback point that explains the replies; return whether there is one.
 
         Args:
-            later: The operations after the rollback, including those in flight at `until` and
-                those of earlier calls of this method.
+            later: The operations after the rollback, including those in flight at `until` and those
+                passed to earlier calls of this method.
             unanswered: The operations that may have been executed before or after the rollback.
-            until: A position in the history.
-            search: The full search.
+            until: The history index of the last reply that must be explained.
+            search: A full search, for rollback points that the quick test cannot decide.
         """
         completed = [op for op in later if op.ret <= until]
         in_flight = [op for op in later if op.ret > until]
@@ -128,8 +145,12 @@ class Rollback:
     def _can_follow(
         self, state: Any, required: Sequence[AppOperation], optional: Sequence[AppOperation]
     ) -> bool:
-        """Return whether operations can follow a state, within the steps for one cut. Most cuts
-        fail at the first operation, and a full search for each would take minutes."""
+        """Return whether a small depth-first search finds a valid order that begins in `state`.
+
+        The order must contain all `required` operations, and may contain `optional` operations.
+        Most rollback points fail at the first operation, and a full search for each would take
+        minutes.
+        """
         if not required:
             return True
         end = min(op.ret for op in required)
