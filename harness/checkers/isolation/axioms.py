@@ -132,8 +132,7 @@ class AxiomChecker:
                         yield VisibleVersion(read, writer)
 
     def _in_lists(self, *, later_only: bool) -> Iterator[VisibleVersion]:
-        """Yield the writes that are visible to a reader because their transaction appended to a
-        list that the reader read.
+        """Yield the writes that are visible because their transaction appended to a read list.
 
         Args:
             later_only: A writer is visible only to the reads that follow the read of the list.

@@ -344,8 +344,7 @@ class Levels:
 
     @cached_property
     def _suspects(self) -> tuple[Sequence[int], _core.Transactions] | None:
-        """A few transactions that contain an anomaly, as (their indices, their excerpt), or
-        None."""
+        """A few transactions with an anomaly, as (their indices, their excerpt), or None."""
         found = [] if self._serial_levels else self._core.suspects()
         return (found, self._core.excerpt(found)) if found else None
 
@@ -469,8 +468,7 @@ class Levels:
         return _core.Transactions(transactions, False, self._timed, None, freeze)
 
     def _small_violation(self, level: str, found: list[int]) -> Sequence[int]:
-        """Shrink the violating transactions `found`, and add the readers that reveal list
-        orders."""
+        """Shrink the violation `found`, and add the readers that reveal its lists' orders."""
         if len(found) > 2:
             definition = LEVELS[level]
             pair = self._core.pair(definition.kinds | RW, definition.snapshots or definition.weak)
