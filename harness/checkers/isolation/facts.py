@@ -226,8 +226,7 @@ class Facts:
                 yield step, fact._replace(because=path)
 
     def _derive_ww(self, graph: _Graph) -> Iterator[Fact]:
-        """Yield ww facts: a write that precedes a reader also precedes the version that was
-        read."""
+        """Yield ww facts: a write that precedes a reader also precedes the version read."""
         paths: dict[int, dict[int, Path]] = {}
         for _, fact, source in self._unproven:
             if fact.after not in paths:

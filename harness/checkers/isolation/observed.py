@@ -565,8 +565,7 @@ class _ReadAnalyzer:
         return self._observed.recorded(value, key, of_list=key in self._lists)
 
     def _is_written(self, key: Hashable, value: Any) -> bool:
-        """Return whether another transaction's write explains a value; if not, report an
-        anomaly."""
+        """Return whether another transaction wrote a value. If not, report an anomaly."""
         writer, _ = self._live_writes.get((key, value), (None, False))
         if writer == self._number:
             self._report("future-read", key, (value,))
