@@ -196,8 +196,7 @@ def _keys_found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
 
 
 def _keys_missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences.MissedKey]:
-    """Yield each key that a read or select of `t` did not return, although another transaction
-    wrote a matching value."""
+    """Yield each key that `t` failed to find, although another transaction wrote a match."""
     own: set[Hashable] = set()
     for kind, key, value in t.steps if t.known else ():
         if kind == "w":
