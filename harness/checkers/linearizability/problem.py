@@ -87,8 +87,7 @@ class Keys:
         return None
 
     def contents(self, model: Container) -> tuple[Any, Any]:
-        """Return two arrays for a container model: each row's INSERT or REMOVE, and its value
-        number."""
+        """Return two arrays for a container: each row's INSERT or REMOVE, and its value id."""
         all_rows = [e for entries in self.entries for e in entries]
         kinds = array("i", [model.container_roles[e.f] for e in all_rows])
         values = array("i")

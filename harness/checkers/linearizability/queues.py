@@ -146,8 +146,7 @@ class _OrderFinder:
 
 
 def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
-    """Return whether an order includes all completed operations, respects real time, and is legal
-    for a queue."""
+    """Return whether an order is complete, respects real time, and is legal for a queue."""
     if sum(e.ret != OPEN for e in order) != sum(e.ret != OPEN and e.known for e in entries):
         return False
     queue: deque[Hashable] = deque()
