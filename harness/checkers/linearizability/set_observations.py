@@ -141,8 +141,7 @@ class SetObservations:
                 lifetime.begins = max(lifetime.begins, e.call)
 
     def seen(self) -> list[tuple[Entry, Hashable]]:
-        """Return (operation, element) for each time that an operation observed an element
-        present."""
+        """Return (operation, element) for each observation of an element as present."""
         seen = [(e, element) for e, element, inside in self.queries
                 if inside and element is not SIZE]  # fmt: skip
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]

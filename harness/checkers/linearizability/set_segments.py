@@ -156,8 +156,7 @@ class _SegmentSearch:
         return self._entry(pending & -pending).ret
 
     def _next_changes(self, state: _State) -> Iterator[_Change]:
-        """Yield the possible next changes. Changes that help the earliest pending query go
-        first."""
+        """Yield the possible next changes, first those that help the earliest pending query."""
         if state.done == self._all:
             return
         due, pending = self._earliest_pending_completion(state.done), self._all & ~state.done

@@ -251,8 +251,7 @@ class _Shrinker:
             self.core_cost = outcome.configurations
 
     def slice(self, entries: Sequence[Entry], stuck: int) -> bool:
-        """Try the operations that entry `stuck` depends on as the core, first without other
-        reads."""
+        """Try the dependencies of entry `stuck` as the core, at first without other reads."""
         last, model = entries[stuck], cast(ReportsAccessedKeys, self.model)
         truncated = self._truncate([e for e in entries if e.call < last.ret], last.ret)
         return self.try_candidate(
@@ -331,8 +330,7 @@ class _Shrinker:
         return Core(core, self.initial, not self.exhausted and not self.undecided)
 
     def _shrink(self) -> None:
-        """Apply shrinking steps until none succeeds, first with cheap checks, then with full
-        checks."""
+        """Shrink until no step succeeds, first with cheap checks and then with full checks."""
         if self.initial is None and self._subsets is None:
             self.prepare()
         # Measure the cost of refuting the core, from which the limit of the cheap checks is

@@ -250,8 +250,7 @@ def _first_match(first: int, lifetime: Sequence[int], *, present: bool) -> int:
 
 
 def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
-    """Return whether an order includes all completed operations, respects real time, and is legal
-    for a set."""
+    """Return whether an order is complete, respects real time, and is legal for a set."""
     if sum(e.ret != OPEN for e in order) != sum(e.ret != OPEN for e in entries):
         return False
     members: set[Any] = set()
