@@ -214,8 +214,7 @@ def command(
         print_csv(None)
     judging = _BatchChecker(reading, report, explain=explain, several=len(paths) > 1)
     alone, report_path = len(paths) == 1 and form is None, None
-    # All files share one progress line, because under a memory limit it may be impossible to start
-    # another thread for each file.
+    # All files share one progress line, because a memory limit may prevent starting more threads.
     with LiveLine() as live:
         for number, path in enumerate(paths, 1):
             live(f"checking {number} of {len(paths)}: {path}" if paths[1:] else f"checking {path}")

@@ -204,8 +204,7 @@ class NodeReadValues:
 
 
 def _order_conflicts(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]]]:
-    """Yield (read, longest read of its key, two values) where the two reads order the values
-    differently.
+    """Yield (read, longest read of its key, two values that they order differently).
 
     The order must agree across failovers too: one primary executes an append, once, after the
     values that it has by then. Other nodes copy that order or lack one of the two values.
