@@ -45,6 +45,7 @@ sys.exit(7)
 
 
 def program(folder: Path, *arguments: str, **variables: str) -> Program:
+    """Return a program that starts a child process. Calls of its guard are logged in `guarded`."""
     (folder / "app.py").write_text(STARTS_ANOTHER)
 
     async def guard(pid: int, on: bool) -> None:
@@ -56,6 +57,7 @@ def program(folder: Path, *arguments: str, **variables: str) -> Program:
 
 
 def is_there(pid: int) -> bool:
+    """Return whether the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
     except OSError:
@@ -167,7 +169,7 @@ def test_a_log_never_has_the_password_while_the_program_runs(tmp_path: Path) -> 
         return seen
 
     seen = asyncio.run(main())
-    assert "begun\n" in seen, "lines are there at once"
+    assert "begun\n" in seen, "complete lines must be logged immediately"
     assert not [text for text in seen if "s3c" in text]
     assert log.read_text() == f"begun\nat (redacted)\n{'x' * 500}(redacted)\n"
 
@@ -179,7 +181,7 @@ def test_a_command_that_can_not_run_is_refused_before_anything_starts(command: s
 
 
 class OneDatabase:
-    """Servers of which one is the primary, as far as variables are made of them."""
+    """Stub of both a target and its environment, with just the members that `variables` reads."""
 
     features = Features()
     trusted = None

@@ -1,4 +1,4 @@
-"""Clients in several processes make one history, which is judged as any other."""
+"""Clients in several processes produce one history, which is checked like any other history."""
 
 from __future__ import annotations
 

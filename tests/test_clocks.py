@@ -34,7 +34,7 @@ r.get("k")
         ([(0, 1), (-1, 2), (-100, 50)], (-1, 2)),  # a slow reply adds no information
         ([(0, 1), (300, 301)], (0, 301)),  # the clock was set forward
         ([(0, 1), (50, 90), (1, 2)], (0, 90)),  # even a slow reply reveals a clock jump
-        ([(0, 100), (-5, 99)], (-5, 100)),  # a network far away
+        ([(0, 100), (-5, 99)], (-5, 100)),  # a high-latency network
     ],
 )
 def test_clock_error_bounds_cover_all_samples(

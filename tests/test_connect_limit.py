@@ -1,4 +1,4 @@
-"""Many clients connect a few at a time."""
+"""The limit on the number of clients that connect to a node at the same time."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.test_runs import run
 
 
 class ConcurrentConnectCounter:
-    """Counts how many connect at the same time."""
+    """A fake node that records the peak number of concurrent connection attempts."""
 
     now = most = done = 0
 
@@ -62,8 +62,10 @@ def test_timed_out_waiter_does_not_connect_or_block_others() -> None:
 
 @pytest.mark.real
 def test_clients_are_connected_when_their_time_begins(nothing_left: Path) -> None:
-    """Connecting 200 clients takes this harness a second; at once, those of little patience gave
-    up."""
+    """Connecting 200 clients takes a second, which is longer than their timeout.
+
+    If all clients connected at once when the workload starts, some would time out.
+    """
     _, made = run(
         nothing_left,
         target="tests.extensions.delayed_replies:SlowToConnect",

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.real
 
 
 def retry_until_success(call: Callable[[], Any]) -> Any:
-    """Return what a call returns, as soon as it raises nothing."""
+    """Retry `call` on Redis and socket errors for up to 60 s, and return its result."""
     deadline = time.monotonic() + 60
     while True:
         try:
@@ -51,7 +51,10 @@ def sentinel_client(database: Database) -> Any:
 def test_a_client_that_finds_the_nodes_survives_the_kill_of_a_primary(
     tmp_path: Path, spec: Spec, client_of: Callable[[Database], Any]
 ) -> None:
-    """The addresses that servers announce reset every connection of a client."""
+    """These clients connect to the addresses that the servers announce.
+
+    Connections to those addresses must be served, not reset.
+    """
     with Database(spec, tmp_path) as database:
         client = client_of(database)
         assert client.set("a", 1)

@@ -24,7 +24,7 @@ from tests.support.fault_plans import plan_file
 
 ROOT = Path(__file__).parents[1]
 EXAMPLE = ROOT / "tests" / "extensions" / "paxos.py"
-# Runs one command line for each argument, in a process that cannot import anything of Redis.
+# A script that runs each argument as a harness command line, with all Redis imports blocked.
 WITHOUT_REDIS = """
 import shlex, sys
 sys.modules.update(dict.fromkeys(["redis", "hiredis", "harness.redis"]))
@@ -39,6 +39,7 @@ NOT_CHECKED = (
 
 
 def run_without_redis(folder: Path, **runs: str) -> dict[str, harness.Run]:
+    """Run the Paxos example once per keyword (name=flags), and return the runs by name."""
     lines = [
         f"run --target paxos:Paxos --seed 1 --results '{folder / name}' {flags}"
         for name, flags in runs.items()
@@ -126,7 +127,7 @@ def test_example_store_is_short_and_uses_only_documented_names() -> None:
     assert used <= set(re.findall(r"\w+", inline_code))
 
 
-# --- the defaults
+# --- Default behaviour of the `Database` base class
 
 
 class Listening(harness.Database):
@@ -142,7 +143,12 @@ class Listening(harness.Database):
 
 
 class ElectingDatabase(Listening):
-    """`elected`: what `leaders` returns or raises; None if it hangs."""
+    """A database whose leaders are set by the test.
+
+    Attributes:
+        elected: The value that `leaders` returns, or the exception that it raises. None makes
+            `leaders` hang.
+    """
 
     elected: Any = ["n2"]
 
@@ -153,6 +159,7 @@ class ElectingDatabase(Listening):
 
 
 def simulate(kind: type, folder: Path, steps: Callable[[Any], Awaitable[None]]) -> None:
+    """Create a simulated database of class `kind`, and run the coroutine `steps` on it."""
     env = SimulatedEnvironment(harness.EnvironmentOptions(nodes=3, run_dir=folder))
     database = kind(env, harness.TargetOptions())
     assert database.topology().primaries == []

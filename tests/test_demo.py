@@ -1,4 +1,4 @@
-"""The demo, with its scripts on simulated servers."""
+"""The `demo` command, with its scripted scenarios run on simulated servers."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ A replica falls behind
   MemoryDB replica  converged         One read was stale, the next was current.
 page    results/demo.html
 """
-# The labels that are invisible, or wider than the box or panel that they belong to.
+# JavaScript that lists the SVG labels that are invisible or overflow their box or panel.
 MISPLACED = """[...document.querySelectorAll("svg.demo text")].filter(text => {
   const own = text.getBoundingClientRect();
   const box = text.parentElement.querySelector("rect").getBoundingClientRect();
@@ -104,7 +104,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
 
 
 def test_the_picture_of_the_readme_is_current(outcomes: list[Outcome]) -> None:
-    """The picture is drawn from real servers, so this also compares those with the simulation."""
+    """The committed picture comes from real servers, so the simulation must match them too."""
     drawn = drawing.standalone_svg(panels_of(outcomes[:2]))
     assert drawn == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
     assert ElementTree.fromstring(drawn).get("width") == "830"

@@ -1,4 +1,4 @@
-"""Workloads that are played through drivers: those of the harness, and programs of the user's."""
+"""Workloads that run through a client library, using built-in or user-supplied driver programs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ from tests.support.external_servers import send_command
 from tests.support.live import redis_server
 
 CARELESS = shlex.join([sys.executable, str(Path(__file__).parent / "drivers" / "careless.py")])
-# A package of npm that remembers what it is told, as far as the driver's program uses it.
+# A fake ioredis package that echoes its URL and each command. It has only the methods that the
+# driver program calls.
 FAKE = """
 exports.Redis = class {
   constructor(url) { this.url = url; }
@@ -104,7 +105,7 @@ def test_driver_output_hides_the_password_and_driver_exits_on_eof(tmp_path: Path
             listening = asyncio.create_task(driver.listen())
             answer = await driver.call(1, ["GET", "k"])
             listening.cancel()
-        assert process.returncode == 0, "it was not killed"
+        assert process.returncode == 0, "the driver must exit on EOF, without being killed"
         return answer
 
     answer = asyncio.run(main())
@@ -128,7 +129,7 @@ def test_callers_find_the_next_primary(nothing_left: Path) -> None:
     results = play(nothing_left, "redis-py", target="sentinel", plan=Plan(faults=(kill,)))
     evidence = results.claims["callers"].evidence
     assert evidence["never"] == []
-    assert 1 < evidence["longest_s"] < 8, "the servers failed over before the old one was back"
+    assert 1 < evidence["longest_s"] < 8, "calls must resume before the old primary restarts"
 
 
 @pytest.mark.real
@@ -147,7 +148,7 @@ def test_a_program_that_is_no_driver_is_refused(program: str, why: str, nothing_
 
 
 def talk(driver: str, folder: Path, *lines: dict, **variables: str) -> tuple[list[dict], str]:
-    """Return what a built-in driver answers to lines, and its errors."""
+    """Send JSON lines to a built-in driver program, and return its replies and its stderr."""
     require(shutil.which(BUILT_IN[driver][0]), f"no {BUILT_IN[driver][0]} on PATH")
     env = {name: text for name, text in os.environ.items() if not name.startswith("REDIS_")}
     done = subprocess.run(

@@ -1,5 +1,8 @@
-"""Extensions in one file each, without changes elsewhere: an environment, a fault, a search, a
-report, a target of two shards, a log, an engine, a listener, a phase."""
+"""Each extension in `tests/extensions` works as a single file, without changes to the harness.
+
+The extensions are an environment, a fault, a search for a smaller plan, a report format, a
+two-shard target, a transaction log, an engine, an event listener and a run phase.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,8 @@ def command(results: Path, *words: str) -> int:
                         "--results", str(results), *words])  # fmt: skip
 
 
-# Servers are written to be killed: when their tasks are cancelled, they close nothing.
+# The servers expect to be killed, so they do not close their sockets when their tasks are
+# cancelled. The resulting warnings are ignored.
 @pytest.mark.real
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -166,8 +170,10 @@ def nodes_by_shard(run: Run) -> dict[str, set[str]]:
 
 
 def test_two_shards_in_the_simulation(tmp_path: Path) -> None:
-    """Operations go to the shard of their keys, and to its new primary after a failover of that
-    shard alone; a victim's role names the shard."""
+    """Operations follow the shard of their key, also after a failover of that shard alone.
+
+    A fault selects its victim by a role that includes the shard, such as `replica 1 of s2`.
+    """
     plan = tmp_path / "plan.json"
     plan.write_text(
         '[{"at_s": 1, "fault": "failover", "arguments": {"to": "replica 1 of s2"}, "until_s": 2},'

@@ -76,7 +76,7 @@ def test_stagger_keeps_a_rate_on_average() -> None:
                                limit=50_000))  # fmt: skip
     assert 9_000 < len(ops) < 11_000
     gaps = [b.time - a.time for a, b in itertools.pairwise(ops)]
-    assert len(set(gaps)) > 100, "the gaps are drawn"
+    assert len(set(gaps)) > 100, "the gaps must be random"
 
 
 def test_stagger_catches_up_after_a_stall_but_no_more_than_a_second() -> None:
@@ -123,8 +123,10 @@ def test_mix_waits_for_a_slow_part_and_stays_even() -> None:
 
 
 def test_a_mix_skips_parts_that_are_for_other_workers() -> None:
-    """A regression test, found by Hypothesis with mix(On(1, …), AnyOf(…, On(~1, …))): two workers
-    could each wait forever for a part that is for the other."""
+    """Otherwise two workers could each wait forever for a generator reserved for the other.
+
+    Hypothesis found this deadlock with mix(On(1, …), AnyOf(…, On(~1, …))).
+    """
     for seed in range(20):
         parts = On(0b01, Limit(forever("a"), 5)), On(0b10, Limit(forever("b"), 5))
         ops = invocations(simulate(mix(*parts), workers=2, seed=seed))
