@@ -1,4 +1,4 @@
-"""CLIENT: the connections of clients."""
+"""The CLIENT subcommands that list, name, pause, unblock and close client connections."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ add_container(COMMANDS, "CLIENT")
 
 
 def is_name(word: bytes) -> bool:
-    """Return whether a name is valid in a line of CLIENT LIST."""
+    """Return whether a name has only printable ASCII and no spaces, as CLIENT LIST needs."""
     return all(33 <= byte <= 126 for byte in word)
 
 
@@ -103,8 +103,11 @@ def _list(node: Node, session: Connection, command: Command) -> None:
 
 
 def _type_filter(word: bytes) -> Filter:
-    """Return the filter of a TYPE. Raises `Error`. Nodes don't connect to each other, so there are
-    no connections of type `master` or `replica`."""
+    """Return a filter that selects the connections of a client type.
+
+    Raises `Error` for an unknown type. Nodes do not connect to each other, so the types `master`
+    and `replica` select nothing.
+    """
     wanted = word.lower()
     if wanted not in _TYPES:
         raise Error(f"ERR Unknown client type '{word.decode('latin-1')}'")
@@ -112,6 +115,12 @@ def _type_filter(word: bytes) -> Filter:
 
 
 def _client_list_line(node: Node, session: Connection, executing: Command) -> str:
+    """Return the line of CLIENT LIST that describes a connection.
+
+    Args:
+        executing: The connection's running command, or (). Except in Valkey 8 and later, its size
+            counts towards the query buffer (`qbuf`).
+    """
     in_buffer = executing and not node.settings.version.since(valkey=(8, 0))
     # Not `session.blocked`, which also covers postponed commands that have not started.
     flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.is_blocked(
@@ -129,6 +138,7 @@ def _client_list_line(node: Node, session: Connection, executing: Command) -> st
 def _kill(node: Node, session: Connection, command: Command) -> None:
     """<ip:port> | (ID|ADDR|LADDR|MAXAGE|TYPE|USER|SKIPME) <value> ...: close connections."""
     words = command[2:]
+    # The old form, `CLIENT KILL ip:port`, replies OK or an error instead of a count.
     old_form = len(words) == 1
     try:
         filters, skips_me = (
@@ -154,7 +164,10 @@ def _address_filter(word: bytes, end: str = "peername") -> Filter:
 
 
 def _filters(node: Node, words: Command) -> tuple[list[Filter], bool]:
-    """Return the filters, and whether to skip the calling connection. Raises `Error`."""
+    """Return the filters of CLIENT KILL, and whether SKIPME spares the calling connection.
+
+    Raises `Error` for invalid arguments.
+    """
     filters: list[Filter] = []
     skips_me = True
     if len(words) % 2:
@@ -169,6 +182,7 @@ def _filters(node: Node, words: Command) -> tuple[list[Filter], bool]:
             case b"LADDR":
                 filters.append(_address_filter(value, "sockname"))
             case b"MAXAGE" if node.settings.version.since((7, 4), (8, 0)):
+                # Parsed twice, because a non-integer and a non-positive age have different errors.
                 integer(value, "ERR maxage is not an integer or out of range")
                 before = asyncio.get_running_loop().time() - _positive(value, "maxage")
                 filters.append(lambda each, before=before: each.since <= before)  # type: ignore[misc]

@@ -1,4 +1,4 @@
-"""CLUSTER: the topology, as cluster clients query it."""
+"""The CLUSTER subcommands that report the topology and the keys of a slot."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ def node_id(name: str) -> bytes:
 def subcommand(
     table: Commands, name: str
 ) -> Callable[[Callable[[Node], Any]], Callable[[Node], Any]]:
-    """Register a subcommand without arguments, by the function that returns its reply."""
+    """Return a decorator that registers a CLUSTER subcommand without arguments.
+
+    The decorated function takes the node and returns the reply.
+    """
 
     def register(reply_of: Callable[[Node], Any]) -> Callable[[Node], Any]:
         @table.command(f"CLUSTER|{name}", 2, _FLAGS)
@@ -76,7 +79,7 @@ def _reply_of_keys(
     reply_of: Callable[[Iterator[bytes]], Any],
     no_slot: str = "ERR Invalid slot",
 ) -> None:
-    """Reply with a function of the keys of a slot, once all keys are committed."""
+    """Reply with `build_reply(keys in the slot)` once all pending writes are committed."""
     if not node.serving:
         session.reply(Error("CLUSTERDOWN The cluster is down"))
         return
@@ -87,6 +90,7 @@ def _reply_of_keys(
         reply = reply_of(key for key in node.engine.keys if slot_of(key) == slot)
     except Error as e:
         reply = e
+    # The reply may reveal any uncommitted write, so it is parked until the latest commits.
     session.reply(reply, node.shard.tracker.last)
 
 
@@ -223,7 +227,7 @@ def _forget(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("CLUSTER|RESET", -2, "admin noscript stale")
 def _reset(node: Node, session: Connection, command: Command) -> None:
-    """Return an error: the log says what a node has."""
+    """Return an error: a node's state is determined by the transaction log."""
     session.reply(Error("ERR CLUSTER RESET can't be called: the log says what a node has"))
 
 

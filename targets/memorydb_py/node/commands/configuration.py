@@ -20,7 +20,8 @@ COMMANDS: Commands = Commands()
 
 LIMITS, EVENTS = "client-output-buffer-limit", "notify-keyspace-events"
 _FLAGS = "admin noscript loading stale"
-# The lease and the backoff are not among them: all nodes of a shard have to agree on them.
+# The parameters that CONFIG SET can change. The lease and backoff durations are excluded, because
+# all nodes of a shard must agree on them.
 CHANGEABLE = (
     "max-waiting", "max-record-bytes", "requirepass", LIMITS, EVENTS, "busy-reply-threshold",
     "script-limit-ms", "slowlog-log-slower-than", "slowlog-max-len", "latency-monitor-threshold",
@@ -48,6 +49,7 @@ add_container(COMMANDS, "CONFIG")
 
 
 def _texts(fields: Mapping[str, object]) -> dict[str, str]:
+    """Convert Python fields to CONFIG parameters: hyphenated names and string values."""
     return {name.replace("_", "-"): str(value) for name, value in fields.items()}
 
 
@@ -80,6 +82,7 @@ def _set(node: Node, session: Connection, command: Command) -> bytes:
     if len(command) % 2:
         raise BadSyntax
     changes = _changes(node, command[2:])
+    # Validate all changes before applying any, so that a failed CONFIG SET has no effect.
     settings, encodings = _settings(node.settings, changes), _encodings(node.encodings, changes)
     if settings.requirepass != node.settings.requirepass:
         node.guard.users.set_default_password(settings.requirepass)
@@ -102,6 +105,7 @@ def _changes(node: Node, words: Command) -> dict[str, str]:
         if name in changes:
             raise _failed(given, "duplicate parameter")
         free = name in CHANGEABLE or name in WITHOUT_EFFECT
+        # An immutable parameter may be set to the value that it already has.
         if not free and name.replace("-", "_") not in Encodings._fields and text != now[name]:
             raise _failed(given, "can't set immutable config")
         changes[name] = text
@@ -116,7 +120,7 @@ def _settings(before: Settings, changes: Mapping[str, str]) -> Settings:
                 Settings.parse({name: text})
             except ValueError as e:
                 raise _failed(name, str(e)) from e
-            # Classes of clients that are not named keep their limits.
+            # Client classes that the new value omits keep their output buffer limits.
             given[name] = (
                 text if name != LIMITS else format_output_limits(output_limits(text, given[name]))
             )
@@ -129,6 +133,7 @@ def _encodings(before: Encodings, changes: Mapping[str, str]) -> Encodings:
         if (field := name.replace("-", "_")) in Encodings._fields:
             wrong = str(_failed(name, "argument couldn't be parsed into an integer"))
             given[field] = integer(text.encode(errors="surrogateescape"), wrong)
+            # A negative list-max-listpack-size selects a limit in bytes, as in Redis.
             if given[field] < 0 and not name.startswith("list"):
                 raise _failed(name, "argument must not be negative")
     return before._replace(**given)

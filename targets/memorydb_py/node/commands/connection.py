@@ -131,7 +131,7 @@ def _readwrite(node: Node, session: Connection, command: Command) -> None:
 
 
 def _reject_inside_multi(node: Node, session: Connection) -> None:
-    """In Valkey 8 MULTI or WATCH within a transaction aborts it."""
+    """Abort the open transaction, as Valkey 8 does after a nested MULTI or WATCH."""
     if session.queued is not None and node.settings.version.since(valkey=(8, 0)):
         session.aborted = True
 

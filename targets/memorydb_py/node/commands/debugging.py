@@ -1,4 +1,4 @@
-"""DEBUG, for tests and for the harness."""
+"""The DEBUG DIGEST command, with which tests and the harness compare nodes' data."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ def emulated_redis_version(node: Node) -> str:
 
 
 def information(node: Node, sections: Sequence[str]) -> str:
-    """Return the text of these sections of INFO, or of the usual ones if none is given."""
+    """Return the INFO text of `sections`, or of the default sections if it is empty."""
     everything = "all" in sections or "everything" in sections
     wants_defaults = not sections or "default" in sections
     parts = []
@@ -70,7 +70,10 @@ def _clients(node: Node) -> dict[str, Any]:
 
 
 def _in_groups(node: Node, key: bytes) -> bool:
-    """Return whether a client is blocked on a key that is woken when the key is deleted."""
+    """Return whether a client is blocked in XREADGROUP on `key`.
+
+    Deleting the key wakes such a client, so INFO counts it in `total_blocking_keys_on_nokey`.
+    """
     return any(its.again[key][0].upper() == b"XREADGROUP" for _, its in node.blocking.of(key))
 
 
@@ -166,7 +169,7 @@ def _commandstats(node: Node) -> dict[str, Any]:
 
 
 def _latencystats(node: Node) -> dict[str, Any]:
-    """Return percentiles, each rounded up to a power of two."""
+    """Return each command's latency percentiles, rounded up to a power of two in ns."""
     fields = {}
     for name, calls in node.statistics.by_name.items():
         if below := calls.cumulative_histogram():

@@ -96,7 +96,7 @@ def _overlap(some: Slots, others: Slots) -> bool:
 
 
 def _shard_named(node: Node, id: bytes) -> str:
-    """Return the shard of the node with an id, if slots can be moved there."""
+    """Return the shard of the node with this id. Raises `Error` if it cannot import slots."""
     if len(id) != _NODE_ID_LENGTH:
         raise Error(f"ERR Invalid node name: {printable(id)}")
     shards = {node_id(name): node.cluster.shard_of(name) for name in node.cluster.addresses}
@@ -122,7 +122,7 @@ def _cancelslotmigrations(node: Node, session: Connection, command: Command) -> 
 
 @subcommand(COMMANDS, "GETSLOTMIGRATIONS")
 def _getslotmigrations(node: Node) -> Any:
-    """Return the moves of slots that this node has worked at, as their primary, newest first."""
+    """Return the slot migrations that this node has run as a primary, newest first."""
     return [
         Map(
             [

@@ -1,4 +1,4 @@
-"""SLOWLOG, LATENCY and MONITOR, which report the data collected by `activity`."""
+"""SLOWLOG, LATENCY and MONITOR, which report the data collected in `node.activity`."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ add_container(COMMANDS, "LATENCY")
 @COMMANDS.command("MONITOR", 1, _ADMIN)
 @as_command_handler
 def _monitor(node: Node, session: Connection, command: Command) -> bytes:
+    # Replies are diverted only inside EXEC, which cannot stream commands.
     if session.diverted is not None:
         raise Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
     node.activity.monitors[session.number] = session
@@ -100,7 +101,7 @@ def _graph(node: Node, session: Connection, command: Command) -> bytes:
 
 @COMMANDS.command("LATENCY|DOCTOR", 2, _ADMIN)
 def _doctor(node: Node, session: Connection, command: Command) -> None:
-    """Return the samples in words."""
+    """Return a human-readable summary of the latency spikes."""
     lines = [
         f"{name.decode()}: {len(event.samples)} latency spikes, the longest of {event.most_ms} ms. "
         "SLOWLOG GET names slow commands.\n"

@@ -20,14 +20,18 @@ def _wait(node: Node, session: Connection, command: Command) -> None:
 
 
 def wait_for_replicas(node: Node, session: Connection, command: Command, reply: Reply) -> None:
-    """Execute a command that ends with a number of replicas and a time-out."""
+    """Execute WAIT or WAITAOF, whose last arguments are a replica count and a timeout.
+
+    Args:
+        reply: Builds the reply from the number of replicas that have the client's last write.
+    """
     try:
         wanted = integer(command[-2])
         timeout_ms = integer(command[-1], "ERR timeout is not an integer or out of range")
     except Error as e:
         session.reply(e)
         return
-    if session.diverted is not None:  # within EXEC it does not wait
+    if session.diverted is not None:  # inside EXEC, WAIT returns without blocking
         session.reply(reply(node.waits.count_replicas_at(session.written)))
     elif timeout_ms < 0:
         session.reply(Error("ERR timeout is negative"))
@@ -50,7 +54,8 @@ def _role(node: Node, session: Connection, command: Command) -> None:
         replicas = tuple((nodes.get(name), n) for name, n in sorted(node.waits.positions.items()))
         session.reply([b"master", node.shard.progress.n, _encode_replicas(replicas)])
         return
-    # The next command would wait for a late renewal, and then be executed by a "replica".
+    # A primary whose lease renewal is late must not report itself as a replica: the client's next
+    # command would wait for the renewal and then succeed on that "replica".
     if session.diverted is None and node.admission.waits_for_renewal(session, command):
         return
     shard, election = node.shard, node.shard.election
@@ -72,8 +77,11 @@ def _replicaof(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("FAILOVER", -1, "admin noscript stale no_multi")
 def _failover(node: Node, session: Connection, command: Command) -> None:
-    """FAILOVER [TO host port]: hand the lease over to another node. One that is named may be away:
-    the shard then has no primary until a node has waited for its backoff."""
+    """FAILOVER [TO host port]: transfer the lease to another node.
+
+    The named successor may be unreachable. The shard then has no primary until another node's
+    election backoff has elapsed.
+    """
     successor = None
     words = [w.upper() for w in command[1:]]
     if words[:1] == [b"TO"] and len(words) == 3:
@@ -105,6 +113,7 @@ def _shutdown(node: Node, session: Connection, command: Command) -> None:
     if any(w not in (b"NOSAVE", b"SAVE", b"NOW", b"FORCE") for w in words):
         session.reply(BadSyntax())
         return
+    # As in Redis, a successful SHUTDOWN sends no reply.
     session.block()
     node.shut_down()
 

@@ -1,4 +1,4 @@
-"""MEMORY and the minor server commands that tools send. MEMORY USAGE belongs to the engine."""
+"""MEMORY and minor server commands such as LASTSAVE. The engine implements MEMORY USAGE."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ COMMANDS: Commands = Commands()
 
 @COMMANDS.command("MEMORY|STATS", 2)
 def _stats(node: Node, session: Connection, command: Command) -> None:
-    """Return the memory of the process; that of the data is what it has taken since its start."""
+    """Return the process's memory usage; the dataset size is estimated from growth since start."""
     usage, keys = node.context.usage(), len(node.engine.keys)
     clients = sum(each.unsent_bytes + each.unexecuted_bytes for each in node.sessions.values())
     data = max(0, usage.memory - node.first_memory - clients)
@@ -39,7 +39,7 @@ def _stats(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("MEMORY|DOCTOR", 2)
 def _doctor(node: Node, session: Connection, command: Command) -> None:
-    """Return the memory of the process in words."""
+    """Return a human-readable summary of the process's memory usage."""
     usage = node.context.usage()
     session.reply(
         b"The node has %d MB, and had %d at most.\n" % (usage.memory >> 20, usage.memory_peak >> 20)
@@ -48,7 +48,7 @@ def _doctor(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("MEMORY|MALLOC-STATS", 2)
 def _malloc_stats(node: Node, session: Connection, command: Command) -> None:
-    """Return what Redis says without jemalloc."""
+    """Return the message that Redis returns when it is built without jemalloc."""
     session.reply(b"Stats not supported for the current allocator")
 
 
@@ -60,7 +60,7 @@ def _purge(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("LASTSAVE", 1, "loading stale fast")
 def _lastsave(node: Node, session: Connection, command: Command) -> None:
-    """Return the time: whatever was acknowledged is saved, in the log."""
+    """Return the current time, because every acknowledged write is already durable in the log."""
     session.reply(node.time_ms() // 1000)
 
 
@@ -88,7 +88,7 @@ def _lolwut(node: Node, session: Connection, command: Command) -> bytes:
 
 @COMMANDS.command("ASKING", 1, "fast")
 def _asking(node: Node, session: Connection, command: Command) -> None:
-    """Do nothing: slots move all at once, so no node answers ASK."""
+    """Do nothing: slots migrate atomically, so no node sends an ASK redirection."""
     session.reply(OK)
 
 

@@ -22,14 +22,17 @@ _ALL_ARGS_KEY_SPEC = (1, -1, 1)
 
 
 def _count(session: Connection, kind: bytes) -> int:
-    """Return the number of shard channels, or of channels and patterns together."""
+    """Return the subscription count that a confirmation of this `kind` reports.
+
+    As in Redis, shard channels (`s`) are counted separately from channels and patterns.
+    """
     return sum((k == b"s") == (kind == b"s") for k, _ in session.subscriptions)
 
 
 def _confirm(session: Connection, message: Push) -> None:
     """Confirm a subscription change, regardless of CLIENT REPLY.
 
-    EXEC has room for one reply per command, so further confirmations follow its reply.
+    The reply to EXEC has one element per command, so further confirmations are pushed after it.
     """
     if session.diverted:
         asyncio.get_running_loop().call_soon(session.push, message)
@@ -44,6 +47,7 @@ def _confirm(session: Connection, message: Push) -> None:
 @COMMANDS.command("SSUBSCRIBE", -2, _FLAGS, _ALL_ARGS_KEY_SPEC)
 def _subscribe(node: Node, session: Connection, command: Command) -> None:
     done = command[0].lower()
+    # The kind is the command's prefix: "" for channels, "p" for patterns, "s" for shard channels.
     kind = done.removesuffix(b"subscribe")
     error = None
     if kind == b"s":

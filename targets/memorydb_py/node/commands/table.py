@@ -1,4 +1,4 @@
-"""Helpers for the tables of a node's own commands."""
+"""Helpers for registering the commands that a node handles itself, outside the engine."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def as_command_handler(reply_to: Callable[[Node, Connection, Command], Any]) -> 
 
 
 def disconnect(session: Connection, victims: Iterable[Connection]) -> None:
-    """Close connections. The caller's own is closed after its reply, even within EXEC."""
+    """Close the `victims`. The calling `session` is closed after its reply, even inside EXEC."""
     for victim in victims:
         if victim is not session:
             victim.abort()
@@ -41,7 +41,10 @@ def disconnect(session: Connection, victims: Iterable[Connection]) -> None:
 
 
 def add_container(table: Commands, name: str) -> None:
-    """Add a command that has subcommands. Its HELP prints the first lines of their docstrings."""
+    """Register a container command, such as CLIENT, and its HELP subcommand.
+
+    HELP prints the first docstring line of each subcommand's handler.
+    """
 
     def help_(node: Node, session: Connection, command: Command) -> None:
         """Print this help."""

@@ -1,4 +1,4 @@
-"""CLIENT TRACKING and related commands. `caches` sends the invalidations."""
+"""CLIENT TRACKING and related commands. `node.caches` sends the invalidation messages."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PREFIXES_MAX = 1000  # per client, because every write is compared with all pref
 @COMMANDS.command("CLIENT|TRACKING", -3, _FLAGS)
 @as_command_handler
 def _tracking(node: Node, session: Connection, command: Command) -> bytes:
-    """(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <text>] [OPTIN|OPTOUT] [NOLOOP]: tell of writes."""
+    """(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <text>] [OPTIN|OPTOUT] [NOLOOP]: track keys."""
     redirect, prefixes, flags = _options(node, list(command[3:]))
     if command[2].upper() == b"OFF":
         node.caches.end(session)
@@ -31,6 +31,7 @@ def _tracking(node: Node, session: Connection, command: Command) -> bytes:
     modes: list[str] = [mode for mode in ("optin", "optout") if mode in flags]
     _check(before, prefixes, "bcast" in flags, modes)
     known = () if before is None else before.prefixes
+    # BCAST without a prefix is stored as the empty prefix, which matches every key.
     prefixes = [*known, *(prefixes or ([b""] if "bcast" in flags else ()))]
     wanted = replace(
         before or Tracking(), redirect=redirect, prefixes=tuple(dict.fromkeys(prefixes)),
@@ -41,6 +42,7 @@ def _tracking(node: Node, session: Connection, command: Command) -> bytes:
 
 
 def _options(node: Node, words: list[bytes]) -> tuple[int, list[bytes], set[str]]:
+    """Return the REDIRECT client id (0 if none), the prefixes and the flags."""
     redirect, prefixes, flags = 0, [], set()
     while words:
         word = words.pop(0).lower()
@@ -109,13 +111,13 @@ def _caching(node: Node, session: Connection, command: Command) -> bytes:
             f"{mode.upper()} mode."
         )
     tracking.turned = True
-    tracking.turns_next = session.diverted is None  # within EXEC it holds until that ends
+    tracking.turns_next = session.diverted is None  # inside EXEC, it applies until EXEC ends
     return OK
 
 
 @COMMANDS.command("CLIENT|GETREDIR", 2, _FLAGS)
 def _getredir(node: Node, session: Connection, command: Command) -> None:
-    """Return the client that is told of changes; 0 for this one, -1 for none."""
+    """Return the id of the client that receives invalidations; 0 for this client, -1 if off."""
     session.reply(-1 if session.tracking is None else session.tracking.redirect)
 
 

@@ -14,12 +14,13 @@ from targets.memorydb_py.node.node import Node
 
 COMMANDS: Commands = Commands()
 
+# Valkey 8 allows WAIT in scripts.
 COMMANDS[b"WAIT"] = replace(replication.COMMANDS[b"WAIT"], flags=(), noscript=False)
 
 
 @COMMANDS.command("WAITAOF", 4)
 def _waitaof(node: Node, session: Connection, command: Command) -> None:
-    """WAIT: what a node or a replica shows is on the disks of the log."""
+    """Behave like WAIT, because every write that a node shows is already durable in the log."""
     try:
         if integer(command[1]) not in (0, 1):
             raise Error("ERR value is out of range, value must between 0 and 1")

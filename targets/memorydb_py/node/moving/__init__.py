@@ -5,7 +5,7 @@ Redis Cluster instead moves single keys (MIGRATE), so a slot is split between tw
 redirected (ASK), and multi-key commands can fail (TRYAGAIN). docs/slot-migration.md has the
 protocol, and shows why no key is lost, duplicated or served by two shards.
 
-`mover` starts and resumes migrations. `exports` is the source's side, `imports` the target's, and
-`jobs` has what they share. `routing` decides which keys this node serves meanwhile, and announces
-its slots to other nodes.
+`coordinator` starts and resumes migrations. `exports` is the source's side, `imports` the target's,
+and `jobs` has their shared status and helpers. `routing` decides which keys this node serves
+meanwhile, and announces its slots to other nodes.
 """
