@@ -40,7 +40,7 @@ _state = msgspec.msgpack.Decoder(
     ]
 )
 FLUSHES = (b"FLUSHALL", b"FLUSHDB")
-# What `Moves.encode` returns for a shard that has all slots, of which none has ever moved.
+# The result of `MigrationState.encode` for a shard that owns all slots and has never migrated any.
 OF_EVERY_SLOT = msgspec.msgpack.encode(((to_text(EVERY_SLOT), ""), (), ()))
 
 
@@ -78,7 +78,7 @@ def split_migrating_effects(
             continue
         if all(key in copied and key not in missing for key in keys):
             wanted.append(effect)
-        else:  # a script may also change keys of several slots by one command
+        else:  # one command from a script may also change keys in several slots
             missing.update(dict.fromkeys(moving))
     return wanted, missing
 
@@ -117,7 +117,10 @@ class Incoming:
     copied: dict[bytes, None] = field(default_factory=dict)
 
     def receive(self, upto: int, parts: Sequence[entries.Part]) -> None:
-        """Apply a part of the source's log. Raises `InapplicableEntry`."""
+        """Stage the effects received from the source's log up to position `upto`.
+
+        Raises `InapplicableEntry`.
+        """
         for recreates, effects in parts:
             check(self.data.apply(effects))
             if recreates:
@@ -135,7 +138,7 @@ class Moves:
         self._engine = engine
 
     def reset(self) -> None:
-        """Forget everything, as before the first entry of the log."""
+        """Clear the slots and migrations, returning to the state of an empty log."""
         self.slots.set(None)
         self.outgoing.clear()
         self.incoming.clear()
@@ -174,10 +177,10 @@ class Moves:
 
     @property
     def needed_after(self) -> int:
-        """The n after which other shards still need this shard's log."""
+        """The last position that may be trimmed; migration targets still need the later entries."""
         return min((out.began for out in self.outgoing.values()), default=sys.maxsize) - 1
 
-    # --- in a snapshot
+    # --- serialization for snapshots
 
     def encode(self) -> bytes:
         """Serialize the state for `restore`."""
@@ -194,7 +197,7 @@ class Moves:
         return msgspec.msgpack.encode((slots, outgoing, incoming))
 
     def restore(self, encoded: bytes) -> None:
-        """Replace everything. Raises `Malformed`."""
+        """Replace the state with a result of `encode`. Raises `Malformed`."""
         self.reset()
         try:
             (owned, past), outgoing, incoming = _state.decode(encoded)
@@ -214,7 +217,10 @@ class Moves:
             raise Malformed(f"the slots can't be read: {e}") from e
 
     def take(self, move: str) -> list[Range]:
-        """Merge a migration's staged keys; return its slots with their count incremented."""
+        """Merge an import's staged keys into the engine.
+
+        Returns the imported slots with their migration count incremented.
+        """
         taken = self.incoming.pop(move)
         assert isinstance(self._engine, Movable)
         self._engine.absorb(taken.data)

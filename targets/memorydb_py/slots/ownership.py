@@ -29,14 +29,14 @@ EVERY_SLOT: Sequence[Range] = ((0, SLOTS - 1, 0),)
 
 
 def to_text(ranges: Iterable[Range]) -> str:
-    """Return ranges as text: `0-5460 7000-7000/2`, with the number of moves if there were any."""
+    """Format slot ranges as `0-5460 7000-7000/2`, where `/2` is a nonzero migration count."""
     return " ".join(
         f"{first}-{last}/{moves}" if moves else f"{first}-{last}" for first, last, moves in ranges
     )
 
 
 def from_text(text: str) -> list[Range]:
-    """Return the ranges in a text of `to_text`; raises ValueError."""
+    """Parse the output of `format_slot_ranges`. Raises ValueError."""
     ranges = []
     for word in text.split():
         slots, _, moves = word.partition("/")
@@ -74,10 +74,12 @@ class Ownership:
         self.past: Sequence[Range] = ()
         self._owned = [False] * SLOTS
         self._moves = [NEVER] * SLOTS
-        self._edges = {0, SLOTS}  # only these slots may differ from the one before
+        # Slots whose state may differ from the previous slot's. Recomputing the ranges visits only
+        # these boundaries instead of all 16384 slots.
+        self._edges = {0, SLOTS}
 
     def set(self, ranges: Iterable[Range] | None, past: Iterable[Range] = ()) -> None:
-        """Replace the slots; None: they are not known."""
+        """Replace the owned and the formerly owned slots. None marks the ownership as unknown."""
         self.known = ranges is not None
         self._owned, self._moves = [False] * SLOTS, [NEVER] * SLOTS
         self._edges = {0, SLOTS}
@@ -86,20 +88,20 @@ class Ownership:
         self.add(ranges or ())
 
     def add(self, ranges: Iterable[Range]) -> None:
-        """Take over slots."""
+        """Mark slots as owned by this shard."""
         ranges = list(ranges)
         for first, last, _ in ranges:
             self._fill(self._owned, first, last, True)
         self.record_migration_counts(ranges)
 
     def remove(self, ranges: Iterable[Range]) -> None:
-        """Give slots away."""
+        """Mark slots as no longer owned by this shard."""
         for first, last, _ in ranges:
             self._fill(self._owned, first, last, False)
         self._changed()
 
     def record_migration_counts(self, ranges: Iterable[Range]) -> None:
-        """Note how often slots have moved."""
+        """Record how many times the slots in each range have migrated."""
         for first, last, moves in ranges:
             self._fill(self._moves, first, last, moves)
         self._changed()
@@ -125,7 +127,7 @@ class Ownership:
         return any(max(self._moves[first : last + 1]) > moves for first, last, moves in ranges)
 
     def within(self, ranges: Iterable[tuple[int, int]]) -> list[Range]:
-        """Return the part of some ranges that the shard owns, with the number of moves."""
+        """Return the owned parts of (first, last) ranges, with their migration counts."""
         return [
             (max(first, a), min(last, b), moves)
             for first, last in ranges

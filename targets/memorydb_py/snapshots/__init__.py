@@ -1,6 +1,6 @@
 """Off-box snapshots of a shard (section 4.2 of the MemoryDB paper, SIGMOD 2024).
 
 A separate process follows the log and writes snapshots to an object store, from which nodes
-recover. `snapshotter` is that process, `objects` the store and `snapshot` the file format.
+recover. `snapshotter` is that process, `object_store` the store and `snapshot` the file format.
 `recovery` finds the newest usable snapshot.
 """

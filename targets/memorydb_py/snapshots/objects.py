@@ -40,8 +40,8 @@ class Directory:
     """An object store in a directory that all processes of the shard can access.
 
     An object is written to an unlisted `.part` file and then renamed. A killed process leaves that
-    file behind. A later write deletes it once it is `ABANDONED_S` old; a younger file may still be
-    in use by another process.
+    file behind. A later write deletes it once it is `ABANDONED_AFTER_S` old; a younger file may
+    still be in use by another process.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -65,6 +65,7 @@ class Directory:
         part = self._folder / f"{name}.{os.getpid()}{PART}"
         try:
             with part.open("wb") as file:
+                # Take the time from the new file, so that both times come from the same clock.
                 self._delete_abandoned(os.fstat(file.fileno()).st_mtime)
                 file.write(data)
                 file.flush()
@@ -73,6 +74,7 @@ class Directory:
         except OSError:
             part.unlink(missing_ok=True)
             raise
+        # The rename is durable only after the directory has been synced.
         folder = os.open(self._folder, os.O_RDONLY)
         try:
             os.fsync(folder)
@@ -81,7 +83,7 @@ class Directory:
 
     def _delete_abandoned(self, now_s: float) -> None:
         for part in self._folder.glob(f"*{PART}"):
-            with contextlib.suppress(OSError):  # it may have been renamed
+            with contextlib.suppress(OSError):  # its writer may have renamed it meanwhile
                 if now_s - part.stat().st_mtime > ABANDONED_S:
                     part.unlink()
 
@@ -90,20 +92,24 @@ class Directory:
 
 
 class ShardObjectStore:
-    """The objects of one shard in a store of several: their names begin with its name.
+    """One shard's view of a shared object store, whose names are prefixed with the shard's.
 
-    In format 1, written by release 0.1, a store had one shard, and `snapshot-…` no prefix. These
-    objects belong to the shard `FIRST_SHARD` and keep their names until newer ones replace them.
+    In format 1, written by release 0.1, a store held one shard, and `snapshot-…` had no prefix.
+    Such objects belong to the shard `FIRST_SHARD` and keep their names until newer snapshots
+    replace them.
     """
 
     def __init__(self, objects: ObjectStore, shard: str) -> None:
         self._objects = objects
         self._prefix = f"{shard}-"
         self._is_first = shard == FIRST_SHARD
-        self._earlier: Container[str] = ()  # the names of format 1
+        self._earlier: Container[str] = ()  # objects of format 1
 
     def full(self, name: str) -> str:
-        """Return the name of an object in the store, as `names` has found it."""
+        """Return an object's name in the shared store.
+
+        The shard's prefix is added, unless the last call of `names` found the object without it.
+        """
         return name if name in self._earlier else self._prefix + name
 
     async def names(self) -> list[str]:
@@ -129,7 +135,8 @@ class ShardObjectStore:
 class DiskObjectStore:
     """An object store on the server process's own disk.
 
-    Like `Directory`, it writes a `.part` file and renames it. Leftovers are deleted at startup.
+    Like `DirectoryObjectStore`, it writes a `.part` file and renames it. Leftovers are deleted at
+    startup.
     """
 
     def __init__(self, disk: Disk) -> None:
@@ -148,7 +155,7 @@ class DiskObjectStore:
     async def put(self, name: str, data: bytes) -> None:
         self._parts += 1
         part = f"{name}.{self._parts}{PART}"
-        if part in self._disk.names():  # it could not be deleted
+        if part in self._disk.names():  # a leftover that could not be deleted at startup
             self._disk.remove(part)
         try:
             self._disk.append(part, data)
@@ -170,7 +177,7 @@ class DiskObjectStore:
 
 # The object store as a process, for shards whose machines share no folder. A connection begins with
 # a challenge from the server, and the client proves that it knows the shard's secret. Then each
-# request, `[what, name, data]`, gets the reply `[ok, value]`. All messages are MessagePack with a
+# request, `[method, name, data]`, gets the reply `[ok, value]`. All messages are MessagePack with a
 # four-byte length prefix.
 
 CALL_S = 5.0
@@ -207,6 +214,7 @@ async def serve_objects(host: Host, store: ObjectStore, secret: bytes) -> None:
             challenge = host.rng.getrandbits(128).to_bytes(16, "big")
             await _send(writer, [challenge])
             async with asyncio.timeout(CALL_S):
+                # The client is not authenticated yet, so accept only a small message.
                 proof = await _receive(reader, 200)
             while proof == [_proof(secret, challenge)]:
                 await _send(writer, await _answer(store, await _receive(reader)))
@@ -253,7 +261,7 @@ class RemoteStore:
         await self._call("delete", name)
 
     async def _call(self, *request: Any) -> Any:
-        """Return the server's answer. Raises OSError."""
+        """Send a request and return the value in the server's reply. Raises OSError."""
         writer: asyncio.StreamWriter | None = None
         try:
             async with asyncio.timeout(CALL_S):

@@ -84,7 +84,8 @@ async def recover(
 
 
 def validate_snapshot(found: Snapshot, n: int, version: int) -> None:
-    """Raise `Malformed` if a snapshot is not that of position n, or is of a newer engine."""
+    """Raise `Malformed` unless a snapshot is at position `n` and its engine version is at most
+    `version`."""
     if found.id.n != n:
         raise Malformed(f"its position is {found.id}")
     if found.version > version:
@@ -94,7 +95,7 @@ def validate_snapshot(found: Snapshot, n: int, version: int) -> None:
 async def usable_snapshots(
     host: Host, objects: ObjectStore, version: int, distrusted: Container[str]
 ) -> list[tuple[int, str]]:
-    """Return (position, name) of the snapshots that `recover` could use, newest first.
+    """Return (position, name) of the snapshots that a node could recover from, newest first.
 
     Deletes corrupt snapshots. Raises OSError.
     """
@@ -107,6 +108,7 @@ async def usable_snapshots(
             validate_snapshot(read(file), n, version)
         except Malformed as e:
             host.log(f"snapshots: {name} can't be used: {e}")
+            # Keep an intact snapshot that only this release or engine version cannot use.
             if is_damaged(file):
                 await objects.delete(name)
             continue

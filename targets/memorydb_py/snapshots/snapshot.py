@@ -31,7 +31,7 @@ KEYS_AT_ONCE = 2000
 
 
 class NewerSnapshotFormat(Malformed):
-    """An intact snapshot, of a later format than this release reads."""
+    """The snapshot is intact, but its format is too new for this release."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,11 +39,11 @@ class Snapshot:
     """A snapshot file and its metadata.
 
     Attributes:
-        id: The last entry that it contains.
+        id: The last log entry that the snapshot contains.
         checksum: The log's running checksum at `id`.
         leader: The primary at `id`.
-        version: The engine version of its writer.
-        moves: The shard's slots and migrations; see `Moves.encode`.
+        version: The engine version of the snapshot's writer.
+        moves: The shard's slots and migrations; see `MigrationState.encode`.
         file: The RDB file.
     """
 
@@ -56,19 +56,19 @@ class Snapshot:
 
 
 def name_of(at: Id) -> str:
-    """Return the name of the object; names sort by position."""
+    """Return the object name of the snapshot at a log position. Names sort by position."""
     return f"snapshot-{at.n:016d}-{at.epoch:016d}.rdb"
 
 
 def position_of(name: str) -> int:
-    """Return the n of a snapshot's name, or -1 for the name of another object."""
+    """Return the log position in a snapshot's name, or -1 if it is not a snapshot's name."""
     parts = name.removesuffix(".rdb").split("-")
     known = len(parts) == 3 and parts[0] == "snapshot" and parts[1].isdecimal()
     return int(parts[1]) if known else -1
 
 
 def positions(names: Sequence[str]) -> list[tuple[int, str]]:
-    """Return (n, name) of every snapshot among the objects, the newest first."""
+    """Return (log position, name) of every snapshot among the object names, newest first."""
     return sorted(((position_of(n), n) for n in names if position_of(n) >= 0), reverse=True)
 
 

@@ -8,6 +8,16 @@ Three details are needed for correctness:
   entry and start serving before this node receives the acknowledgement.
 - Big keys are copied and deleted only under a lease that outlasts the work, because the lease
   cannot be renewed meanwhile.
+
+For example, while the keys `a` and `b` migrate, the source's log might receive:
+
+    Export
+    Copied(a)
+    APPEND a x    the target replays this write, because it has `a`
+    APPEND b y    the target skips this write, because it lacks `b`
+    Copied(b)     includes the appended `y`
+    Commit        the slots belong to the target from here on
+    Closed        the target serves the slots and no longer needs this log
 """
 
 from __future__ import annotations
@@ -44,7 +54,7 @@ CAUGHT_UP_LAG_S = 0.02  # replication lag at which the target counts as caught u
 
 
 class TooBig(Exception):
-    """A key has more bytes than an entry of the log may have."""
+    """A key is larger than `max-record-bytes`, so it cannot be copied in one log entry."""
 
 
 class ExportNode(Protocol):
@@ -62,7 +72,11 @@ class ExportNode(Protocol):
 
 
 class Exports:
-    """Outgoing migrations. `under_way` names those whose slots this node still serves."""
+    """The outgoing slot migrations of a primary.
+
+    Attributes:
+        under_way: The names of the migrations whose slots this node still serves.
+    """
 
     def __init__(self, node: ExportNode, work: MigrationTasks, jobs: Jobs) -> None:
         self.under_way: dict[str, None] = {}
@@ -70,7 +84,8 @@ class Exports:
         self._work = work
         self._jobs = jobs
         self._moves = node.shard.moves
-        self._big: dict[bytes, str] = {}  # big keys still to copy, with their migration
+        # Big keys whose copy waits for a longer lease, each with the name of its migration.
+        self._big: dict[bytes, str] = {}
         self._positions: Mapping[str, int] = {}
         self._progress = asyncio.Event()
 
@@ -84,7 +99,7 @@ class Exports:
         self.under_way.clear()
         self._big.clear()
 
-    # --- beginning and end
+    # --- starting and ending a migration
 
     def refusal(self, target: str) -> str:
         """Return why slots cannot migrate to `target`, or "" if they can.
@@ -117,7 +132,7 @@ class Exports:
         return move
 
     def cancel(self) -> None:
-        """Abort all moves to other shards that are not being committed."""
+        """Abort every outgoing migration that has not begun to commit."""
         for move in list(self.under_way):
             self._work.cancel(move)
             self._abort(move, "cancelled", "")
@@ -133,6 +148,11 @@ class Exports:
         self._node.news.announce_change()
 
     async def _hand_over(self, move: str, target: str, began: int, job: Job) -> None:
+        """Copy the slots' keys, freeze the slots, commit the migration and close it.
+
+        Args:
+            began: The log position of the migration's `Export` entry.
+        """
         node, slots = self._node, job.slots
         await self._work.committed(began)
         node.news.announce_change()
@@ -146,6 +166,7 @@ class Exports:
             return
         self._jobs.tell(job, "failover-paused")
         sometimes("a primary began to hand over slots")
+        # Freeze before appending `Commit`: the target may serve as soon as it reads that entry.
         node.routing.frozen += slots
         node.caches.check()
         del self.under_way[move]
@@ -154,6 +175,7 @@ class Exports:
         await self._work.committed(n)
         self._moves.apply(n, commit)
         node.news.announce_change()
+        # Keep the clients waiting until the new owner is known, so that MOVED can name it.
         await self._work.wait_for_owner(slots, NEW_OWNER_TIMEOUT_S)
         node.news.announce_change()
         node.routing.frozen = [each for each in node.routing.frozen if each not in slots]
@@ -170,7 +192,7 @@ class Exports:
         self._work.append_and_apply(entries.Closed(move))
         self._jobs.tell(job, "success")
 
-    # --- copies
+    # --- copying keys
 
     def wrote(self, effects: Sequence[Sequence[bytes]]) -> None:
         """After a write, copy the keys whose new values the target cannot derive from it."""
@@ -179,7 +201,7 @@ class Exports:
             out = self._moves.outgoing[move]
             _, missing = split_migrating_effects(effects, out.slots, out.copied, engine.commands)
             for key in [k for k in missing if elements(engine, k) >= LONG_WORK]:
-                if key not in out.copied:  # a longer lease is necessary
+                if key not in out.copied:  # defer the copy until the lease is long enough
                     self._big[key] = move
                     del missing[key]
             try:
@@ -191,12 +213,13 @@ class Exports:
                 self._abort(move, "failed", str(e))
 
     async def _replicate(self, move: str, job: Job) -> None:
-        """Copy the slots until the target has caught up. Raises TimeoutError or `TooBig`."""
+        """Copy the slots until the target has caught up. Raises TimeoutError or `KeyTooLarge`."""
         copied = await self._copy_all(move, job.slots)
         self._jobs.tell(job, "replicating")
         while True:
             await self._wait_for_small_lag(move)
-            await self._work.wait_for_lease(copied)  # to delete them here
+            # `Commit` deletes the copied keys here, and the lease must outlast that work.
+            await self._work.wait_for_lease(copied)
             if move not in self._big.values():
                 return
             copied += await self._copy_big(move)
@@ -224,13 +247,14 @@ class Exports:
         copied = self._moves.outgoing[move].copied
         size = sum(elements(self._node.engine, key) for key in keys if key not in copied)
         await self._work.wait_for_lease(size)
+        # Check again: a write during the wait may have copied some of the keys.
         left = [key for key in keys if key not in copied]
         if left:
             self._copy(move, left)
         return size
 
     def _copy(self, move: str, keys: Iterable[bytes]) -> None:
-        """Append keys as they are now. Raises `TooBig`."""
+        """Append the keys' current values to the log as `Copied` entries. Raises `KeyTooLarge`."""
         engine, max_bytes = self._node.engine, self._node.settings.max_record_bytes
         assert isinstance(engine, Movable)
         commands: list[Command] = []
@@ -267,7 +291,7 @@ class Exports:
             before = took
 
     async def _wait_until_received(self, move: str, n: int) -> None:
-        """Wait until the other shard has received entry n for a move, durably."""
+        """Wait until the migration's target has durably received entry `n` of this log."""
         self._node.shard.log.report_at(n)
         while self._positions.get(move, 0) < n:
             self._progress.clear()

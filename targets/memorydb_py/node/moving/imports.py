@@ -36,7 +36,7 @@ class ImportNode(Protocol):
 
 
 class Imports:
-    """Takes over slots from other shards."""
+    """The incoming slot migrations of a primary."""
 
     def __init__(
         self,
@@ -45,14 +45,23 @@ class Imports:
         jobs: Jobs,
         logs: Callable[[str, str], TransactionLog],
     ) -> None:
-        """`logs`: opens the log of another shard, under the name of a move."""
+        """Create the importer.
+
+        Args:
+            logs: Opens another shard's log, given that shard's name and the migration's name.
+        """
         self._node = node
         self._work = work
         self._jobs = jobs
         self._logs = logs
 
     async def take_over(self, move: str, its: Incoming) -> None:
-        """Follow the log of the source until it commits or aborts the move."""
+        """Follow the source's log until the source commits or aborts the migration.
+
+        Args:
+            move: The migration's name.
+            its: The migration's state on this shard, including the staged keys.
+        """
         node = self._node
         log = self._logs(its.source, move)
         job = self._jobs.begin(move, "IMPORT", its.slots, its.source, node.context.shard)
@@ -76,6 +85,7 @@ class Imports:
                 n = self._work.append(entries.Own(move))
                 slots = node.shard.moves.take(move)
                 await self._work.committed(n)
+                # Serve the slots only now that `Own` is committed.
                 node.shard.slots.add(slots)
                 node.news.announce_change()
                 self._jobs.tell(job, "success")
@@ -104,7 +114,8 @@ class Imports:
                     fresh.update(dict.fromkeys(effect[1] for effect in effects))
                     parts.append((True, effects))
                 case entries.Commit(of) | entries.Abort(of) if of == move:
-                    # A successor of this node must find this entry again.
+                    # Stop before this entry, so that the next primary reads it again after a
+                    # failover.
                     ended, upto = isinstance(entry, entries.Commit), n - 1
                     break
                 case _ if not isinstance(entry, entries.Control):
@@ -117,6 +128,7 @@ class Imports:
         if parts:
             self._node.host.charge(sum(len(effects) for _, effects in parts))
             self._work.append_and_apply(entries.Received(move, upto, entries.encode_parts(parts)))
+        # The source takes the reported position as durable, so report it only after the commit.
         last = self._node.shard.progress.n
         if self._node.committed >= last:
             log.applied(upto)

@@ -28,7 +28,7 @@ State = Literal["snapshotting", "replicating", "failover-paused", "success", "fa
 
 @dataclass
 class Job:
-    """One move. Times are in milliseconds since 1970."""
+    """The status of one slot migration. Times are in milliseconds since the Unix epoch."""
 
     name: str
     operation: Operation
@@ -42,8 +42,11 @@ class Job:
 
 
 class Jobs:
-    """The migration jobs, newest first in `all`. Only the last `MAX_FINISHED_JOBS` finished ones
-    stay."""
+    """The status of a node's slot migrations, including a limited number of finished ones.
+
+    Attributes:
+        all: The jobs, newest first.
+    """
 
     def __init__(self, now_ms: Callable[[], int], log: Callable[[str], None]) -> None:
         self.all: list[Job] = []
@@ -96,19 +99,23 @@ class MigrationTasks:
 
     def __init__(self, node: MigrationTaskNode) -> None:
         self._node = node
-        self._tasks: dict[str, asyncio.Task[None]] = {}  # by move
+        self._tasks: dict[str, asyncio.Task[None]] = {}  # by migration name
 
     def __contains__(self, move: str) -> bool:
         return move in self._tasks
 
     def start(self, move: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        async def whole() -> None:  # a task may be cancelled before it begins
+        """Run the task of a migration. `work` creates its coroutine."""
+
+        # The coroutine is created inside the task: if the task is cancelled before it starts, no
+        # coroutine is left unawaited.
+        async def whole() -> None:
             try:
                 await work()
             except (
                 entries.UndecodableBatch,
                 InapplicableEntry,
-            ) as e:  # in the log of the other shard
+            ) as e:  # the other shard's log has a bad entry
                 self._node.host.log(f"slots: the move {move} can't go on: {e}")
                 await asyncio.sleep(RETRY_DELAY_S)
             self._tasks.pop(move, None)
@@ -134,7 +141,7 @@ class MigrationTasks:
         return self._node.shard.appends.append_migration_entry(entry)
 
     async def committed(self, n: int) -> None:
-        """Wait until entry n is committed. If it never is, the node is demoted."""
+        """Wait until entry `n` is committed. If the commit fails, demotion cancels the wait."""
         if self._node.committed < n:
             done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._node.wait_for(n, lambda _: None if done.done() else done.set_result(None))
@@ -156,7 +163,7 @@ class MigrationTasks:
             renewed.clear()
 
     async def wait_for_owner(self, slots: Sequence[Range], within_s: float) -> bool:
-        """Wait until another shard says that it owns some slots; return whether it does."""
+        """Wait until another shard announces that it owns `slots`; return False on timeout."""
         deadline = asyncio.get_running_loop().time() + within_s
         while not self._node.cluster.have_moved(slots):
             if asyncio.get_running_loop().time() > deadline:

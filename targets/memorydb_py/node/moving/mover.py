@@ -25,7 +25,7 @@ TELL_S = 1.0
 
 
 class MovingNode(ExportNode, ImportNode, Protocol):
-    """The part of a node that `Mover` and its components use."""
+    """The part of a node that `MigrationCoordinator` and its components use."""
 
     host: Host
     context: NodeContext
@@ -42,7 +42,12 @@ class Mover:
     """Coordinates a node's outgoing (`exports`) and incoming slot migrations."""
 
     def __init__(self, node: MovingNode, logs: Callable[[str, str], TransactionLog] | None) -> None:
-        """`logs`: opens another shard's log under a migration's name; None disables migration."""
+        """Create the coordinator.
+
+        Args:
+            logs: Opens another shard's log, given that shard's name and the migration's name. None
+                disables slot migration.
+        """
         self.jobs = Jobs(node.time_ms, node.host.log)
         self._node = node
         self._work = MigrationTasks(node)
@@ -68,7 +73,7 @@ class Mover:
         return self.exports.refusal(target)
 
     async def run(self) -> None:
-        """Begin and continue moves while this node is the primary. Never returns."""
+        """Start and resume slot migrations whenever this node is the primary. Never returns."""
         loop, node = asyncio.get_running_loop(), self._node
         announced_at = loop.time()
         while True:
@@ -83,6 +88,7 @@ class Mover:
                 node.news.announce_change()
 
     def _poll_migrations(self) -> None:
+        """Close or abort the exports of earlier primaries, and start announced imports."""
         node, moves = self._node, self._node.shard.moves
         for move, out in list(moves.outgoing.items()):
             if move in self._work:
@@ -92,7 +98,7 @@ class Mover:
                 self._work.start(move, partial(self.exports.close, move, out))
             else:
                 sometimes("a new primary aborted a move of an earlier one")
-                self._work.append_and_apply(entries.Abort(move))  # of an earlier primary
+                self._work.append_and_apply(entries.Abort(move))  # an earlier primary began it
         if self._imports is None:
             return
         for source in node.cluster.shards.values():
@@ -104,9 +110,10 @@ class Mover:
                 self._work.start(move, partial(self._imports.take_over, move, incoming))
 
     def _may_import(self, move: str, slots: Sequence[Range]) -> bool:
-        """Return whether an announced migration may start. The announcement may be stale.
+        """Return whether to start importing a migration that another shard has announced.
 
-        It may not if it has already ended, or an earlier migration of these slots is still open.
+        The announcement may be stale. It is ignored if the migration has already started or ended
+        here, or if this shard's earlier export of these slots is still open.
         """
         moves = self._node.shard.moves
         if move in moves.incoming or move in self._work or moves.slots.has_newer_migration(slots):

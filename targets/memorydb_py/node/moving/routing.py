@@ -1,7 +1,7 @@
 """Slot routing: which keys a node serves, and what it announces to other nodes.
 
-Commands on other keys are redirected, or wait while their slots are handed over. Nodes announce the
-primary of their shard, its slots, and the slots that it is migrating.
+Commands on other keys are redirected, or wait while the ownership of their slots is transferred.
+Nodes announce the primary of their shard, its slots, and the slots that it is migrating.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Routing:
         self._cluster = node.cluster
         self._held: list[Connection] = []
 
-    # --- where a slot is
+    # --- slot ownership
 
     def is_local(self, key: bytes) -> bool:
         """Return whether this shard serves the slot of a key."""
@@ -89,7 +89,7 @@ class Routing:
     def postpone_if_migrating(
         self, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> bool:
-        """Return whether a command waits until a shard serves the slot of its keys."""
+        """Postpone a command until a shard serves its slot; return whether it was postponed."""
         if not self._must_wait(command, spec):
             return False
         sometimes("a command waited until a shard served its slot")
@@ -100,7 +100,7 @@ class Routing:
     def _must_wait(self, command: Command, spec: CommandSpec[Any]) -> bool:
         keys = spec.keys_of(command)
         if command[0].upper() in FLUSHES and self._shard.moves.incoming:
-            return True  # otherwise it would miss the keys that are being imported
+            return True  # otherwise the flush would miss the keys that are being imported
         if not keys:  # FLUSHALL, KEYS or a script may touch the frozen slots
             data = spec.write or spec.nested or "readonly" in spec.flags
             return data and bool(self.frozen)
@@ -109,7 +109,7 @@ class Routing:
         return unowned or slot_in_ranges(slot, self.frozen)
 
     def holds_transaction(self, session: Connection) -> bool:
-        """Return whether the session's transaction waits until another shard serves its slot."""
+        """Postpone EXEC if a queued command must wait for its slot; return whether it did."""
         named = [(c, find(self._node.table, c)) for c in session.queued or ()]
         waits = any(spec is not None and self._must_wait(c, spec) for c, spec in named)
         if session.aborted or not waits:
@@ -135,7 +135,7 @@ class Routing:
     # --- slots that have moved
 
     def settle(self) -> None:
-        """Redirect clients whose slots have moved, now that it may be known where they are."""
+        """Redirect the clients of slots that have moved, and retry the postponed commands."""
         self._redirect_clients_of_moved_slots()
         self.release()
 
@@ -176,7 +176,11 @@ class NodeAnnouncer:
     """Announces this node to the others, and handles their announcements."""
 
     def __init__(self, node: AnnouncerNode, directory: Directory | None) -> None:
-        """`directory`: relays announcements; None if the log does not support that."""
+        """Create the announcer.
+
+        Args:
+            directory: Relays announcements between nodes; None if the log cannot relay them.
+        """
         self._node = node
         self._directory = directory
 
@@ -200,7 +204,8 @@ class NodeAnnouncer:
         host, port = node.cluster.addresses.get(name, ("", 0))
         election, serves = shard.election, shard.serves()
         leader = election.leader if serves or election.knows_leader else None
-        # Omit uncommitted exports: if one is lost, the log never records its end either.
+        # Omit exports whose `Export` entry is uncommitted. If that entry were lost, the target
+        # would wait forever for a `Commit` or `Abort`.
         known = node.committed if shard.role == "primary" else sys.maxsize
         exports = [
             (move, out.target, to_text(out.slots), out.began)
