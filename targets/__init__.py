@@ -1,4 +1,4 @@
 """Systems under test."""
 
-# Importing it keeps the old names of this package's modules working.
+# Importing `harness` installs the aliases for this package's renamed modules.
 import harness  # noqa: F401

@@ -18,14 +18,17 @@ T = TypeVar("T")
 
 
 class ControlPath:
-    """Queries nodes, on a new connection each time or, with `keep`, a persistent one."""
+    """Sends administrative commands to nodes, bypassing network faults.
+
+    Each query opens a new connection. With `keep`, one connection per node is reused instead.
+    """
 
     def __init__(self, env: Environment, credentials: Credentials, *, keep: bool = False) -> None:
         self._env = env
         self._keep = keep
         self._credentials = credentials
         self._connections: dict[str, RedisConnection] = {}
-        self._last_errors: dict[str, str] = {}  # by node, while its queries fail
+        self._last_errors: dict[str, str] = {}  # Each node's latest error, until a query succeeds.
 
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
         """Return a node's reply to a command.
@@ -40,6 +43,7 @@ class ControlPath:
         self, node: str, *commands: Sequence[Any], timeout_s: float = 2.0
     ) -> list[Any]:
         """Pipeline commands to a node. Raises `EnvironmentFailed` on a timeout or error reply."""
+        # Removed while in use, so that concurrent queries never share a connection.
         connection = self._connections.pop(node, None)
         try:
             async with asyncio.timeout(timeout_s):
@@ -59,6 +63,7 @@ class ControlPath:
             why = str(e) or f"nothing came within {timeout_s:g} s"
             connected = not isinstance(e, ConnectFailed)
             self._last_errors[node] = f"{commands[0][0]}: {why}" if connected else why
+            # In a pipeline, other commands may have run even if one was rejected.
             had_none = len(commands) == 1 and isinstance(e, ConnectFailed | rx.ResponseError)
             kind = NotExecuted if had_none else EnvironmentFailed
             raise kind(f"{node} did not answer {commands[0][0]}: {why}") from e
@@ -71,7 +76,10 @@ class ControlPath:
         return received
 
     async def role(self, node: str, timeout_s: float = 1.0) -> list[Any] | None:
-        """Return a node's reply to ROLE; None on a timeout or if it is no primary or replica."""
+        """Return a node's reply to ROLE, or None if the query fails or the role is unexpected.
+
+        The expected roles are primary and replica.
+        """
         try:
             role = await self.ask(node, "ROLE", timeout_s=timeout_s)
             replies.role(role)
@@ -139,9 +147,12 @@ class PolledValue(Generic[T]):
     def __init__(
         self, env: Environment, ask: Callable[[], Awaitable[Callable[[], T]]], every_ns: int
     ) -> None:
-        """`ask` polls the nodes and returns a function that stores and returns the result.
+        """Create a value that has not been polled yet. Background refreshes start after `now`.
 
-        Background refreshes start only after the first call of `now`.
+        Args:
+            ask: Polls the nodes, and returns a function that stores and returns the result. That
+                function is not called if `invalidate` was called during the poll.
+            every_ns: The age at which a result becomes stale.
         """
         self._env = env
         self._ask = ask
@@ -179,7 +190,10 @@ class PolledValue(Generic[T]):
 
 @contextlib.contextmanager
 def suppress_unless_refused() -> Iterator[None]:
-    """Ignore a missing reply, whose effect the caller checks later. `NotExecuted` propagates."""
+    """Suppress the failure of a command that may have run, such as a timeout.
+
+    The caller checks the command's effect later. `NotExecuted` still propagates.
+    """
     try:
         yield
     except NotExecuted:

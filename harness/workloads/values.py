@@ -24,7 +24,8 @@ from harness.streams import stream
 
 PERIOD: Final = 1024  # n and n + PERIOD have the same payload
 CACHED_NUMBERS: Final = 4 * PERIOD
-BLOCK: Final = 64  # each block of this many numbers has one payload from each of PAYLOAD_LENGTHS
+# Each run of BLOCK consecutive numbers has one payload from each range in PAYLOAD_LENGTHS.
+BLOCK: Final = 64
 PAYLOAD_LENGTHS: Final = ((1, 64), (64, 1_000), (1_000, 8_000))
 LONG_PAYLOAD_EVERY_BLOCKS: Final = 4
 LONG_PAYLOAD_LENGTH: Final = (8_000, 100_000)
@@ -59,7 +60,12 @@ class Values:
     """
 
     def __init__(self, seed: int = 0, size: int | None = None) -> None:
-        """`size` is the size of every value in bytes: 0 for bare numbers, None for mixed sizes."""
+        """Create the mapping for one run.
+
+        Args:
+            seed: Determines the payloads.
+            size: The size of every value in bytes: 0 for bare numbers, None for mixed sizes.
+        """
         self._seed = seed
         self.size = size
 
@@ -101,7 +107,11 @@ class Values:
         return decoded  # type: ignore[return-value]
 
     def shorten_log_entries(self, log: Iterable[LogEntry]) -> list[LogEntry]:
-        """Shorten log entries for the history: values become numbers, long arguments digests."""
+        """Shorten log entries for the history.
+
+        A stored value is replaced by its number, and any other long argument by its prefix, size
+        and digest.
+        """
         return [
             (n, [[self._shorten_argument(w) for w in command] for command in each])
             for n, each in log
@@ -179,6 +189,8 @@ class _PayloadBuffer(NamedTuple):
     unit: int = 1
 
     def part(self, offset: int, length: int) -> str:
+        """Return a payload of exactly `length` bytes, padded with dots after the last whole
+        unit."""
         whole_units = (length - len(self.begin)) // self.unit * self.unit
         payload = self.begin + self.text[offset : offset + whole_units] if whole_units >= 0 else ""
         return payload + "." * (length - len(payload))
@@ -195,7 +207,7 @@ def _nul_byte_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
 
 
 def _resp_like_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
-    """Return a source of lines, some of which resemble RESP replies."""
+    """Return a buffer of random lines, some of which resemble RESP replies."""
     return _PayloadBuffer(
         "\r\n", _repeat_to_length(_random_bytes_from(rng, b"\r\n\r\n$*+-:10 \tabc"), length)
     )
@@ -210,7 +222,7 @@ _KINDS: Final = (_binary_buffer, _nul_byte_buffer, _resp_like_buffer, _utf8_buff
 
 
 def _random_bytes_from(rng: random.Random, letters: bytes) -> bytes:
-    """Return random bytes from an alphabet of 16."""
+    """Return random bytes from an alphabet, which must have exactly 16 entries."""
     return rng.randbytes(_SOURCE_BYTES).translate(letters * 16)
 
 
@@ -219,12 +231,16 @@ def _repeat_to_length(block: bytes, length: int) -> str:
 
 
 def _random_offset(rng: random.Random) -> int:
+    # A multiple of 12, so that a slice of the UTF-8 buffer starts at a character boundary.
     return rng.randrange(_SOURCE_BYTES // 12) * 12
 
 
 def _random_length(rng: random.Random, low: int, high: int) -> int:
-    """Return a length from `low` to `high`, both included. Each doubling of `low` is equally
-    likely; if `high` is such a doubling, that last range consists of `high` alone."""
+    """Return a random length from `low` to `high` inclusive, on a roughly logarithmic scale.
+
+    The ranges that start at `low`, 2 * `low`, 4 * `low` and so on are equally likely. If one of
+    these ranges starts at `high`, it consists of `high` alone.
+    """
     start = low << rng.randrange((high // low).bit_length())
     return rng.randint(start, min(2 * start, high))
 

@@ -62,7 +62,8 @@ _NEWER_MODULES = (field_expiry, newer_strings, stream_references)
 COMMANDS: Final[Commands] = merged(module.COMMANDS for module in _MODULES)
 _NEWER: Final[Commands] = merged(module.COMMANDS for module in _NEWER_MODULES)
 
-# The first (Redis, Valkey) versions of commands that Redis 7.0 lacks; None for never.
+# For each command that Redis 7.0 lacks, `SINCE` has the first (Redis, Valkey) versions that support
+# it. None means that no version does.
 _FIELDS: Final = ((7, 4), (9, 0))
 SINCE: Final[dict[str, tuple[Number | None, Number | None]]] = {
     "HEXPIRE": _FIELDS,
@@ -85,7 +86,7 @@ SINCE: Final[dict[str, tuple[Number | None, Number | None]]] = {
     "INCREX": ((8, 8), None),
     "XNACK": ((8, 8), None),
 }
-# Commands that Redis 6.2 lacks, and commands that take no options there.
+# Commands that Redis 6.2 lacks, and commands that take no options in 6.2.
 _NOT_IN_6_2: Final = (
     "BLMPOP", "BZMPOP", "EVALSHA_RO", "EVAL_RO", "EXPIRETIME", "PEXPIRETIME", "LCS", "LMPOP",
     "SINTERCARD", "SORT_RO", "SPUBLISH", "ZINTERCARD", "ZMPOP",
@@ -112,6 +113,7 @@ def commands_of(version: Version) -> Commands:
         for name in _WITH_SCORE:
             table[name.encode()] = replace(table[name.encode()], arity=-3)
         for name_, spec in table.items():
-            if "blocking" in spec.flags:  # scripts may call them, but they do not block there
+            # Since 7.2, scripts may call blocking commands, which then do not block.
+            if "blocking" in spec.flags:
                 table[name_] = replace(spec, noscript=False)
     return table

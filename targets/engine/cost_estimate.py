@@ -4,7 +4,7 @@ A primary cannot renew its lease while it executes a command, so it takes a long
 work. When in doubt the estimate is high: an overestimate costs a renewal, but an underestimate
 costs the lease. A script that may loop therefore counts as unbounded.
 
-Most commands are known by name to be short (`brief`), and are not estimated at all.
+Most commands are known by name to be cheap (`cheap_command_names`), and are not estimated at all.
 """
 
 from __future__ import annotations
@@ -21,19 +21,20 @@ from targets.engine.state import State
 from targets.engine.table import FUNCTIONS, CommandSpec
 from targets.engine.values import Stream
 
-UNBOUNDED: Final = 100_000  # an unknown cost; scripts are stopped after some seconds
+UNBOUNDED: Final = 100_000  # Stands for an unknown cost. Scripts are stopped after some seconds.
 BYTES_PER_ELEMENT: Final = 256  # string bytes that cost as much as one element
-MAX_DIGITS: Final = 20  # of a 64-bit number
+MAX_DIGITS: Final = 20  # the most digits that a 64-bit number has
 _KEYSPACE_COMMANDS: Final = ("KEYS", "FLUSHALL", "FLUSHDB")
-# Bounded by their second argument.
+# Commands whose cost is bounded by their optional count argument.
 _COUNTED: Final = ("LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX")
 # Commands that Redis flags as fast, although they may visit or free many elements.
 _NOT_BRIEF: Final = frozenset({*_COUNTED, "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK", "GETDEL"})
 _STRING_FUNCTIONS: Final = (
     rb"rep|find|match|gmatch|gsub|sort|concat|byte|format|insert|remove|encode|decode|pack|sha1hex"
 )
-# Calls that may take long between two pauses of a function. Loops do not count: every library
-# contains something that looks like one, so every failover would wait for a long lease.
+# Lua calls that may run for long between two pauses of a Redis function. Loops are not matched:
+# every library contains something that looks like a loop, so every failover would wait for a long
+# lease.
 _SLOW_IN_FUNCTION: Final = re.compile(rb"\b(%b|(?<=\.)unpack)\b" % _STRING_FUNCTIONS)
 # Constructs that may loop or process long strings. Other scripts cost as much as their commands.
 _SLOW_IN_SCRIPT: Final = re.compile(
@@ -61,6 +62,7 @@ def work_of(state: State, command: Command, spec: CommandSpec[Any]) -> int:
         limit = _trimmed(state, command) if spec.name == "XADD" else _count(command, 2, 1)
         return 1 + min(limit, _size(state, keys))
     if spec.name == "LCS":
+        # LCS fills a table whose size is the product of the two string lengths.
         first, second = (_size(state, [key]) for key in keys)
         return BYTES_PER_ELEMENT * first * second
     return 1 + _size(state, keys)
@@ -79,7 +81,7 @@ def _number(digits: bytes) -> int:
 
 
 def _scan_work(state: State, command: Command) -> int:
-    """SCAN visits COUNT keys, but the first SCAN also sorts all keys by hash."""
+    """Estimate the cost of SCAN: COUNT keys, or all keys if it must first build its index."""
     args = [arg.upper() for arg in command]
     count = _count(command, args.index(b"COUNT") + 1, 0) if b"COUNT" in args else 10
     return min(count, len(state)) if state.scanned else len(state)
@@ -116,6 +118,7 @@ def _may_take_long(text: bytes, *, is_function: bool) -> bool:
 
 
 def _script_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
+    """Estimate the cost of a script or function from its source and the sizes of its keys."""
     text = command[1]
     if spec.name.startswith("EVALSHA"):
         text = state.scripts.get(text.lower(), b"")
@@ -128,5 +131,5 @@ def _script_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
         return UNBOUNDED
     calls, keys = text.count(b"call"), spec.keys_of(command)
     if calls and not keys:
-        return UNBOUNDED  # it uses undeclared keys
+        return UNBOUNDED  # the script may access any key, since it declares none
     return 1 + calls * (1 + _size(state, keys))

@@ -15,7 +15,7 @@ from targets.engine.values import Hash, Set, Stream, Value
 from targets.engine.version import Version
 
 MAX_EMBSTR_BYTES: Final = 44
-MAX_LISTPACK_BYTES: Final = 8192  # of a listpack whose limit is an element count
+MAX_LISTPACK_BYTES: Final = 8192  # applies when list-max-listpack-size is an element count
 EMPTY_LISTPACK_BYTES: Final = 7
 
 
@@ -28,7 +28,7 @@ def _all_short(items: Iterable[bytes], max_bytes: int) -> bool:
 
 
 class Encodings(NamedTuple):
-    """The Redis configuration parameters of the same names."""
+    """The size limits of compact encodings, named after Redis's configuration parameters."""
 
     hash_max_listpack_entries: int = 512
     hash_max_listpack_value: int = 64
@@ -77,6 +77,7 @@ class Encodings(NamedTuple):
     def _fits_listpack(self, elements: Collection[bytes]) -> bool:
         """Return whether a list fits in one listpack. A negative limit selects a size in bytes."""
         limit = self.list_max_listpack_size
+        # The limits -1 to -5 mean 4, 8, 16, 32 and 64 KiB.
         max_bytes = MAX_LISTPACK_BYTES if limit >= 0 else 2048 << min(-limit, 5)
         if len(elements) > (max(limit, 1) if limit >= 0 else max_bytes):
             return False

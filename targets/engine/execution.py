@@ -30,6 +30,7 @@ WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NO_SUCH_KEY = "ERR no such key"
 
 
+# Maps id(table) to (table, its standalone commands). Holding the table keeps its id unique.
 _PLAIN: Final[dict[int, tuple[Mapping[bytes, Any], dict[bytes, Any]]]] = {}
 
 
@@ -46,7 +47,13 @@ def _plain_of(table: Mapping[bytes, CommandSpec[Run]]) -> dict[bytes, CommandSpe
 
 
 class Call(Outcome):
-    """The execution of one command, including those that a script calls, and its outcome."""
+    """The execution of one command, including the commands that a script calls, and its outcome.
+
+    Attributes:
+        deny: If set, the error reply to every write; see `Context`.
+        expiring: Whether accessing an expired key deletes it.
+        in_script: Whether the current command was called by a script.
+    """
 
     __slots__ = (
         "_changed", "_instead", "_plain", "context", "deny", "expiring", "in_script", "state",
@@ -101,6 +108,7 @@ class Call(Outcome):
             reply = spec.run(self, command)
         except Error as e:
             reply = e
+        # The commands that a script called have already added their own effects.
         if spec.nested:
             return reply
         instead: list[Command] | None = self._instead  # the command may have set it
@@ -133,7 +141,11 @@ class Call(Outcome):
         return value
 
     def awaited(self, key: bytes, kind: type) -> Any:
-        """Like `look`, for blocking commands: a resumed client keeps waiting on a wrong type."""
+        """Return the value of a key that a blocking command waits on, or None.
+
+        A value of the wrong type raises WRONGTYPE on the first attempt. For a client that has
+        already blocked, it counts as missing, so that the client keeps waiting.
+        """
         value = self.peek(key)
         if self.context.resumed and type(value) is not kind:
             return None

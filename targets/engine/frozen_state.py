@@ -22,9 +22,10 @@ ELEMENT_BYTES: Final = 100
 
 
 class Deadline(int):
-    """An uncertain expiry time: the integer is the latest possible, `earliest` the earliest.
+    """An expiry time that is known only as an interval.
 
-    The type distinguishes it from an expiry time that the current command has set.
+    The integer value is the latest possible time, and `earliest` is the earliest. Having its own
+    type distinguishes it from an expiry time that the current command has just set.
     """
 
     earliest: int
@@ -58,9 +59,12 @@ class Frozen:
 
 
 class Item:
-    """A key in a state, with a cached hash because states are looked up constantly.
+    """One key of a model state, with its value and expiry time.
 
-    `deadline` is the earliest and the latest possible expiry time.
+    The hash is cached, because a search looks up states constantly.
+
+    Attributes:
+        deadline: The earliest and the latest possible expiry time, or None without a TTL.
     """
 
     __slots__ = ("_hash", "deadline", "key", "value")
@@ -89,7 +93,7 @@ _key: Final = attrgetter("key")
 def thaw(
     state: State, items: Iterable[Item], *, changing: bool, words: Container[bytes] | None = None
 ) -> None:
-    """Load items into an empty engine state.
+    """Load the entries of a frozen state into an empty engine state.
 
     Args:
         changing: Whether the command may modify values, which must then be copied.
@@ -108,10 +112,15 @@ def thaw(
 def frozen(
     state: State, before: Items, written: Container[bytes], lasted_ms: int, slack_ms: int
 ) -> Items:
-    """Return the items after a command that wrote the keys in `written`.
+    """Return the frozen state after a command that wrote the keys in `written`.
 
-    An expiry time that the command set becomes an interval: it may be up to `lasted_ms` later, the
-    duration of the operation, and is widened by `slack_ms` on both sides.
+    An expiry time that the command set becomes an interval, because the server executed the command
+    at an unknown moment during the operation.
+
+    Args:
+        before: The frozen state before the command. Its unwritten entries are reused.
+        lasted_ms: The duration of the operation. An expiry time may be this much later.
+        slack_ms: A margin that widens the interval on both sides.
     """
     items = [item for item in before if item.key not in written]
     for key, value in state.values.items():
@@ -167,7 +176,10 @@ def _of_group(group: Group) -> Hashable:
 
 
 def copied(value: Value, words: Container[bytes] | None = None) -> Value:
-    """Return a mutable copy of a value. For `words`, see `thaw`."""
+    """Return a mutable copy of a value.
+
+    If `words` is set, only the consumer groups that it names are copied, and the rest are shared.
+    """
     if isinstance(value, bytes):
         return value
     if isinstance(value, deque):

@@ -21,6 +21,7 @@ Word = str | Sequence[Any]
 MAX_INLINE_CHARS: Final = 100  # longer strings in replies are shortened
 PREFIX_CHARS: Final = 16  # the prefix of a shortened string
 _SHORTENED: Final = re.compile(r"… \([0-9]+ bytes, sha256 [0-9a-f]{16}\)$")
+# Matches the same suffix after it was stored on a server as UTF-8 and read back as Latin-1.
 _STORED: Final = re.compile(_SHORTENED.pattern.replace("…", "…".encode().decode("latin-1")))
 
 
@@ -59,7 +60,8 @@ def shortened(text: str) -> str:
     """Convert a reply string, with one character per byte, to its history form.
 
     A history may also have a long value in shortened form in the command that stored it. The model
-    then treats that form as the value, and it is returned unchanged.
+    then treats the shortened form as the value, so a string that is already shortened is not
+    shortened again.
     """
     if len(text) <= MAX_INLINE_CHARS:
         already_shortened = text[-1:] == ")" and _STORED.search(text)

@@ -17,7 +17,8 @@ from targets.engine.protocol import Context, Event
 from targets.engine.table import CommandSpec, find
 from targets.engine.values import Stream, Value
 
-# By event class: `event:COMMANDS`, where COMMANDS cause it besides the command of the same name.
+# The events of each class of `notify-keyspace-events`. An entry `event:A,B` means that the commands
+# A and B cause the event, in addition to the command that has the event's name.
 _CAUSES: Final = {
     "$": "set:SETEX,PSETEX,SETNX,GETSET,MSET,MSETNX,BITOP append setrange incrbyfloat "
     "pfadd:PFMERGE incrby:INCR,DECR,DECRBY setbit:BITFIELD",
@@ -38,7 +39,8 @@ _EVENTS: Final = {
 }
 # These events are suppressed if the key no longer exists afterwards.
 _REPLACING: Final = ("set", "expire", "restore")
-_RENEWING: Final = ("COPY", "RENAME", "RENAMENX", "RESTORE")  # delete the key that they replace
+# These commands delete an existing destination key first, so they always cause a `new` event.
+_RENEWING: Final = ("COPY", "RENAME", "RENAMENX", "RESTORE")
 _EXPIRING: Final = ("SET", "SETEX", "PSETEX")
 
 
@@ -102,6 +104,7 @@ class NotifyingCall(Call):
         if spec is None or spec.nested:
             reply = super().run(command)
         else:
+            # Within a script, each command gets its own events, so collect its writes separately.
             earlier, self.writes, self._before = self.writes, {}, {}
             reply = super().run(command)
             self.events += self._events_of(spec, command, self._before)
@@ -112,12 +115,18 @@ class NotifyingCall(Call):
     def _events_of(
         self, spec: CommandSpec[Any], command: Command, before: Mapping[bytes, Any]
     ) -> Iterator[Event]:
+        """Yield the events of a command that has just run.
+
+        `before` has the initial (length, consumer count) of each accessed key, or None if it was
+        absent.
+        """
         name, values = spec.name, self.state.values
         if not spec.write:
             yield from (Event("m", b"keymiss", key) for key in before if before[key] is None)
             return
         changed = [k for k in self.writes if k in before and (k in values or before[k] is not None)]
         if name.endswith(("LMOVE", "POPLPUSH")):
+            # Redis notifies the push to the destination before the pop from the source.
             changed.sort(key=lambda key: key != command[2])
         renews = name in _RENEWING and any(key in values for key in changed)
         if renews:

@@ -21,7 +21,7 @@ NEVER_MS = -(2**63)
 
 
 class Message(NamedTuple):
-    """A published message. `sharded`: published by SPUBLISH."""
+    """A published message. `sharded` is true if SPUBLISH published it."""
 
     sharded: bool
     channel: bytes
@@ -29,7 +29,7 @@ class Message(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A keyspace notification. `kind`: its letter in `notify-keyspace-events`."""
+    """A keyspace notification. `kind` is the letter of its class in `notify-keyspace-events`."""
 
     kind: str
     name: bytes
@@ -56,12 +56,12 @@ NO_EVENTS: list[Event] = []  # shared; never modified
 
 
 def no_audience(sharded: bool, channel: bytes) -> int:
-    """Return 0, the number of subscribers in a server without any."""
+    """Return 0 as the subscriber count of every channel. This is the default `Context.audience`."""
     return 0
 
 
 class Caller(Protocol):
-    """The server's services to a script that one of its clients has called."""
+    """The server's side of a running script: it checks the script's commands, and can pause it."""
 
     def call(
         self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
@@ -75,7 +75,7 @@ class Caller(Protocol):
         ...
 
     def may(self, command: Command) -> bool:
-        """Return whether the client is allowed a command. Raises `Error` if it is unknown."""
+        """Return whether the client may run a command. Raises `Error` for an unknown command."""
         ...
 
     @property
@@ -222,7 +222,7 @@ class KeySpace(Protocol):
         ...
 
     def due(self, time_ms: int, most: int) -> list[bytes]:
-        """Return up to `most` expired keys, the earliest first."""
+        """Return up to `most` keys that have expired but are still stored, the earliest first."""
         ...
 
 
@@ -269,7 +269,7 @@ class Restorable(Protocol):
 
 
 class PlainEngine(Restorable, Protocol):
-    """A synchronous engine."""
+    """An engine whose methods return results directly, never awaitables."""
 
     keys: KeySpace
 
@@ -321,7 +321,7 @@ class Movable(Protocol):
         ...
 
     def absorb(self, staged: Any) -> None:
-        """Import all keys of an engine that `staging` returned."""
+        """Import all keys of a staging engine, which makes them visible."""
         ...
 
 
@@ -346,7 +346,7 @@ class Scripted(Protocol):
     """An engine with scripts and functions."""
 
     def may_write(self, command: Command) -> bool:
-        """Return whether a script or function may write, by its flags."""
+        """Return whether the flags of the script or function that `command` calls allow writes."""
         ...
 
     def scripts(self) -> tuple[int, int, int]:
