@@ -48,6 +48,8 @@ class PythonEngine:
         self._values, self._expires = self._state.values, self._state.expires
         self._replay_context = Context(NEVER_MS, random.Random(0))  # effects have no random choices
         self._use(commands_of(version) if commands is None else commands, Call)
+        # Effects keep using this call when the engine later emulates another version, so that they
+        # are applied identically in all versions.
         self._applying = self._call
 
     def _use(self, commands: Mapping[bytes, CommandSpec[Any]], kind: type[Call]) -> None:
@@ -71,7 +73,7 @@ class PythonEngine:
             self._applying.version = before.version
 
     def may_write(self, command: Command) -> bool:
-        """Return whether a script or function may write, by its flags."""
+        """Return whether the flags of the script or function that `command` calls allow writes."""
         name, text = command[0].upper(), command[1]
         if name.endswith(b"_RO"):
             return False
@@ -100,7 +102,10 @@ class PythonEngine:
         return call
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome:
-        """Apply effects; the reply is None, or the `Error` of the first that can't be applied."""
+        """Apply effects in order, stopping at the first that fails.
+
+        The outcome's reply is None, or the `Error` of the failed effect.
+        """
         call = self._applying
         call.begin(self._replay_context)
         call.reply = None
@@ -112,8 +117,10 @@ class PythonEngine:
         return call
 
     def plain(self, key: bytes) -> bytes | None:
-        """Return the string at a key, None if the key is absent. Raises KeyError if it is of
-        another type or has a TTL."""
+        """Return the string at a key, or None if the key is absent.
+
+        Raises KeyError if the key has another type or a TTL.
+        """
         value = self._values.get(key)
         if value is None:
             return None
@@ -166,7 +173,7 @@ class PythonEngine:
                 self._state.drop(key)
 
     def absorb(self, staged: PythonEngine) -> None:
-        """Import all keys of an engine that `staging` returned."""
+        """Import all keys of a staging engine, which makes them visible."""
         for key, value in staged._values.items():
             self._state.put(key, value)
         for key, end_ms in staged._expires.items():

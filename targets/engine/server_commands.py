@@ -34,6 +34,7 @@ def served_by(version: Version) -> Commands:
     table = merged([commands_of(version), functions.COMMANDS, hyperloglog.DEBUG_COMMANDS])
     if version.since(valkey=(8, 0)):
         table.update(_VALKEY_8_COMMANDS)
+    # Since 7.2, servers print the shortest text that parses back to a score, not 17 digits.
     if version.since((7, 2), (7, 2)):
         for name, spec in table.items():
             if spec.nested or synopses().get(spec.name, ("", ""))[0] == "sorted-set":

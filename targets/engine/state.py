@@ -41,8 +41,10 @@ class State:
     libraries: dict[bytes, Library] = field(default_factory=dict)
     interpreters: list[Any] = field(default_factory=list)
     encodings: Encodings = DEFAULT
+    # the index for SCAN, built on first use
     _hashed: SortedKeyList[bytes] | None = None
-    _ends: list[tuple[int, bytes]] = field(default_factory=list)  # a heap, with stale entries
+    # A heap of (expiry time, key). An entry is stale if `expires` no longer agrees with it.
+    _ends: list[tuple[int, bytes]] = field(default_factory=list)
 
     # --- the key space
 
@@ -72,7 +74,7 @@ class State:
             end, key = heapq.heappop(self._ends)
             if self.expires.get(key) == end:
                 keys.append(key)
-        for key in keys:  # they stay in the heap until they are deleted
+        for key in keys:  # An expired key must stay in the heap until the caller deletes it.
             heapq.heappush(self._ends, (self.expires[key], key))
         return keys
 
@@ -82,6 +84,7 @@ class State:
         """Set when a key expires."""
         self.expires[key] = end_ms
         heapq.heappush(self._ends, (end_ms, key))
+        # Changing or clearing a TTL leaves a stale entry, so rebuild the heap when they dominate.
         if len(self._ends) > 2 * len(self.expires) + MAX_STALE_HEAP_ENTRIES:
             self._ends = [(end, key) for key, end in self.expires.items()]
             heapq.heapify(self._ends)

@@ -1,8 +1,8 @@
 """Command tables: each command's name, arity, flags, key positions and implementation.
 
-Each module that defines commands fills its own table. `commands` merges those of the engine, and a
-server merges its own. `R` is the type of the implementations: an engine's take a call and a
-command, and a server's take the server, a session and a command.
+Each module that defines commands fills its own table. The module `commands` merges the engine's
+tables, and a server merges its own. `R` is the type of the implementations. An engine's
+implementation takes a call and a command; a server's takes the server, a session and a command.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ KeyPositions = tuple[int, int, int]
 FindKeys = Callable[[Command], Sequence[bytes]]
 
 NO_KEYS: Final[KeyPositions] = (0, 0, 0)
+# the first argument is the only key
 ONE: Final[KeyPositions] = (1, 1, 1)
+# every argument is a key
 ALL: Final[KeyPositions] = (1, -1, 1)
 SCRIPTS: Final = ("EVAL", "EVALSHA", "EVAL_RO", "EVALSHA_RO")
 FUNCTIONS: Final = ("FCALL", "FCALL_RO")
@@ -140,6 +142,7 @@ def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
 def find(table: Mapping[bytes, CommandSpec[R]], command: Command) -> CommandSpec[R] | None:
     """Return the spec of a command or subcommand; None if it is not in the table."""
     name = command[0]
+    # A client must not reach a subcommand by sending its table name, such as `OBJECT|FREQ`.
     found = None if b"|" in name else table.get(name) or table.get(name.upper())
     if found is not None and found.container and len(command) > 1:
         return table.get(b"%s|%s" % (found.name.encode(), command[1].upper()))

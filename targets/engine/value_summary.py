@@ -15,7 +15,7 @@ from targets.engine.values import Hash, Set, SortedSet
 
 HYPERLOGLOG = b"HYLL"
 MAX_DESCRIPTION_CHARS = 40
-MAX_DESCRIBED = 3  # keys shown per state, and alternative states shown
+MAX_DESCRIBED = 3  # limits both the keys shown per state and the number of states shown
 
 
 class GroupSummary(NamedTuple):
@@ -114,4 +114,5 @@ def _describe_state(state: Sequence[Item]) -> str:
 
 
 def _words(contents: Iterable[bytes]) -> tuple[Word, ...]:
+    """Convert strings to their history form, omitting those that are too long."""
     return tuple(word for word in map(word_of, contents) if word is not None)

@@ -17,9 +17,9 @@ class Hash(dict[bytes, bytes]):
 
     Attributes:
         scanned: The field order of a scan in progress; see `scanning`.
-        ends: The expiry time of each field that has one, in Unix milliseconds.
-        lapsed: Set only by models: fields have expired, which a server may still count until it
-            reclaims them.
+        ends: The expiry time of each field that has a TTL, in Unix milliseconds.
+        lapsed: Whether fields have expired that a server may still count until it reclaims them.
+            Only models set this flag.
     """
 
     scanned: list[bytes] | None = None
@@ -42,7 +42,7 @@ class VectorSet(Hash):
 
 
 class Set(dict[bytes, None]):
-    """Members in insertion order, so that random choices among them depend on the seed alone."""
+    """A set that keeps insertion order, so that random picks depend only on the seed."""
 
     scanned: list[bytes] | None = None
 
@@ -96,7 +96,8 @@ class SortedSet:
 StreamId = tuple[int, int]  # (milliseconds since 1970, sequence number)
 FIRST_ID: Final[StreamId] = (0, 0)
 LAST_ID: Final[StreamId] = (2**64 - 1, 2**64 - 1)
-COUNT_MAX: Final = 2**63 - 1  # of all counters: effects carry signed 64-bit integers
+# limit of every stream counter, since effects carry signed 64-bit integers
+COUNT_MAX: Final = 2**63 - 1
 ENTRIES_READ_UNKNOWN: Final = -1  # a group's entries-read counter is unknown
 
 
@@ -159,6 +160,9 @@ class Stream:
 
     Attributes:
         entries: Flat tuples of fields and values, by id.
+        blocks: How Redis would divide the entries among radix tree nodes.
+        last_id: The last generated id, even if its entry has been deleted.
+        max_deleted: The `max-deleted-entry-id` of XINFO STREAM.
         added: The number of entries ever added.
         unseen, trimmable: Set only by models; see `models.uncertain_streams`.
         settings: Set only by models: the options of XCFGSET, with their values.

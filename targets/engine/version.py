@@ -15,13 +15,16 @@ class Version(NamedTuple):
     number: Number
 
     def since(self, redis: Number | None = None, valkey: Number | None = None) -> bool:
-        """Return whether this is at least the given version of its kind. None means never."""
+        """Return whether this version is at least the minimum given for its kind of server.
+
+        A minimum of None means that no version of that kind qualifies.
+        """
         first = redis if self.kind == "redis" else valkey
         return first is not None and self.number >= first
 
 
 OLDEST: Final = (6, 2)  # older versions are not modelled
-# The newest that replies were compared with.
+# The newest versions whose replies the engine has been compared with.
 NEWEST: Final = {"redis": (8, 2), "valkey": (9, 1)}
 REFERENCE: Final = Version("redis", (7, 0))
 _NAMED: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORECASE)
@@ -59,6 +62,7 @@ def unjudged(version: Version) -> list[str]:
 
 def compatible_with(version: Version) -> tuple[int, int, int]:
     """Return the `redis_version` that a server of this version reports."""
+    # Valkey always reports the Redis version that it was forked from.
     if version.kind == "valkey":
         return 7, 2, 4
     return *version.number, 15 if version == REFERENCE else 0

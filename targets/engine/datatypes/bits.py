@@ -80,8 +80,10 @@ class _Span(NamedTuple):
 
 
 def _span(args: Command, size: int, *, unit_first: bool = False) -> _Span:
-    """Parse [start [end [BYTE | BIT]]] for a string of `size` bytes. `unit_first`: check the unit
-    before the end, as BITPOS does."""
+    """Parse `start [end [BYTE | BIT]]` for a string of `size` bytes.
+
+    With `unit_first`, the unit is validated before the end, as BITPOS does.
+    """
     first, *rest = map(integer, args[: 1 if unit_first and len(args) == 3 else 2])
     unit = 8
     if len(args) == 3:
@@ -96,7 +98,7 @@ def _span(args: Command, size: int, *, unit_first: bool = False) -> _Span:
 
 
 def _bits_of(value: bytes, span: _Span) -> int:
-    """Return the bits of a span as a number."""
+    """Return a range of the bits of a string as an unsigned integer."""
     last = span.last >> 3
     number = int.from_bytes(value[span.first >> 3 : last + 1])
     number >>= 7 - (span.last & 7)
@@ -104,10 +106,10 @@ def _bits_of(value: bytes, span: _Span) -> int:
 
 
 def _check_span(call: Call, args: Command) -> None:
-    """Validate BITCOUNT's arguments after the key.
+    """Validate the arguments of BITCOUNT that follow the key.
 
-    Newer servers do this before they look up the key. Older ones check the unit last, and not at
-    all for a reversed negative range.
+    Newer servers validate them before they look up the key. Older servers check the unit last, and
+    not at all for a reversed negative range.
     """
     min_args = 1 if call.version.since(valkey=(8, 0)) else 2
     max_args = 3 if call.version.since((7, 0), (0, 0)) else 2
@@ -168,7 +170,7 @@ def _bitpos(call: Call, cmd: Command) -> Any:
         number ^= (1 << width) - 1
     if number:
         return span.first + width - number.bit_length()
-    # Without an end, the string is padded with zeros.
+    # Without an explicit end, Redis treats the string as padded with zeros on the right.
     return -1 if bit or len(cmd) > 4 else span.last + 1
 
 
@@ -259,6 +261,7 @@ def _operations(args: list[bytes]) -> Iterable[_Operation]:
 
 
 def _width(arg: bytes) -> tuple[bool, int]:
+    """Parse a BITFIELD type, such as `i16` or `u8`, into (signed, width in bits)."""
     signed = arg[:1] == b"i"
     width = integer(arg[1:], BAD_TYPE) if arg[:1] in (b"i", b"u") else 0
     if not 1 <= width <= (64 if signed else 63):
@@ -284,7 +287,7 @@ def _write_field(value: bytearray, o: _Operation, number: int) -> None:
 
 
 def _apply_overflow(o: _Operation, number: int) -> int | None:
-    """Apply the operation's OVERFLOW mode to a number; None if FAIL rejects it."""
+    """Apply the operation's OVERFLOW mode to a number; return None if FAIL rejects the number."""
     high = (1 << (o.width - 1 if o.signed else o.width)) - 1
     low = -high - 1 if o.signed else 0
     if low <= number <= high:
@@ -312,6 +315,7 @@ def _bitfield(call: Call, cmd: Command) -> Any:
             continue
         wanted = previous + o.value
         if o.kind == b"SET":
+            # For an unsigned field, Redis casts the argument to an unsigned 64-bit integer.
             wanted = o.value if o.signed else o.value % (1 << 64)
         number = _apply_overflow(o, wanted)
         if number is None:

@@ -99,6 +99,7 @@ def _expire(name: str, *, seconds: bool, absolute: bool) -> Callable[[Call, Comm
                 "than 0"
             )  # fmt: skip
         value = fields_of(call, cmd[1])
+        # Valkey 9.0 ignores NX, XX, GT and LT if the expiry time has already passed.
         ignores = call.version == ("valkey", (9, 0)) and expiry_ms <= call.time_ms
         replies = [
             _expire_field(call, value, f, expiry_ms, frozenset() if ignores else condition)
@@ -190,6 +191,7 @@ def _field_ttl(call: Call, value: Hash, field: bytes, *, seconds: bool, absolute
     if expiry_ms is None:
         return NO_TTL
     ttl = expiry_ms if absolute else expiry_ms - call.time_ms
+    # Valkey rounds to the nearest second, whereas Redis rounds up.
     return (ttl + (500 if _is_valkey(call) else 999)) // 1000 if seconds else ttl
 
 
@@ -236,7 +238,7 @@ def _hgetdel(call: Call, cmd: Command) -> Any:
 
 
 class _Options(NamedTuple):
-    """The options before FIELDS.
+    """The options of HGETEX or HSETEX that precede FIELDS.
 
     Attributes:
         unit: EX, PX, EXAT, PXAT, PERSIST, KEEPTTL or None.
@@ -252,7 +254,13 @@ class _Options(NamedTuple):
 def _options(
     call: Call, cmd: Command, alone: frozenset[bytes], conditions: frozenset[bytes], unknown: str
 ) -> _Options:
-    """Parse the options of HGETEX or HSETEX. `alone` holds PERSIST or KEEPTTL."""
+    """Parse the options of HGETEX or HSETEX.
+
+    Args:
+        ttl_flags: The accepted TTL options that take no argument: PERSIST or KEEPTTL.
+        conditions: The accepted conditions, such as FNX.
+        unknown_option_error: Redis's error message for any other option.
+    """
     valkey = _is_valkey(call)
     unit, time, flags, i = None, b"", frozenset[bytes](), 2
     while i < len(cmd) and cmd[i].upper() != b"FIELDS":
@@ -359,6 +367,7 @@ def _hsetex(call: Call, cmd: Command) -> Any:
 
 
 def _redis_pairs(cmd: Command, at: int) -> Sequence[bytes]:
+    """Return the fields and values after FIELDS at index `at`, with Redis's error replies."""
     args = cmd[at:]
     try:
         count = integer(args[1]) if len(args) > 1 else 0

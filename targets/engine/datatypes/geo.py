@@ -2,7 +2,7 @@
 
 A search scans all members, whereas Redis scans the geohash boxes around the shape. This has two
 visible effects. Without ASC or DESC, results are in score order here and in box order in Redis. And
-a radius close to the earth's finds every member here, but not in Redis.
+a search radius close to the earth's radius finds every member here, but not in Redis.
 """
 
 from __future__ import annotations
@@ -245,6 +245,7 @@ def _matches(s: _Search, value: SortedSet) -> list[tuple[float, float, bytes]]:
             found.append((distance, score, member))
             if s.any and len(found) == s.count:
                 break
+    # COUNT without ANY returns the nearest members, so it implies ASC.
     if s.order is not None or (s.count and not s.any):
         found.sort(key=lambda each: each[0], reverse=s.order == b"DESC")
     return found[: s.count] if s.count else found

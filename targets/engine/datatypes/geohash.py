@@ -3,7 +3,7 @@
 The bits of latitude and longitude are interleaved, so positions with a common prefix are close to
 each other. A score is a double, which holds 52 bits exactly. That leaves 26 bits per coordinate, so
 a decoded position can be off by some decimetres. Latitudes range to about 85 degrees, as in the
-Mercator projection; `text` returns the standard geohash, whose latitudes range to 90.
+Mercator projection; `to_base32` returns the standard geohash, whose latitudes range to 90.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ import math
 from typing import Final
 
 LONGITUDE_MAX: Final = 180.0
-LATITUDE_MAX: Final = 85.05112878  # of the Mercator projection
+LATITUDE_MAX: Final = 85.05112878  # the latitude limit of the Web Mercator projection
 EARTH_RADIUS_M: Final = 6372797.560856
-STEPS: Final = 26  # bits of each coordinate
+STEPS: Final = 26
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 
 
@@ -28,7 +28,7 @@ def _spread(bits: int) -> int:
 
 
 def _gathered(bits: int) -> int:
-    """Extract the even bits of a 64-bit number; the inverse of `_spread`."""
+    """Extract the even bits of a 64-bit number; the inverse of `_spread_bits`."""
     bits &= 0x5555555555555555
     bits = (bits | bits >> 1) & 0x3333333333333333
     bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F
@@ -68,6 +68,7 @@ def text(number: int) -> bytes:
     """Return the standard geohash of 11 characters, whose latitudes range to 90 degrees."""
     longitude, latitude = decode(number)
     bits = encode(longitude, latitude, 90.0)
+    # 52 bits fill only ten characters. As in Redis, the eleventh is always `0`.
     digits = [bits >> (52 - 5 * (i + 1)) & 31 for i in range(10)]
     return bytes(_ALPHABET[digit] for digit in [*digits, 0])
 
