@@ -151,6 +151,7 @@ def _hincrbyfloat(call: Call, cmd: Command) -> Any:
     )
     value[cmd[2]] = after
     call.put(cmd[1], value)
+    # Propagate the result, so that replicas do not repeat the floating-point arithmetic.
     call.instead((b"HSET", cmd[1], cmd[2], after))
     return after
 

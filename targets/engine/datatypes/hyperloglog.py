@@ -25,6 +25,7 @@ from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()
 
+# hash bits that select a register
 BITS: Final = 14
 REGISTERS: Final = 1 << BITS
 HEADER_BYTES: Final = 16
@@ -34,6 +35,7 @@ MAX_SPARSE_VALUE: Final = 32
 INVALID = "INVALIDOBJ Corrupted HLL object detected"
 NOT_A_HYPERLOGLOG = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _NOT_ZERO: Final = re.compile(rb"[^\0]+")
+# Selects the first six-bit register of each 32-bit group.
 _FIRST_OF_FOUR: Final = int.from_bytes(b"\x3f\0\0\0" * (REGISTERS // 4), "little")
 _TOP_BITS: Final = int.from_bytes(b"\x80" * REGISTERS)
 _ALPHA_INF: Final = 0.721347520444481703680
@@ -57,9 +59,13 @@ def murmur64(key: bytes, seed: int = 0xADC83B19) -> int:
 
 
 def _register_update(element: bytes) -> tuple[int, int]:
-    """Return the register of an element, and the number of trailing zeros of its hash plus one."""
+    """Return (register index, count) for an element.
+
+    The count is one plus the number of trailing zeros in the hash bits above the index.
+    """
     number = murmur64(element)
     index = number & (REGISTERS - 1)
+    # The added top bit limits the count if all remaining bits are zero.
     rest = number >> BITS | 1 << (64 - BITS)
     return index, (rest & -rest).bit_length()
 
@@ -108,10 +114,10 @@ def _nonzero(registers: bytes | bytearray) -> Iterator[tuple[int, int]]:
 
 
 def _union(merged: bytearray, registers: bytes) -> None:
-    """Set each register to its maximum with that of `registers`, in place.
+    """Raise each register of `merged` to the corresponding value in `registers`, if greater.
 
     All bytes are compared in one big-integer subtraction, which borrows the top bit of each byte
-    where the other register is greater.
+    where the value in `registers` is greater.
     """
     ours, theirs = int.from_bytes(merged), int.from_bytes(registers)
     ours_mask = ((((ours | _TOP_BITS) - theirs) & _TOP_BITS) >> 7) * 255
@@ -119,7 +125,10 @@ def _union(merged: bytearray, registers: bytes) -> None:
 
 
 def _dense(body: bytes) -> bytes:
-    """Unpack a dense encoding, with four registers in three bytes, as one big integer."""
+    """Unpack a dense encoding, which has four registers in three bytes, to one byte each.
+
+    The bits are shifted in one big integer, which avoids a Python loop over the registers.
+    """
     spread = bytearray(REGISTERS)
     for i in range(3):
         spread[i::4] = body[i::3]
@@ -141,7 +150,9 @@ def _as_dense(header: bytes, registers: Sequence[int]) -> bytes:
 class _Sparse:
     """A mutable sparse encoding, as a list of opcodes.
 
-    `firsts` has the index of each opcode's first register, followed by the total count.
+    Attributes:
+        firsts: The index of each opcode's first register, followed by the number of registers.
+        size: The length of the encoding in bytes.
     """
 
     def __init__(self, body: bytes) -> None:
@@ -176,7 +187,10 @@ class _Sparse:
         return bytes(result) + self.tail
 
     def set(self, index: int, count: int) -> bool | None:
-        """Raise a register to `count`; return whether it changed, or None if it must go dense."""
+        """Raise a register to `count`, and return whether it changed.
+
+        Returns None if the result does not fit the sparse encoding, which must then become dense.
+        """
         if count > MAX_SPARSE_VALUE:
             return None
         at = bisect_right(self.firsts, index) - 1
@@ -206,7 +220,8 @@ class _Sparse:
         return True
 
     def _merge(self, at: int) -> None:
-        """Merge adjacent runs of equal value, starting one opcode before the changed one."""
+        """Merge adjacent runs of equal value, starting at the opcode before index `at`."""
+        # Like Redis's hllSparseSet, examine at most five opcodes.
         i, scanned = max(0, at - 1), 0
         while i < len(self.codes) and scanned < 5:
             scanned += 1
@@ -222,6 +237,7 @@ class _Sparse:
 
 
 def _run(value: int, run: int) -> tuple[int, int, bool]:
+    """Return the opcode for a run of equal registers. More than 64 zeros need an XZERO."""
     return value, run, not value and run > 64
 
 
@@ -229,6 +245,7 @@ def _run(value: int, run: int) -> tuple[int, int, bool]:
 
 
 def _tau(x: float) -> float:
+    """Return the estimator's correction for saturated registers; hllTau in Redis."""
     if x in (0.0, 1.0):
         return 0.0
     y, z = 1.0, 1 - x
@@ -242,6 +259,7 @@ def _tau(x: float) -> float:
 
 
 def _sigma(x: float) -> float:
+    """Return the estimator's correction for zero registers; hllSigma in Redis."""
     if x == 1.0:
         return math.inf
     y, z = 1.0, x
@@ -256,7 +274,7 @@ def _sigma(x: float) -> float:
 
 def estimate(registers: bytes | bytearray) -> int:
     """Return the estimated number of distinct elements."""
-    raised = registers.translate(None, b"\0")  # usually few
+    raised = registers.translate(None, b"\0")  # only the non-zero registers, which are usually few
     histogram = [REGISTERS - len(raised), *(raised.count(value) for value in range(1, 64))]
     m = float(REGISTERS)
     z = m * _tau((m - histogram[64 - BITS + 1]) / m)
@@ -388,7 +406,7 @@ def _pfdebug(call: Call, cmd: Command) -> Any:
 
 @DEBUG_COMMANDS.command("PFSELFTEST", 1, "admin")
 def _pfselftest(call: Call, cmd: Command) -> Any:
-    """Check that both encodings have the same registers, and the estimate of them."""
+    """Check that both encodings yield the same registers, and that the estimate is within 5 %."""
     updates = [_register_update(b"%d" % i) for i in range(1000)]
     both = _empty(), _as_dense(_empty(), bytes(REGISTERS))
     sparse, dense = (_registers(_updated(each, updates) or each) for each in both)

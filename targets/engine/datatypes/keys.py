@@ -1,8 +1,8 @@
 """Generic key commands and keyspace commands, plus PING, ECHO and TIME.
 
-Every key is read through `Call.peek`. On a primary that deletes an expired key, so even a read-only
-command can have a DEL as its effect. Commands that read the whole keyspace set `whole`, because
-their replies depend on keys that they do not name.
+Every key is read through `Call.peek`. On a primary, `peek` deletes an expired key, so even a
+read-only command can have a DEL as its effect. Commands that read the whole keyspace set
+`Call.whole`, because their replies depend on keys that they do not name.
 
 The glob matcher backtracks only to the last star. With full backtracking, `*a*a*a*a*b` would try
 every way to divide a long run of `a` among the stars, and one KEYS would block all clients.
@@ -21,7 +21,7 @@ from targets.engine.values import KINDS, VectorSet
 
 COMMANDS: Commands = Commands()
 
-MAX_STARS = 1000  # a pattern with more never matches, as in Redis since 7.2.6
+MAX_STARS = 1000  # a glob pattern with more stars never matches, as in Redis since 7.2.6
 
 
 @COMMANDS.command("PING", -1, "fast")
@@ -90,7 +90,10 @@ def _randomkey(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("KEYS", 2, "readonly")
 def _keys(call: Call, cmd: Command) -> Any:
-    """An expired key is omitted only after `peek` has deleted or masked it."""
+    """Return the keys that match a pattern.
+
+    An expired key is omitted only if `Call.peek` deletes or hides it.
+    """
     call.whole = True
     found = [key for key in call.state.values if matches(key, cmd[1])]
     expired = {key for key in found if call.state.is_expired(key, call.time_ms)}
@@ -120,7 +123,7 @@ def matches(text: bytes, pattern: bytes) -> bool:
 
 
 def _match_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
-    """Return (whether a byte matches the element of a pattern at `p`, index of the next one)."""
+    """Match a byte against the pattern element at `p`; return (matched, next pattern index)."""
     one = pattern[p : p + 1]
     if one == b"?":
         return True, p + 1
@@ -186,7 +189,10 @@ def _renamenx(call: Call, cmd: Command) -> Any:
 
 
 def _renamed(call: Call, old: bytes, new: bytes, *, replace: bool) -> bool | None:
-    """Rename a key; return None if `old` is missing, False if `new` blocks it, else True."""
+    """Rename a key, and return whether it was renamed.
+
+    Returns None if `old` is missing, and False if `new` exists and `replace` is not set.
+    """
     value = call.peek(old)
     if value is None:
         return None
@@ -239,6 +245,12 @@ def _copy(call: Call, cmd: Command) -> Any:
 
 
 def _expire_at(call: Call, cmd: Command, scale: int, base_ms: int) -> int:
+    """Execute a command of the EXPIRE family.
+
+    Args:
+        scale: The milliseconds per unit of the command's time argument.
+        base_ms: The current time if that argument is relative, or 0 if it is absolute.
+    """
     conditions = _conditions(cmd)
     key, amount = cmd[1], integer(cmd[2])
     expiry_ms = amount * scale + base_ms
@@ -277,6 +289,7 @@ def _may_expire(before: int | None, expiry_ms: int, flags: dict[bytes, None]) ->
         return before is None
     if b"XX" in flags and before is None:
         return False
+    # A key without a TTL counts as having an infinite one, so GT fails and LT succeeds.
     if b"GT" in flags:
         return before is not None and expiry_ms > before
     return b"LT" not in flags or before is None or expiry_ms < before

@@ -1,10 +1,10 @@
-"""List commands, including the blocking ones.
+"""List commands, including the blocking commands.
 
 A blocked client is served from the key that was written first, not from the first key it names.
 With BLPOP a b, a transaction that pushes to b and then to a delivers the element of b (Redis 7.0).
-Retrying the original command would return that of a, so each key has its own retry command
+Retrying the original command would return the element of a, so each key has its own retry command
 (`Blocked.again`). A client keeps waiting if a key gets a value of another type, although the
-command would have failed on that value initially (`Call.awaited`).
+command would have failed on that value initially (`Call.lookup_for_blocking`).
 
 Blocking commands are propagated as their non-blocking equivalents, since replicas must not block.
 The helpers shared with the blocking sorted set commands are also in this module.
@@ -104,7 +104,10 @@ def _llen(call: Call, cmd: Command) -> Any:
 
 
 def span(first: int, last: int, size: int) -> tuple[int, int]:
-    """Return (start, end) of a slice; negative indices count from the end."""
+    """Convert an inclusive Redis index range to the (start, end) of a Python slice.
+
+    Negative indices count from the end.
+    """
     first = max(0, first + size if first < 0 else first)
     last = last + size if last < 0 else min(last, size - 1)
     return (first, last + 1) if first <= last else (0, 0)
@@ -262,6 +265,7 @@ def _move(call: Call, source: bytes, target: bytes, from_left: bool, to_left: bo
     value = call.awaited(source, deque)
     if value is None:
         return None
+    # Check the destination's type before popping, so that WRONGTYPE changes nothing.
     into = call.look(target, deque)
     element = value.popleft() if from_left else value.pop()
     if into is None:

@@ -15,6 +15,7 @@ from targets.engine.values import Hash, SortedSet, Stream, Value
 COMMANDS: Commands = Commands()
 
 KEY_AT_TWO = (2, 2, 1)
+# Redis shares the objects of integers below this limit, and reports INT_MAX as their refcount.
 SHARED_INTEGERS = 10_000
 
 add_container(COMMANDS, "OBJECT")

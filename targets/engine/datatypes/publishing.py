@@ -13,6 +13,7 @@ COMMANDS: Commands = Commands()
 
 
 def _publish(call: Call, cmd: Command, *, sharded: bool) -> Any:
+    # A message is propagated like a write, so it is refused whenever writes are.
     if call.deny is not None:
         raise call.deny
     call.publish(Message(sharded, cmd[1], cmd[2]))

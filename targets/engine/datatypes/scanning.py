@@ -31,14 +31,14 @@ class _Options(NamedTuple):
     pattern: bytes | None
     page_size: int
     kind: bytes | None
-    bare: bool  # omit values or scores
+    bare: bool  # NOVALUES or NOSCORES: return only the names
 
     def fits(self, name: bytes) -> bool:
         return self.pattern is None or matches(name, self.pattern)
 
 
 def _cursor(arg: bytes) -> int:
-    """Parse a cursor as strtoul does; an empty one is 0."""
+    """Parse a cursor as C's strtoul does. An empty argument means 0."""
     digits = arg[1:] if arg[:1] in (b"+", b"-") else arg
     if arg and (not digits.isdigit() or int(digits) >= 2**64):
         raise Error("ERR invalid cursor")
@@ -67,7 +67,10 @@ def _options(args: list[bytes], *, kinds: bool = False, bare_by: bytes | None = 
 
 
 def _step(order: Sequence[bytes], cursor: int, count: int) -> tuple[int, Sequence[bytes]]:
-    """Return (next cursor or 0, names); names with the same hash are returned together."""
+    """Return (next cursor, names) for one page of a scan. The cursor is 0 after the last page.
+
+    Names with the same hash are returned together, because a cursor cannot point between them.
+    """
     first = bisect_left(order, cursor, key=crc32)
     last = min(first + count, len(order))
     while last < len(order) and crc32(order[last]) == crc32(order[last - 1]):

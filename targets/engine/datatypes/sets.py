@@ -64,6 +64,7 @@ def _spop(call: Call, cmd: Command) -> Any:
     everything = count is not None and count >= len(value)
     members = random_members(call, list(value), 1 if count is None else count)
     _remove(call, key, value, members)
+    # Propagate the members that were chosen, since a replica would choose others.
     if everything:
         call.instead((b"DEL", key))
     elif count is None:
@@ -145,7 +146,11 @@ SetOperation = Callable[[list[Set]], list[bytes]]
 
 
 def _combined(call: Call, keys: Sequence[bytes], combine: SetOperation) -> list[bytes]:
-    """Combine sets. Every key is read, so that the reply waits for pending writes to any."""
+    """Apply a set operation to the sets at `keys`.
+
+    Every key is read, even if the result is already known, so that the reply waits for uncommitted
+    writes to any of the keys.
+    """
     return combine([_set_at(call, key) for key in keys])
 
 

@@ -18,7 +18,11 @@ COMMANDS: Commands = Commands()
 
 
 class Algebra(NamedTuple):
-    """The arguments of ZUNION, ZINTER, ZDIFF and their STORE variants."""
+    """The arguments of ZUNION, ZINTER, ZDIFF and their STORE variants.
+
+    Attributes:
+        scores: Whether WITHSCORES was given.
+    """
 
     keys: Sequence[bytes]
     weights: list[float]
@@ -29,6 +33,7 @@ class Algebra(NamedTuple):
 
 def _sum(a: float, b: float) -> float:
     total = a + b
+    # As in Redis, inf + -inf is 0, since a score cannot be NaN.
     return 0.0 if math.isnan(total) else total
 
 
@@ -46,7 +51,10 @@ _AGGREGATES: dict[bytes, Callable[[float, float], float]] = {
 
 
 def _input_keys(call: Call, cmd: Command, index: int) -> Sequence[bytes]:
-    """Return the keys; raises WRONGTYPE here, as Redis checks them before it parses the rest."""
+    """Return the input keys, after checking their types.
+
+    WRONGTYPE is raised here, because Redis checks the keys before it parses the options.
+    """
     count = integer(cmd[index])
     if count < 1:
         name = printable(cmd[0]).lower()
@@ -64,7 +72,13 @@ def _input_keys(call: Call, cmd: Command, index: int) -> Sequence[bytes]:
 def _algebra(
     call: Call, cmd: Command, index: int, *, storing: bool, plain: bool = False
 ) -> Algebra:
-    """Parse the arguments. `plain`: without WEIGHTS and AGGREGATE (ZDIFF)."""
+    """Parse the arguments of ZUNION, ZINTER, ZDIFF or a STORE variant.
+
+    Args:
+        index: The position of `numkeys`.
+        storing: Whether the command stores its result, and so rejects WITHSCORES.
+        plain: Whether the command is a difference, which rejects WEIGHTS and AGGREGATE.
+    """
     keys = _input_keys(call, cmd, index)
     count = len(keys)
     rest = list(cmd[index + 1 + count :])
@@ -87,8 +101,10 @@ def _algebra(
 
 
 def _operands(call: Call, algebra: Algebra, *, raw: bool = False) -> list[dict[bytes, float]]:
-    """Return the weighted scores of each operand; members of a set have score 1. `raw`: keep NaN
-    instead of 0."""
+    """Return the weighted scores of each input key. Members of a plain set have the score 1.
+
+    A weighted score of NaN becomes 0, unless `raw` is set.
+    """
     operands: list[dict[bytes, float]] = []
     for key, weight in zip(algebra.keys, algebra.weights, strict=True):
         value = call.peek(key)
@@ -108,6 +124,7 @@ def _weighted(score: float, weight: float, raw: bool) -> float:
 
 def _zunion_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
     result: dict[bytes, float] = {}
+    # Redis aggregates from the smallest input up, and the order affects floating-point sums.
     for scores in sorted(_operands(call, algebra), key=len):
         for member, score in scores.items():
             before = result.get(member)
@@ -116,7 +133,10 @@ def _zunion_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
 
 
 def _zinter_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
-    """As in Redis, a weighted score that is NaN becomes 0 only in the smallest operand."""
+    """Return the aggregated score of each member that is in every input.
+
+    As in Redis, a weighted score that is NaN becomes 0 only in the smallest input.
+    """
     first, *others = sorted(_operands(call, algebra, raw=True), key=len)
     first = {m: 0.0 if math.isnan(s) else s for m, s in first.items()}
     result = {}
