@@ -1,8 +1,8 @@
-"""Levels of isolation by their definitions, for histories of a few transactions.
+"""A brute-force oracle for isolation levels, for histories of a few transactions.
 
-It shares nothing with the checker, which looks for cycles of dependencies. Here the strong levels
-are what a store can do, found by trying all its runs; the weak ones are the axioms of Biswas & Enea
-(2019), tried on all commit orders.
+The oracle shares no code with the checker, which searches for dependency cycles. It decides a
+strong level by trying every execution of a multi-version store, and a weak level by testing the
+axioms of Biswas & Enea (2019) on every commit order.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from typing import Any, NamedTuple
 
 from harness.history import Op
 
-# The order that a level respects: of nothing, of each process, of each key, or of real time.
+# The order that each level must respect: none, process order, real-time order per key, or real-time
+# order.
 SERIAL = {
     "serializable": None,
-    "repeatable-read": None,  # differs from serializable by predicates only, which are not here
+    "repeatable-read": None,  # same as serializable, since there are no predicate reads
     "strong-session-serializable": "process",
     "strong-partition-serializable": "key",
     "strict-serializable": "time",
@@ -40,8 +41,11 @@ Step = tuple[str, str, Any]
 
 
 class Txn(NamedTuple):
-    """A transaction that took effect, or that may have: then it never ends, and its reads don't
-    count. An empty list is None, as is a register that was not written."""
+    """A transaction that committed or may have committed.
+
+    If the outcome is unknown, `end` is infinite and the reads are ignored. In `steps`, None stands
+    for both an empty list and an unwritten register.
+    """
 
     process: int | str
     begin: int
@@ -50,11 +54,11 @@ class Txn(NamedTuple):
 
     @property
     def known(self) -> bool:
+        """Whether the transaction is known to have committed."""
         return self.end < math.inf
 
     def versions(self) -> dict[str, Any]:
-        """Return the version that it read of each key that it used; of those that it wrote, its
-        own."""
+        """Return, for each key used, the version that the transaction wrote or else read."""
         read = {key: value for f, key, value in self.steps if f == "r" and self.known}
         return read | {key: ("by", self.begin) for f, key, _ in self.steps if f != "r"}
 
@@ -64,8 +68,11 @@ def _hashable(steps: Any) -> Any:
 
 
 def transactions(history: Iterable[Op], read: Callable[[Any], Any] = _hashable) -> list[Txn]:
-    """Return the transactions of a history without those that were aborted. `read`: returns their
-    steps from the value of an operation."""
+    """Return the transactions of a history, except for the aborted ones.
+
+    Args:
+        read: Converts the value of an operation to the steps of a transaction.
+    """
     found: dict[int, Txn] = {}
     begun: dict[int | str, int] = {}
     for op in history:
@@ -81,13 +88,14 @@ def transactions(history: Iterable[Op], read: Callable[[Any], Any] = _hashable) 
 
 
 def holds(txns: Sequence[Txn], level: str) -> bool:
-    """Whether transactions satisfy a level."""
+    """Whether the transactions satisfy the isolation level."""
     if level in AXIOMS:
         return _ordered(txns, level, {})
     return _runs(txns, (SERIAL | SNAPSHOTS)[level], level in SERIAL)
 
 
 def _precedes(a: Txn, b: Txn, order: str | None) -> bool:
+    """Whether `order` (None, "process", "key" or "time") requires `a` to come before `b`."""
     if order is None or a.end > b.begin:
         return False
     if order == "key":
@@ -97,12 +105,12 @@ def _precedes(a: Txn, b: Txn, order: str | None) -> bool:
 
 
 def _ready(txn: Txn, txns: Sequence[Txn], done: Iterable[Txn], order: str | None) -> bool:
-    """Whether a transaction can come after those that are done."""
+    """Whether `txn` is not yet in `done`, while all of its predecessors are."""
     return txn not in done and all(t in done for t in txns if _precedes(t, txn, order))
 
 
 def _writes(steps: Iterable[Step], data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what steps write to a store that contains this data."""
+    """Return the value that the steps leave in each key that they write, starting from `data`."""
     own: dict[str, Any] = {}
     for f, key, value in steps:
         if f == "w":
@@ -113,10 +121,13 @@ def _writes(steps: Iterable[Step], data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _runs(txns: Sequence[Txn], order: str | None, serial: bool) -> bool:
-    """Whether a store with many versions can have run the transactions.
+    """Whether a multi-version store could have executed the transactions.
 
-    One begins with a snapshot of what is committed, after those that precede it have committed. It
-    commits unless a key that it writes was changed since. `serial`: only one runs at a time.
+    A transaction begins after its predecessors in `order` have committed, and reads from a snapshot
+    of the committed data. It commits unless a key that it writes has changed since the snapshot.
+
+    Args:
+        serial: Allow only one transaction to run at a time.
     """
     states = [(frozenset[Txn](), frozenset[Any](), frozenset[Any]())]
     tried = set()
@@ -143,7 +154,7 @@ def _runs(txns: Sequence[Txn], order: str | None, serial: bool) -> bool:
 
 
 def _fits(txn: Txn, snapshot: Mapping[str, Any]) -> bool:
-    """Whether a transaction can have read what it did from a snapshot and its own writes."""
+    """Whether the snapshot and the transaction's own writes explain all of its reads."""
     return not txn.known or all(
         value == {**snapshot, **_writes(txn.steps[:i], snapshot)}.get(key)
         for i, (f, key, value) in enumerate(txn.steps)
@@ -152,8 +163,11 @@ def _fits(txn: Txn, snapshot: Mapping[str, Any]) -> bool:
 
 
 def _ordered(txns: Sequence[Txn], level: str, placed: Mapping[Txn, set[Txn]]) -> bool:
-    """Whether some commit order that begins with `placed`, each with the transactions that it sees,
-    satisfies the axioms."""
+    """Whether some commit order that extends `placed` satisfies the axioms of the level.
+
+    Args:
+        placed: The commit order so far. Maps each transaction to the transactions visible to it.
+    """
     if all(txn in placed for txn in txns if txn.known):
         return True
     for txn in txns:
@@ -165,12 +179,13 @@ def _ordered(txns: Sequence[Txn], level: str, placed: Mapping[Txn, set[Txn]]) ->
 
 
 def _sees(txn: Txn, level: str, placed: Mapping[Txn, set[Txn]]) -> set[Txn] | None:
-    """Return which transactions one sees that comes next in the commit order, None if it can't.
+    """Return the transactions visible to `txn` if it commits next, or None if it cannot.
 
-    The axioms say: of a key that it reads, it sees no older version than any transaction wrote that
-    it sees. These are the ones that it read from, those before it in its process, and (causal) all
-    that they see; for strong-session-read-committed only those that it read from earlier, as for
-    monotonic-atomic-view, which has no processes.
+    The axioms require that no read returns an older version than a visible transaction wrote. The
+    visible transactions are the writers that `txn` read from and its predecessors in its process.
+    For causal, visibility is transitive. For strong-session-read-committed and
+    monotonic-atomic-view (which ignores processes), a read is constrained only by the writers that
+    earlier reads of `txn` read from.
     """
     versions: dict[str, list[Any]] = defaultdict(lambda: [None])
     writers: dict[str, list[Txn]] = defaultdict(list)
@@ -179,7 +194,8 @@ def _sees(txn: Txn, level: str, placed: Mapping[Txn, set[Txn]]) -> set[Txn] | No
         for key, value in _writes(other.steps, latest).items():
             versions[key].append(value)
             writers[key].append(other)
-    reads: list[tuple[list[Txn], list[Txn]]] = []  # from whom, and who wrote newer versions
+    # For each read: the writers that it read from, and the writers of newer versions.
+    reads: list[tuple[list[Txn], list[Txn]]] = []
     for i, (f, key, value) in enumerate(txn.steps if txn.known else ()):
         if f != "r":
             continue
@@ -187,9 +203,9 @@ def _sees(txn: Txn, level: str, placed: Mapping[Txn, set[Txn]]) -> set[Txn] | No
         views = [_writes(own, {key: old}).get(key, old) for old in versions[key]]
         if value not in views:
             return None
-        if not own or own[0][0] == "append":  # else it sees only what it wrote
+        if not own or own[0][0] == "append":  # otherwise the read returns only its own write
             version = views.index(value)
-            sources = writers[key][:version]  # a list shows all who appended to it
+            sources = writers[key][:version]  # a list reveals all of its appenders
             reads.append((sources if isinstance(value, tuple) else sources[-1:],
                           writers[key][version:]))  # fmt: skip
     sees = {other for other in placed if _precedes(other, txn, AXIOMS[level])}

@@ -1,5 +1,4 @@
-"""Histories of transactions on a small store with many versions, which has one of several bugs, or
-none."""
+"""Generates transaction histories on a small multi-version store that may be faulty."""
 
 from __future__ import annotations
 
@@ -16,9 +15,14 @@ CHECKS = ("reads and writes", "writes", "writes", "nothing", "nothing")
 
 
 class Store:
-    """A store with many versions. `reads`: from which one transactions read; `checks`: what must
-    not have changed when they commit; `merges`: whether they append to the lists as they are then,
-    or as they were in the snapshot."""
+    """A multi-version store whose isolation is chosen at random.
+
+    Attributes:
+        reads: Which version a transaction reads from; one of `READS`.
+        checks: Which keys must be unchanged for a transaction to commit; one of `CHECKS`.
+        merges: Whether a commit appends to the current lists rather than to the lists of its
+            snapshot.
+    """
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
@@ -29,8 +33,11 @@ class Store:
         self.uncommitted: dict[str, Any] = {}
 
     def run(self, steps: list[list[Any]]) -> Iterator[str]:
-        """Run a transaction and fill in what it reads. Others may run whenever it yields; what it
-        yields is its outcome, if that is known by now."""
+        """Run a transaction, and store the results of its reads in `steps`.
+
+        Other transactions may run at each yield. Yields "ok" or "fail" once the outcome is known,
+        and "" before that.
+        """
         latest = len(self.versions) - 1
         begun = self.rng.randint(0, latest) if self.reads == "stale" else latest
         own: dict[str, Any] = {}
@@ -70,10 +77,12 @@ def generate(rng: Random) -> list[Op]:
     lists = [key for key in keys if rng.random() < 0.5]
     todo = rng.choice((2, 3, 4, 5, 5))
     clients = rng.randint(1, todo)
-    patience = rng.choice((0.0, 0.3, 0.7, 1.0))  # how likely one goes on before others do
-    lost = rng.choice((0.0, 0.0, 0.05, 0.1))  # how likely an outcome gets lost, at every moment
+    patience = rng.choice((0.0, 0.3, 0.7, 1.0))  # chance that the same process continues
+    lost = rng.choice((0.0, 0.0, 0.05, 0.1))  # chance per step of losing the outcome
     events: list[tuple[Any, int, list[Any]]] = []
-    running: dict[int, tuple[list[Any], Iterator[str]]] = {}  # by process; if lost, by -1, -2…
+    # The running transactions by process. Those whose outcome was lost continue under negative
+    # keys.
+    running: dict[int, tuple[list[Any], Iterator[str]]] = {}
     values = count(1)
     process = 0
     while todo or any(each >= 0 for each in running):
@@ -99,7 +108,7 @@ def generate(rng: Random) -> list[Op]:
             del running[process]
             if process >= 0:
                 events.append((outcome, process, steps))
-    wrong = rng.choice((0.0, 0.0, 0.2, 0.7))  # how likely a read is replaced
+    wrong = rng.choice((0.0, 0.0, 0.2, 0.7))  # chance per read of a wrong result
     for step in (step for kind, _, steps in events if kind != "invoke" for step in steps):
         if step[0] == "r":
             if rng.random() < wrong:
@@ -117,7 +126,7 @@ def busy(rng: Random) -> list[Op]:
     share = rng.choice((0.0, 0.0, 0.5, 1.0))
     lists = {key for key in keys if rng.random() < share}
     todo, values = rng.choice((6, 20, 40, 60)), count(1)
-    clients = [*range(rng.choice((3, 5, 8)))]  # their present processes
+    clients = [*range(rng.choice((3, 5, 8)))]  # the current process of each client
     numbers = count(len(clients))
     events: list[tuple[str, int, list[Any]]] = []
     running: dict[int, tuple[list[Any], Iterator[str]]] = {}
@@ -133,12 +142,13 @@ def busy(rng: Random) -> list[Op]:
             continue
         steps, run = running[process]
         outcome = next(run)
-        if outcome or rng.random() < 0.01:  # the outcome gets lost
+        if outcome or rng.random() < 0.01:  # finished, or the outcome is lost
             del running[process]
             events.append((outcome or "info", process, steps))
         if not outcome and process not in running:
             clients[client] = next(numbers)
             if rng.random() < 0.5:
+                # The transaction runs to its end although the client saw no outcome.
                 deque(run, maxlen=0)
     for step in (step for kind, _, steps in events if kind == "ok" for step in steps):
         if step[0] == "r":

@@ -21,10 +21,11 @@ def test_an_execution_with_stale_reads_proves_weaker_levels(seeds: range) -> Non
     for seed in seeds:
         pairs = History(stores.busy(random.Random(seed))).pairs()
         levels, others = Levels(pairs), Levels(pairs)
-        vars(others).update(_nearly=(), _suspects=None)  # judged on all transactions
+        vars(others).update(_nearly=(), _suspects=None)  # disable the shortcut
         shown.update(levels._nearly_serial_levels)
         shown["suspects"] += levels._suspects is not None
-        # Where reads of a list contradict each other, its versions have no order to judge by.
+        # If reads of a list contradict each other, there is no version order to check against, so
+        # the first level is skipped.
         ordered = "incompatible-order" not in levels._core.anomalies()
         for level in list(LEVELS)[not ordered :]:
             one, other = levels.holds(level), others.holds(level)

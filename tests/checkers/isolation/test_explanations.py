@@ -25,8 +25,6 @@ from tests.support.exploration import seeds
 
 Steps = list[list[Any]]
 
-# A soak has parts: pytest dumps the stacks of a test that takes 100 s.
-
 
 HISTORIES = (
     stores.busy,
@@ -79,7 +77,7 @@ RING = [[["r", f"a{i}", None], ["w", f"a{(i + 1) % 5}", 1]] for i in range(5)]
 def test_a_cycle_of_two_is_preferred_to_a_longer_one(
     level: str, pair: list[Steps], others: list[Steps]
 ) -> None:
-    """Five transactions are in a cycle, too, and come first."""
+    """The history begins with `RING`, a cycle of five transactions."""
     events = [(kind, i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(RING)]
     events += [(kind, 5, steps) for steps in (*others, *pair) for kind in ("invoke", "ok")]
     history = History(Op(i, i, kind, who, "txn", its) for i, (kind, who, its) in enumerate(events))
@@ -96,7 +94,7 @@ LONG_CYCLE = 12451606  # a seed whose causal cycle is described edge by edge
 
 
 def operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
-    """Return operations (process, f, key, value) on a register and a list, with any old value."""
+    """Return (process, f, key, value) tuples on a register and a list; reads may be stale."""
     register: list[Any] = [None]
     elements: list[int] = []
     made: list[tuple[int, str, str, Any]] = []

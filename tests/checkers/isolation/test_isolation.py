@@ -51,10 +51,10 @@ def valid_at(made: History) -> set[str]:
 R, W, A = "r", "w", "append"
 ALL = set(LEVELS)
 NONE: set[str] = set()
-DIRTY = {"read-uncommitted"}  # all that allow to read what was not committed
+DIRTY = {"read-uncommitted"}  # the levels that allow reads of uncommitted writes
 WEAKER = {*WEAK}
 COMMITTED = {*DIRTY, "read-committed", "monotonic-atomic-view", "strong-session-read-committed"}
-# Without real time and without sessions.
+# The levels that require neither real-time order nor the full order of sessions.
 UNORDERED = ALL - {name for name in LEVELS if name.startswith("str")} | {WEAK[0]}
 REAL_TIME = {"strong-partition-serializable", "strong-snapshot-isolation", "strict-serializable"}
 SERIAL = {"serializable", "repeatable-read", "strong-session-serializable", "strict-serializable"}
@@ -68,7 +68,7 @@ SNAPSHOTS = {name for name in LEVELS if name.endswith("snapshot-isolation")}
         # A session reads an older version after a newer one.
         ([[[(W, "x", 1)], [(W, "x", 2)]], [[(R, "x", 2)], [(R, "x", 1)]]],
          UNORDERED - {"causal"}, "G-single-process"),
-        # A session reads what it writes only later.
+        # A session reads a value that it writes only later.
         ([[[(R, "x", 1)], [(W, "x", 1)]]], UNORDERED - {*WEAK}, "G1c-process"),
         # Fractured reads: the visible half of a transaction is read last, or first.
         ([[[(W, "x", 1), (W, "y", 1)]], [[(R, "y", None), (R, "x", 1)]]],
@@ -98,7 +98,8 @@ SNAPSHOTS = {name for name in LEVELS if name.endswith("snapshot-isolation")}
         ([[[(A, "x", 1)], [(A, "x", 2)]], [[(R, "x", [1])]], [[(R, "x", [2])]]], DIRTY,
          "incompatible-order"),
         ([[[(R, "x", 9)]]], NONE, "thin-air"),
-        # Appends of a transaction: interrupted, one lost, swapped, half, one twice, whole.
+        # Two appends of one transaction: interleaved with another append, the second lost, swapped,
+        # the first lost. Then an element that appears twice, and both appends intact.
         ([[[(A, "x", 1), (A, "x", 2)]], [[(A, "x", 3)]], [[(R, "x", [1, 3, 2])]]], NONE, "G0"),
         ([[[(A, "x", 1), (A, "x", 2)]], [[(A, "x", 3)]], [[(R, "x", [1, 3])]]], NONE, "G0"),
         ([[[(A, "x", 1), (A, "x", 2)]], [[(R, "x", [2, 1])]]], NONE, "cyclic-versions"),
@@ -112,17 +113,17 @@ SNAPSHOTS = {name for name in LEVELS if name.endswith("snapshot-isolation")}
         # Each transaction reads only its own append.
         ([[[(A, "l", 1), (R, "l", [1])]], [[(A, "l", 2), (R, "l", [2])]]], COMMITTED | WEAKER,
          "lost-update"),
-        # Half of a transaction's appends is read after all of them were.
+        # A session reads both appends of a transaction, and then only the first.
         ([[[(A, "x", 1), (A, "x", 2)]], [[(R, "x", [1, 2])], [(R, "x", [1])]]], DIRTY, "G1b"),
         # Values of a register may be lists.
         ([[[(W, "x", [1, 2])]], [[(R, "x", [1, 2])]]], ALL, ""),
-        # A transaction reads its own writes, or does not; one reads different versions.
+        # A transaction reads its own writes, or misses them, or reads two versions of a key.
         ([[[(W, "x", 1), (R, "x", 1)]]], ALL, ""),
         ([[[(W, "x", 1), (R, "x", None)]]], DIRTY, "internal"),
         ([[[(A, "x", 1), (A, "x", 2), (R, "x", [1, 2])]]], ALL, ""),
         ([[[(W, "x", 1)]], [[(R, "x", None), (R, "x", 1)]]], COMMITTED,
          "non-repeatable-read"),
-        # A value that its own writer overwrote, or would write later.
+        # A read of a value that its writer overwrote, and of a value that the reader writes later.
         ([[[(W, "x", 1), (W, "x", 2)]], [[(R, "x", 1)]]], DIRTY, "G1b"),
         ([[[(R, "x", 1), (W, "x", 1)]]], DIRTY, "future-read"),
     ],
@@ -184,12 +185,8 @@ def test_a_cycle_is_explained() -> None:
     assert second["why"] == "it wrote 1 to x, which the second read"
 
 
-# A soak has parts: pytest dumps the stacks of a test that takes 100 s.
-
-
 @pytest.mark.parametrize("seeds", [exploration.seeds(200, 5000)], ids=["seeds"])
 def test_the_definitions_agree(seeds: range) -> None:
-    """Every level gives small histories the verdict that its definition gives them."""
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
         transactions = drawn(random.Random(seed))
@@ -200,13 +197,12 @@ def test_the_definitions_agree(seeds: range) -> None:
             verdict = isolation.check(history(transactions), level)
             assert verdict.valid is expected, (seed, level, transactions, verdict.why)
             verdicts[level, expected] += 1
-    assert len(verdicts) == 2 * (len(LEVELS) - 2)  # both verdicts of each
+    assert len(verdicts) == 2 * (len(LEVELS) - 2)  # each level was both valid and invalid
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(250, 5000)], ids=["seeds"])
 def test_what_stores_do_agrees(seeds: range) -> None:
-    """Every level judges the histories of stores with bugs as an oracle does that tries all runs
-    of such a store."""
+    """The oracle tries every execution of a multi-version store, or every commit order."""
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
         ops = stores.generate(random.Random(seed))
@@ -294,7 +290,7 @@ def test_texts_of_plume_are_read_as_by_plume(tmp_path: Path, text: str, code: in
 
 
 def test_a_transaction_of_unknown_outcome_may_take_effect_later() -> None:
-    """Then it follows those that its process began later."""
+    """The transaction may then take effect after later transactions of its own process."""
     sessions = [[[(W, "x", 1)], [(R, "x", None)]], [[(R, "x", 1)]]]
     made = pairs(*sessions, kinds={(0, 0): "info"})
     later = History([Op(op.index, op.time, op.type, op.process % 100, op.f, op.value)
@@ -303,7 +299,7 @@ def test_a_transaction_of_unknown_outcome_may_take_effect_later() -> None:
 
 
 def at_once(*transactions: tuple[int, int, list]) -> History:
-    """Return the history of transactions (begin, end, steps), each of a session of its own."""
+    """Return a history of (begin, end, steps) transactions, each in its own session."""
     events = [(at, kind, i, steps) for i, (begin, end, steps) in enumerate(transactions)
               for at, kind in ((begin, "invoke"), (end, "ok"))]  # fmt: skip
     ordered = sorted(events, key=lambda event: event[0])
@@ -314,16 +310,16 @@ def at_once(*transactions: tuple[int, int, list]) -> History:
 @pytest.mark.parametrize(
     ("transactions", "valid"),
     [
-        # One sees the second of two writes that follow each other, but not the first.
+        # A reader sees the second of two consecutive writes, but not the first.
         ([(1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]), (0, 5, [(R, "y", 1), (R, "x", None)])],
          True),
-        # Two read the same version of x, the last one first in the only serial order.
+        # Two transactions read the same version of x. The only serial order reverses them.
         ([(0, 5, [(R, "y", None), (W, "z", 1)]), (1, 2, [(R, "x", None), (W, "y", 1)]),
           (3, 4, [(R, "x", None), (R, "z", None)])], True),
         # The same, but both write x.
         ([(0, 5, [(R, "y", None), (W, "z", 1)]), (1, 2, [(W, "x", 1), (W, "y", 1)]),
           (3, 4, [(W, "x", 2), (R, "z", None)])], False),
-        # Reads of x go backwards, while it is written.
+        # Reads of x go backwards while a write of x is in flight.
         ([(0, 5, [(W, "x", 1)]), (1, 2, [(R, "x", 1)]), (3, 4, [(R, "x", None)])], False),
         ([(0, 1, [(W, "x", 1)]), (2, 3, [(R, "x", None)])], False),
     ],
@@ -337,8 +333,10 @@ def test_real_time_counts_for_each_key(transactions: list, valid: bool) -> None:
 
 
 def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The order of time leaves fewer choices, so that only searches without it give up. It need not
-    hold for all transactions."""
+    """Real-time order prunes the search, so here only the searches without it give up.
+
+    The weaker level must be decided even if some transactions violate real-time order.
+    """
 
     def limited(core: object, level: str, work: int) -> checker.Contradiction:
         if LEVELS[level].timed:
@@ -382,7 +380,7 @@ def test_a_verdict_names_the_strongest_valid_and_weakest_violated_levels() -> No
 def test_single_operations_are_linearizable_where_each_key_keeps_real_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Levels, "_serial_levels", ())  # which would tell for both
+    monkeypatch.setattr(Levels, "_serial_levels", ())  # disable the shortcut for serial histories
     verdicts: Counter[bool] = Counter()
     for seed in seeds(200):
         history = registers(random.Random(seed))
@@ -398,7 +396,7 @@ def test_single_operations_are_linearizable_where_each_key_keeps_real_time(
 
 
 def registers(rng: random.Random) -> History:
-    """Draw operations on two registers, of which some reads return an earlier version."""
+    """Generate operations on two registers, in which some reads return a stale value."""
     versions: dict[str, list[int | None]] = {"x": [None], "y": [None]}
     stale = rng.choice((0, 0.05, 0.3))
     running: dict[int, Op] = {}
@@ -443,7 +441,7 @@ def test_check_accepts_an_isolation_level(
 
 
 def test_writes_that_ended_in_another_order_than_they_took_effect() -> None:
-    """The first write must be the last one, which only a search finds."""
+    """The write that completed first must take effect last, which only a search finds."""
     sessions = [[[(W, "x", 1)]], [[(W, "x", 2)]], [[(R, "x", 2), (W, "y", 1)]],
                 [[(R, "y", 1), (R, "x", 1)]]]  # fmt: skip
     assert isolation.check(pairs(*sessions), "serializable").valid is True
@@ -457,7 +455,8 @@ def test_many_writes_without_reads_are_in_some_order() -> None:
 
 
 def hidden_order(count: int) -> History:
-    """Transactions of one execution, of which nothing shows the order: all ran at once."""
+    """Return a serial execution as concurrent transactions, so that times do not reveal the
+    order."""
     rng, state, made = random.Random(1), dict[int, int](), []
     for i in range(count):
         steps: list[list] = []
@@ -491,7 +490,7 @@ def test_an_unknown_level_is_named_with_those_that_there_are() -> None:
 
 
 def test_an_undecided_level_says_how_many_orders_are_open() -> None:
-    """A pair that a short search leaves open is one of those that exist; a longer one decides."""
+    """A short search leaves a plausible number of pairs unresolved; a longer search decides."""
     levels = Levels(hidden_order(200).pairs())
     assert levels.holds("serializable", 1000) == "unknown"
     why = levels._contradictions["serializable"].undecided

@@ -1,5 +1,7 @@
-"""Long transactions, long cycles and keys with many versions, which take other ways through the
-checker than small histories do."""
+"""Long transactions, long cycles and keys with many versions.
+
+These take other code paths in the checker than small histories do.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ from tests.support.exploration import seeds
 
 R, W, A = "r", "w", "append"
 Events = list[tuple[str, int, list[Any]]]
-Done = tuple[int, list[Any]]  # a process and its steps
+Done = tuple[int, list[Any]]  # a transaction: its process and its steps
 
 
 def in_turn(*done: Done) -> Events:
@@ -47,7 +49,8 @@ def test_irrelevant_steps_change_no_verdict() -> None:
         ops = stores.generate(rng) if seed % 3 else rows.generate(rng, selects=False)
         padded = History(replace(op, value=[*op.value, *idle]) for op in ops)
         short, long = Levels(History(ops).pairs()), Levels(padded.pairs())
-        for level in LEVELS.keys() - {"strong-partition-serializable"}:  # where reads use keys
+        # Under the excluded level, the added reads matter: they make transactions share keys.
+        for level in LEVELS.keys() - {"strong-partition-serializable"}:
             assert long.holds(level) is short.holds(level), (seed, level)
 
 
@@ -87,8 +90,10 @@ def test_both_checkers_agree_about_reads_that_are_far_behind() -> None:
 
 
 def gossiping(rng: random.Random, sessions: int) -> History:
-    """Each session reads the latest of the writes that it has heard of, and hears of all that
-    another one has; now and then it reads an older one."""
+    """Return a history of sessions that sometimes learn all writes known to another session.
+
+    A read usually returns the latest write that its session knows, and occasionally an older write.
+    """
     heard: list[set[int]] = [set() for _ in range(sessions)]
     wrote: list[str] = []  # the key of each value
     done: list[Done] = []
@@ -105,7 +110,9 @@ def gossiping(rng: random.Random, sessions: int) -> History:
     return history(in_turn(*done))
 
 
-@pytest.mark.parametrize("sessions", [2, 5, 20])  # versions are searched, scanned, guessed first
+# Depending on the number of sessions, the native checker searches the versions, scans them, or
+# guesses first.
+@pytest.mark.parametrize("sessions", [2, 5, 20])
 def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
     verdicts: Counter[bool] = Counter()
     for seed in seeds(40):
@@ -120,7 +127,10 @@ def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
 
 @pytest.mark.parametrize(("seen", "holds"), [(2, True), (1, False)])
 def test_a_read_is_checked_across_thousands_of_sessions(seen: int, holds: bool) -> None:
-    """Clocks are not kept for all of these. The read of w leaves a doubt about any order."""
+    """There are too many sessions to keep vector clocks for all of them.
+
+    The stale read of w keeps the checker from accepting the history by a simple order.
+    """
     many = range(4000)
     done = [(-1, [[W, "x", 1]]), (-1, [[W, "x", 2], [W, "y", 1]]), (-2, [[R, "y", 1], [W, "z", 1]])]
     done += [(i, [[W, i, 1]]) for i in many]
@@ -134,18 +144,22 @@ def test_a_read_is_checked_across_thousands_of_sessions(seen: int, holds: bool) 
 
 
 def ring(count: int, steps: Callable[[int, int], list[Any]]) -> Events:
+    """Return `count` concurrent transactions, where number i has the steps `steps(i, i + 1)`.
+
+    The last transaction wraps around to 0.
+    """
     return at_once(*((i, steps(i, (i + 1) % count)) for i in range(count)))
 
 
 def chain(count: int) -> Events:
-    """Each passes on what it read, and the last one misses what the first one wrote."""
+    """Return a chain of reads-from edges whose last transaction misses a write of the first."""
     passed = [(i + 1, [[R, i, 1], [W, i + 1, 1]]) for i in range(count)]
     last = count + 1, [[R, count, 1], [R, "a", None]]
     return at_once((0, [[W, "a", 1], [W, 0, 1]]), *passed, last)
 
 
 def replaced(count: int) -> Events:
-    """Each reads two keys, and replaces one of them."""
+    """Return a ring in which each transaction reads two keys and overwrites one of them."""
     first = count, [[W, i, 1] for i in range(count)]
     return in_turn(first) + ring(count, lambda i, j: [[R, i, 1], [R, j, 1], [W, j, 2]])
 

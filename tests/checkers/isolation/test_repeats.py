@@ -30,7 +30,7 @@ ORACLE_LEVELS = [level for level in LEVELS if level not in ("read-uncommitted", 
 
 
 def merged(value: Any, modulus: int) -> Any:
-    """Return a value in which numbers that are congruent have become equal."""
+    """Return `value` with each integer reduced by `modulus`, so that unique values repeat."""
     if isinstance(value, list):
         return [merged(each, modulus) for each in value]
     return value % modulus if isinstance(value, int) else value
@@ -41,7 +41,10 @@ def with_steps(t: Txn, steps: list[Any]) -> Txn:
 
 
 def assignments(transactions: Sequence[Txn], modulus: int) -> Iterator[list[Txn]]:
-    """Yield all histories with these unique writes whose reads are the same after `merged`."""
+    """Yield each history with these unique writes that `merge_congruent` makes identical.
+
+    The histories differ in which of the congruent writes each read returns.
+    """
     writes = [step for t in transactions for step in t.steps if step[0] != "r"]
 
     def choices(key: str, value: Any) -> list[Any]:

@@ -1,4 +1,4 @@
-"""Levels of isolation where transactions delete keys, and select them by ranges."""
+"""Isolation levels of transactions that delete keys and select ranges of keys."""
 
 from __future__ import annotations
 
@@ -28,7 +28,11 @@ BY_KEY = "strong-partition-serializable"  # not defined for selects here
 
 
 def sessions(*its: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
-    """Return transactions that follow each other, by process. `kinds`: how some of them end."""
+    """Return a history of consecutive transactions, each given as [process, *steps].
+
+    Args:
+        kinds: The completion type by position, for transactions that do not end with "ok".
+    """
     ops = []
     for i, (process, *steps) in enumerate(its):
         for kind in ("invoke", (kinds or {}).get(i, "ok")):
@@ -50,7 +54,7 @@ def test_levels_agree_with_their_definitions(seeds: range, selects: bool) -> Non
             expected = rows.holds(txns, level)
             found = levels.verdict(level).valid
             verdicts[level, expected] += 1
-            # Which of several deletes came before others of its key is not decided for that level.
+            # For that level, the checker does not decide the order of several deletes of one key.
             assert found is expected or (found == "unknown" and level == BY_KEY), (seed, level)
     assert min(verdicts["serializable", valid] for valid in (False, True)) > len(seeds) // 50
     assert verdicts["causal", False] > len(seeds) // 50
@@ -76,7 +80,7 @@ NONE: list[Any] = []
 )
 @pytest.mark.parametrize("deleted", [False, True])
 def test_a_select_finds_what_was_there(asked: Any, found: Any, valid: bool, deleted: bool) -> None:
-    """A key that was deleted and inserted again is there as well."""
+    """This includes a key that was deleted and inserted again."""
     before = [[0, ["w", 1, 4]], [0, REMOVE]] if deleted else []
     made = sessions(*before, [0, INSERT], [1, ["select", asked, found]])
     assert isolation.check(made, "strict-serializable").valid is valid
@@ -93,7 +97,7 @@ def test_a_delete_of_unknown_outcome_may_explain_what_is_missing() -> None:
 
 
 def test_a_phantom_breaks_serializability_but_not_repeatable_read() -> None:
-    """Each of two saw the table without the row of the other."""
+    """Two transactions each select the table and miss the row that the other inserts."""
     steps = [[["select", {}, NONE], ["w", key, key]] for key in (1, 2)]
     ops = [(kind, p, its) for kind in ("invoke", "ok") for p, its in enumerate(steps)]
     made = History(Op(i, i, kind, p, "txn", its) for i, (kind, p, its) in enumerate(ops))
@@ -103,7 +107,7 @@ def test_a_phantom_breaks_serializability_but_not_repeatable_read() -> None:
 
 
 def changed(value: Any, change: Callable[[int], Any]) -> Any:
-    """Return steps with other numbers."""
+    """Return a copy of a nested value with `change` applied to every integer."""
     if isinstance(value, dict):
         return {name: changed(its, change) for name, its in value.items()}
     if isinstance(value, list):
@@ -125,7 +129,7 @@ def changed(value: Any, change: Callable[[int], Any]) -> Any:
     ],
 )
 def test_all_numbers_have_their_order(change: Callable[[int], Any]) -> None:
-    """The levels do not depend on which numbers are keys, values and bounds."""
+    """Keys, values and bounds are mapped to other numbers in the same order."""
     verdicts: Counter[Any] = Counter()
     for seed in exploration.seeds(45):
         ops = rows.generate(random.Random(seed), selects=True)
@@ -138,7 +142,7 @@ def test_all_numbers_have_their_order(change: Callable[[int], Any]) -> None:
 
 
 def crowded(seed: int) -> list[Op]:
-    """Return what 20 clients did at a time on a few rows, each transaction at one moment."""
+    """Return a history of 20 concurrent clients that run atomic transactions on a few rows."""
     rng, state, values = random.Random(seed), dict[int, int](), count(1)
     running: dict[int, list[Any] | None] = {}
     ops: list[Op] = []
@@ -166,7 +170,7 @@ def crowded(seed: int) -> list[Op]:
 
 @pytest.mark.parametrize("level", ["serializable", "snapshot-isolation", "causal"])
 def test_many_deletes_of_the_same_rows_are_decided(level: str) -> None:
-    """Without times, there would be too many orders."""
+    """Without the timestamps, there would be too many orders to search."""
     assert isolation.check(History(crowded(1)), level).valid is True
 
 
@@ -184,7 +188,7 @@ def test_nobody_is_blamed_who_came_before() -> None:
 
 @pytest.mark.parametrize("level", ["strict-serializable", "serializable", "causal"])
 def test_reads_that_no_order_explains_contradict_alone(level: str) -> None:
-    """Among the transactions that are named, without anything else that these read."""
+    """The oracle gets only the reported transactions, stripped of their other reads."""
     checked = 0
     for seed in seeds(400):
         ops = rows.generate(random.Random(seed), selects=False)
@@ -271,7 +275,7 @@ def test_keys_that_begin_with_a_value_are_never_missing(step: Any) -> None:
 
 @pytest.mark.parametrize("suffix", ["json", "edn"])
 def test_files_have_rows(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The reader of texts finds the same as that of objects."""
+    """A history gets the same verdict from a file as from objects in memory."""
     path = tmp_path / f"a.{suffix}"
     for seed in seeds(40):
         ops = rows.generate(random.Random(seed), selects=True)
@@ -291,7 +295,7 @@ def test_files_have_rows(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixt
 
 
 def test_repeated_values_are_explained_by_an_order(tmp_path: Path) -> None:
-    """A row is often deleted, and inserted again as it was."""
+    """A row is often deleted and then inserted again with the same value."""
     path = tmp_path / "a.json"
     codes: Counter[tuple[bool, int]] = Counter()
     for seed in seeds(150):

@@ -18,7 +18,7 @@ from tests.support.exploration import amount, seeds
 
 
 def hot_rows(count: int) -> History:
-    """Transactions of eight clients at a correct store, with many deletes."""
+    """Return the transactions of eight clients on a correct store, with many deletes."""
     rng, state = random.Random(1), dict[int, int]()
     events: list[tuple[str, int, list]] = []
     running: dict[int, list] = {}
@@ -55,7 +55,10 @@ def test_a_level_holds_where_a_stronger_one_is_shown_sooner(level: str) -> None:
 def test_the_order_of_time_helps_to_decide_levels_without_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Those that contradict it need not keep it; what contradicts a level even so is found."""
+    """Transactions that contradict real-time order are exempt from that order.
+
+    Violations of the level that remain are still found.
+    """
     decide, whole = checker._contradiction, set[int]()
 
     def limited(core: object, level: str, work: int) -> checker.Contradiction:
