@@ -41,7 +41,12 @@ class AttachedServers:
         known: KnownTopology,
         topology: Callable[[], Topology],
     ) -> None:
-        """`topology`: returns `known.current`, and starts a refresh if that is old."""
+        """Create the tracker.
+
+        Args:
+            known: The topology, whose primaries this object updates.
+            topology: Returns `known.current`, and starts a refresh if it is out of date.
+        """
         self.claims = PolledValue(env, self._query_claims, POLL_INTERVAL_NS)
         self.first_primaries: dict[str, str] = {}
         self._env = env
@@ -54,8 +59,11 @@ class AttachedServers:
         self._problems: dict[str, None] = {}
 
     async def identify(self, note_version: Callable[[Mapping[str, str]], None]) -> None:
-        """Identify the servers, and find the primaries among them. `note_version` receives each
-        reply to INFO SERVER. Raises `UsageError` or `Unreachable`."""
+        """Identify the servers and find the primaries. Raises `UsageError` or `Unreachable`.
+
+        Args:
+            note_version: Receives the fields of each server's INFO SERVER.
+        """
         servers: dict[str, str] = {}  # node by run id
         error: EnvironmentFailed | None = None
         for node in self._env.nodes:
@@ -128,7 +136,7 @@ class AttachedServers:
             raise
 
     async def has_caught_up(self, node: str) -> bool:
-        """Return whether a replica has caught up; also true for a server that is no replica.
+        """Return whether a replica has caught up; also true for a server that is not a replica.
 
         The link status is not enough. After a partition, TCP may back off for many seconds, and
         meanwhile the replica still reports a link to the primary's previous replication history.
@@ -152,6 +160,7 @@ class AttachedServers:
         try:
             _, seconds = await self._control.ask(node, "CONFIG", "GET", "repl-timeout")
         except (EnvironmentFailed, ValueError):
+            # the default of Redis
             return 60.0
         return float(seconds)
 
@@ -161,8 +170,10 @@ class AttachedServers:
         self.claims.invalidate()
 
     async def problems(self) -> list[str]:
-        """Return the reasons why the run cannot be valid: split brain, a node that never replied,
-        or a replica that is not among the nodes."""
+        """Return the reasons why the run cannot be valid.
+
+        These are split brain, a node that never replied, and a replica that is not among the nodes.
+        """
         await self._note_unchecked_replicas()
         self._note_split_brain(await self.claims.now(), "at the end of the run")
         for node in self._env.nodes:
@@ -171,8 +182,11 @@ class AttachedServers:
         return list(self._problems)
 
     async def _note_unchecked_replicas(self) -> None:
-        """Note the replicas that a server lists but that are not nodes. Poll a few times, because a
-        primary lists a new replica before the replica reports the link."""
+        """Record a problem for each replica that a server lists but that is not among the nodes.
+
+        Polls a few times, because a primary lists a new replica before the replica reports the
+        link.
+        """
         for _ in range(REPLICA_LIST_POLLS):
             info = {node: await replication_info(self._control, node) for node in self._env.nodes}
             left = find_unchecked_replicas(
@@ -199,12 +213,15 @@ class AttachedServers:
                 )
 
     async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
-        """Query which nodes claim to be primaries; see `PolledValue`."""
+        """Query which nodes claim to be primaries.
+
+        Returns a function that applies the result, as `PolledValue` expects.
+        """
         replies = await asyncio.gather(*map(self._claim, self._env.nodes))
         return partial(self._follow, {each.node: each for each in replies if each is not None})
 
     def _follow(self, claims: Mapping[str, Claim]) -> Sequence[Sequence[Claim]]:
-        """Follow the newest primary of each shard; return the claims by shard."""
+        """Record the newest claimant as each shard's primary; return the claims by shard."""
         by_shard = []
         for shard in self._known.current.shards:
             of_shard = [claims[node] for node in shard.nodes if node in claims]
@@ -213,7 +230,7 @@ class AttachedServers:
         return by_shard
 
     async def _claim(self, node: str) -> Claim | None:
-        """Return a node's claim to be a primary; None if it does not answer or is a replica."""
+        """Return a node's claim to be a primary; None if it does not reply or is a replica."""
         info = await replication_info(self._control, node)
         if info:
             self._reached.setdefault(node)

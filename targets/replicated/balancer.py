@@ -28,7 +28,7 @@ QUERY_TIMEOUT_S: Final = 1.0
 
 
 class Balancer:
-    """The HAProxy process. `kind` is one of `KINDS`. Raises `UsageError`."""
+    """Configures the HAProxy process. `kind` is `role` or `sentinels`. Raises `UsageError`."""
 
     def __init__(self, env: CanStart, kind: str) -> None:
         if kind not in KINDS:
@@ -45,7 +45,10 @@ class Balancer:
         env.declare(PROCESS, PROCESS)
 
     def spec(self, sentinels: Sequence[str], name: str, password: str | None) -> ProcessSpec:
-        """Return how to start HAProxy. `name` is the primary's name in the Sentinels."""
+        """Return how to start HAProxy.
+
+        `name` is the name under which Sentinels monitor the primary.
+        """
         env = self._env
         at = {p: env.address(p, seen_from=PROCESS) for p in (*env.nodes, *sentinels)}
         login = [] if not password else _exchange(("AUTH", password), "string +OK")
@@ -72,14 +75,18 @@ class Balancer:
     def _by_sentinels(
         self, at: Mapping[str, Address], sentinels: Sequence[str], name: str, login: list[str]
     ) -> list[str]:
+        """Return the HAProxy lines that route to the node that a majority of Sentinels name."""
         nodes, quorum = self._env.nodes, len(sentinels) // 2 + 1
         lines = [
             "option tcp-check",
             *login,
             *_exchange(("INFO", "replication"), "string role:master"),
         ]
+        # Each node has a backend whose servers are the Sentinels. A Sentinel counts as up while it
+        # names that node, so `nbsrv` counts the node's votes.
         lines += [f"use-server {node} if {{ nbsrv(named-{node}) ge {quorum} }}" for node in nodes]
         closes = "on-marked-down shutdown-sessions"
+        # Weight 0 disables ordinary load balancing, so that only the `use-server` rules route.
         lines += [
             f"server {n} {_format_address(at[n])} weight 0 {HEALTH_CHECK_OPTIONS} {closes}"
             for n in nodes
@@ -101,6 +108,7 @@ def _format_address(address: Address) -> str:
 
 
 def _exchange(command: Sequence[str], expected: str) -> list[str]:
+    """Return the HAProxy health check lines that send a command and expect a reply."""
     sent = pack(argument.encode(errors="surrogateescape") for argument in command)
     return [f"tcp-check send-binary {sent.hex()}", f"tcp-check expect {expected}"]
 
@@ -128,6 +136,7 @@ class BalancedGuide:
                 raise ConnectFailed(
                     f"the load balancer did not connect to any node: {e}"[:160]
                 ) from e
+            # Each node's data directory is named after the node.
             self._node = PurePosixPath(str(folder)).name
         return self._node
 

@@ -1,6 +1,6 @@
 """The life cycle of primaries with asynchronous replicas.
 
-A subclass says how to start a node (`spec`). Everything else uses only INFO and ROLE.
+A subclass defines how to start a node (`spec`). Everything else uses only INFO and ROLE.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class ReplicatedDatabase(RedisDatabase):
         self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
 
     def spec(self, node: str) -> ProcessSpec:
-        """Return how to start a node now: as its shard's primary, or as a replica of that."""
+        """Return how to start a node in its current role, as primary or as replica."""
         return self.process(node)
 
     def shards(self) -> Sequence[Shard]:
@@ -63,7 +63,8 @@ class ReplicatedDatabase(RedisDatabase):
         return None if shard is None else shard.primary
 
     def followed_by(self, node: str) -> str | None:
-        """Return the node that a replica follows: the primary, or another replica."""
+        """Return the node from which `node` replicates: the primary, or another replica in a
+        chain."""
         shard = self._known.current.of_node(node)
         if shard is None or shard.primary is None or not self.chained or node == shard.primary:
             return None if shard is None else shard.primary
@@ -103,7 +104,7 @@ class ReplicatedDatabase(RedisDatabase):
             await self.joined([node])
 
     async def joined(self, nodes: Sequence[str]) -> None:
-        """Make newly started nodes follow their primary, if their command line does not."""
+        """Make newly started nodes replicate from their primary, unless their command line does."""
 
     async def settle(self, timeout_s: float) -> None:
         """Wait until every node has its expected role, and replication is running."""
@@ -120,6 +121,8 @@ class ReplicatedDatabase(RedisDatabase):
         for shard in self._known.current.shards:
             if attached is not None:
                 for node in shard.replicas:
+                    # A replica notices a dead link only after repl-timeout, so allow that much
+                    # time.
                     reconnect_s = await attached.repl_timeout_s(node) + 10
                     self.relinks_ms = max(self.relinks_ms, round(reconnect_s * 1000))
                     await attached.wait_for_replica(node, max(timeout_s, reconnect_s))
@@ -216,11 +219,11 @@ class ReplicatedDatabase(RedisDatabase):
         )
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
-        """Return more arguments of a client's connection."""
+        """Return extra keyword arguments for a client's `RedisConnection`."""
         return {}
 
     def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
-        return True  # it may lose writes by design
+        return True  # asynchronous replication may lose writes by design, under any fault
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
         used: set[tuple[str, str]] = set()

@@ -44,7 +44,7 @@ class Binaries:
         return bool(self._upgrades)
 
     def upgrade(self) -> PurePath:
-        """Give all nodes the next binary, and return it."""
+        """Switch all nodes to the next upgrade binary, and return that binary."""
         binary = self._upgrades.pop(0)
         self._binary_by_node = dict.fromkeys(self._binary_by_node, binary)
         return binary
@@ -58,7 +58,7 @@ def refuses_debug(version: str) -> bool:
 
 @cache
 def _version(binary: PurePath) -> str:
-    """Return the version of a binary; nothing if it is not on this machine."""
+    """Return the version of a binary, or "" if it is not on this machine."""
     try:
         return version_of(Path(binary)) if binary.is_absolute() else ""
     except UsageError:

@@ -67,7 +67,7 @@ class Template:
         self.name = Path(program).name
 
     def argv(self, values: Mapping[str, str]) -> list[str]:
-        """Return the arguments of a node: those of a replica if there is a `primary`."""
+        """Return a node's command line; a replica's if `values` contains `primary`."""
         words = self._replica if "primary" in values else self._primary
         return [_NAME.sub(lambda found: values[found[1]], word) for word in words]
 
@@ -89,7 +89,7 @@ def _program(word: str) -> str:
 
 
 class CustomCommandTarget(OperatorFailover):
-    """A server that a command of the user's starts."""
+    """A server that is started with the user's own command line (`--command`)."""
 
     settings: Mapping[str, str] = {}
 

@@ -56,6 +56,7 @@ def members(reply: str, *, by_name: bool = False) -> Iterator[Member]:
         address, _, bus = at.partition("@")
         host, _, port = address.rpartition(":")
         host = (bus.split(",")[1] if by_name and "," in bus else "") or host
+        # Entries in brackets describe slots that are being imported or migrated.
         ranges = (text.partition("-") for text in slots if not text.startswith("["))
         yield Member(
             id, (host, int(port)), flags.split(","), id if primary == "-" else primary, int(epoch),
@@ -140,8 +141,10 @@ def find_monitored_primary(given: Sequence[Address], credentials: Credentials) -
 
 
 def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
-    """Return the addresses of the primary that Sentinels watch and of its replicas, without those
-    that are down. Raises as `find_monitored_primary` does."""
+    """Return the addresses of the Sentinels' primary and of its replicas that are not down.
+
+    Raises `UsageError` or `Unreachable`.
+    """
     name, _, _, ask = find_monitored_primary(given, credentials)
     host, port = ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
     others = []
@@ -161,14 +164,18 @@ def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
 def _refuse_another_primary(
     other: Address, address: Address, its: Mapping[str, str], login: Credentials
 ) -> None:
-    """Raise `UsageError` unless the Sentinel `other` monitors the primary described by `its`.
+    """Raise `UsageError` unless the Sentinel `other` monitors `primary`.
 
-    After a failover, two Sentinels may briefly disagree on its address.
+    After a failover, two Sentinels may briefly disagree on the primary's address.
+
+    Args:
+        address: The Sentinel that reported `primary`.
+        primary: The primary's fields in the reply to SENTINEL MASTERS.
     """
     try:
         primaries = list(map(fields_of, make_query_function(other, login)("SENTINEL", "MASTERS")))
     except Unreachable:
-        return  # a Sentinel that is down is waited for
+        return  # the harness later waits for a Sentinel that is down
     for each in primaries:
         same = [each.get(name) == its.get(name) for name in ("runid", "port")]
         if each["name"] == its["name"] and any(same):
@@ -181,12 +188,12 @@ def _refuse_another_primary(
 
 
 def mode_of(info: Mapping[str, str]) -> str:
-    """Return `standalone`, `cluster` or `sentinel`, from INFO: Valkey has its own name for it."""
+    """Return `standalone`, `cluster` or `sentinel` from INFO; Valkey renamed the field."""
     return info.get("server_mode") or info.get("redis_mode", "standalone")
 
 
 def fields_of(reply: Sequence[str]) -> dict[str, str]:
-    """Return the fields of a reply that lists names and values in turn."""
+    """Convert a flat reply of alternating names and values to a dict."""
     return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
@@ -257,17 +264,17 @@ def make_query_function(address: Address, credentials: Credentials) -> Ask:
     return ask
 
 
-# Replicas that a primary lists but the user did not name. The address of a primary stands for the
-# whole database, and a write that a replica has lost surfaces in the next failover. So replicas are
-# checked too if they are reachable at the addresses that the primary lists. The run reports the
-# others as not checked.
+# Discovery of replicas that a primary lists but the user did not name. The address of a primary
+# stands for the whole database, and a write that a replica has lost surfaces in the next failover.
+# So replicas are checked too if they are reachable at the addresses that the primary lists. The run
+# reports the unreachable replicas as not checked.
 
 Said = Mapping[str, str]  # fields of INFO
 _REPLICA = re.compile(r"slave\d+")
 
 
 def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Address]:
-    """Return the addresses of servers, and of those that replicate from them, directly or not."""
+    """Return the given addresses and those of all their direct and chained replicas."""
     found = {address: _info(address, credentials) for address in given}
     runs = {info["run_id"] for info in found.values() if "run_id" in info}
     queue = list(found)
@@ -316,13 +323,15 @@ def find_unchecked_replicas(
     for node, info in said.items():
         follows = info.get("master_host", ""), int(info.get("master_port", 0))
         linked = info.get("master_link_status") == "up" and info.get("master_replid") in histories
+        # A linked replica that is not listed under its own address must be one of the unknown
+        # addresses, for example behind a port mapping.
         if linked and follows not in left and addresses[node] not in listed and left:
             left.pop(_guess_listed_address(left, addresses[node]))
     return left
 
 
 def _guess_listed_address(left: Mapping[Address, str], own: Address) -> Address:
-    """Guess the listed address of a node that is not listed under its own address."""
+    """Guess under which address a primary lists a node: prefer the node's own port."""
     return next((address for address in left if address[1] == own[1]), next(iter(left)))
 
 

@@ -18,7 +18,8 @@ from harness.host import Address
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.topology import SLOTS, slot_of
 
-SENTINEL_TIMEOUT_S = 0.5  # how long a client waits for a Sentinel before it asks the next one
+# how long a client waits for a Sentinel or cluster node before it queries the next
+SENTINEL_TIMEOUT_S = 0.5
 NodeAt = Callable[[Address], str | None]
 
 
@@ -51,7 +52,14 @@ class SentinelGuide:
         node_at: NodeAt,
         questions: QueryCoalescer | None = None,
     ) -> None:
-        """`name` is the primary's name in the Sentinels; `questions` is shared per host."""
+        """Create the discovery for one client.
+
+        Args:
+            name: The name under which the Sentinels monitor the primary.
+            open_to: Creates a connection to a Sentinel.
+            node_at: Returns the node at an address, or None.
+            questions: Coalesces queries with the other clients on the same host.
+        """
         self._questions = questions or QueryCoalescer()
         self._name = name
         self._sentinels = list(sentinels)
@@ -76,7 +84,7 @@ class SentinelGuide:
             node: str | None = await self._questions.ask(sentinel, partial(self._ask, sentinel))
             if node is not None:
                 self._sentinels.remove(sentinel)
-                self._sentinels.insert(0, sentinel)  # the one to ask first from now on
+                self._sentinels.insert(0, sentinel)  # query this Sentinel first from now on
                 return node
         raise ConnectFailed("no Sentinel returned the address of a primary")
 
@@ -104,16 +112,21 @@ class ClusterGuide:
         node_at: NodeAt,
         questions: QueryCoalescer | None = None,
     ) -> None:
-        """`ids` maps cluster ids to nodes; `questions` is shared per host."""
+        """Create the discovery for one client.
+
+        Args:
+            open_to: Creates a connection to a node.
+            ids: Maps cluster node ids to node names.
+            node_at: Returns the node at an address, or None.
+            questions: Coalesces queries with the other clients on the same host.
+        """
         self._questions = questions or QueryCoalescer()
         self._nodes = list(nodes)
         self._open_to = open_to
         self._ids = ids
         self._node_at = node_at
         self._owners: list[str | None] = []  # by slot
-        self._nodes_by_address: dict[
-            Address, str
-        ] = {}  # nodes by the addresses that the cluster names
+        self._nodes_by_address: dict[Address, str] = {}  # from CLUSTER SLOTS
         self._stale = True
 
     async def primary_for(self, keys: Sequence[str]) -> str:

@@ -66,7 +66,9 @@ class OperatorFailover(ReplicatedDatabase):
         try:
             offset = await self._make_primary(node)
         except EnvironmentFailed:
-            if self.starter is not None:  # on attached servers, clients may already use it
+            # Undo a promotion that may have taken effect. On attached servers leave it, because
+            # clients may already use the node.
+            if self.starter is not None:
                 await self.repoint([node])
             raise
         self._record_promotion(shard, node)
@@ -78,8 +80,11 @@ class OperatorFailover(ReplicatedDatabase):
         }
 
     async def _make_primary(self, node: str) -> int:
-        """Make a replica a primary, and return its offset. The command is repeated, because on a
-        busy machine it can take effect although its reply times out."""
+        """Make a replica a primary, and return its replication offset.
+
+        Retries until ROLE confirms the change, because on a busy machine REPLICAOF NO ONE can take
+        effect although its reply times out.
+        """
         deadline = self.env.now() + PROMOTION_TIMEOUT_NS
         self._unconfirmed.setdefault(node)
         while True:
@@ -133,7 +138,7 @@ class OperatorFailover(ReplicatedDatabase):
         claims = promoted != node and await self.control.is_primary(node)
         if claims:
             await self.repoint([node])
-        elif claims is not None:  # else `settle` asks again
+        elif claims is not None:  # None means no reply, and then `settle` queries the node again
             self._unconfirmed.pop(node, None)
 
     async def settle(self, timeout_s: float) -> None:
@@ -152,8 +157,11 @@ class OperatorFailover(ReplicatedDatabase):
         return await super()._has_expected_role(node)
 
     async def _finish_role_change(self, node: str) -> None:
-        """Finish a role change whose reply timed out. Either the node gets the role that clients
-        expect, or clients follow the node to which the primary has failed over meanwhile."""
+        """Finish a role change whose reply timed out.
+
+        Either the node gets the role that clients expect, or, if the shard has failed over
+        meanwhile, clients are sent to the new primary.
+        """
         if self._attached is not None:
             await self._attached.claims.now()
         shard = self._known.current.of_node(node)

@@ -1,8 +1,12 @@
-"""The off-box snapshotter: restores the newest snapshot, replays the log to its end, takes a
-snapshot, verifies it by restoring it, and stores it.
+"""The off-box snapshotter, which builds a shard's snapshots from its log.
 
-As in section 4.2 of the MemoryDB paper (SIGMOD 2024), nodes take no part in it: the snapshotter
-reads the log as a replica does.
+It restores the newest snapshot, replays the log to its end, takes a snapshot, verifies the snapshot
+by restoring it, and stores it. As in section 4.2 of the MemoryDB paper (SIGMOD 2024), nodes take no
+part: the snapshotter reads the log as a replica does.
+
+For example, with snapshots at positions 1000 and 2000 and the log's tail at 3000, it restores
+snapshot 2000, replays entries 2001 to 3000 and stores snapshot 3000. It then trims the log up to
+2000 and deletes snapshot 1000, so that snapshot 2000 remains as a fallback.
 """
 
 from __future__ import annotations
@@ -123,6 +127,8 @@ class Snapshotter:
             sometimes("no snapshot was taken, as the copy was wrong")
             self._once.log(f"snapshots: none up to {tail}: {copy.wrong}")
             if start is not None and copy.contradicted:
+                # Skip the bad snapshot from now on, so that the next attempt starts from an older
+                # one.
                 self._distrusted[name_of(start.id)] = None
             return None
         made = assemble(
@@ -181,10 +187,10 @@ class Snapshotter:
 
 
 class ShadowReplica:
-    """A shadow replica of the shard, which serves no clients.
+    """A replica of the shard that only replays the log, and serves no clients.
 
     Attributes:
-        wrong: The error that stopped it, or None.
+        wrong: The error that stopped the replay, or None.
         contradicted: Whether its initial snapshot is malformed or disagrees with the log.
     """
 
@@ -197,7 +203,9 @@ class ShadowReplica:
         self.moves.slots.set(EVERY_SLOT)
         self.wrong: str | None = None
         self.contradicted = False
-        self._confirmed = True  # by a checksum of the log
+        # Whether the state has matched a checksum in the log. Until then, a replay error is blamed
+        # on the initial snapshot.
+        self._confirmed = True
         self._host = host
         self._version = version
         self._upto: int | None = None
@@ -216,7 +224,7 @@ class ShadowReplica:
             self.wrong, self.contradicted = str(e), True
 
     async def follow(self, log: TransactionLog, upto: int | None) -> None:
-        """Apply the log up to a position, or, for None, up to the next checksum."""
+        """Apply the log up to position `upto`, or up to its next checksum if `upto` is None."""
         self._upto = upto
         if self.wrong is None and (upto is None or self.id.n < upto):
             log.follow(self.id.n, self._apply, self._on_trimmed)
