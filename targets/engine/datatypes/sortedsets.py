@@ -1,8 +1,8 @@
 """Sorted set commands.
 
 Members are ordered by score, then by name, as in Redis. A range by rank, score or name is therefore
-a range of indices, and ZRANGE and its older relatives differ only in how they are parsed (`Query`).
-Like Redis, ranges by name assume that all scores are equal.
+a range of indices, and ZRANGE and its older relatives differ only in how they are parsed into a
+`RangeQuery`. As in Redis, ranges by name assume that all scores are equal.
 
 Two Redis quirks are reproduced. Bounds are parsed by C's strtod, which reads an empty string as 0,
 although ZADD rejects it as a score. And invalid bounds are an error even if the key is missing, so
@@ -180,7 +180,10 @@ Bound = tuple[Any, bool]  # (value, whether it is exclusive)
 
 
 def _score_bound(arg: bytes) -> Bound:
-    """Parse like C's strtod: skip leading blanks, end at a NUL; an empty text is 0."""
+    """Parse a bound of a score range into (score, whether it is exclusive).
+
+    As with C's strtod, leading blanks are skipped, a NUL ends the text, and an empty text is 0.
+    """
     exclusive = arg[:1] == b"("
     text = arg[exclusive:].partition(b"\0")[0].lstrip(b" \t\n\v\f\r").decode("latin-1")
     try:
@@ -199,6 +202,8 @@ def _score_bound(arg: bytes) -> Bound:
 
 def _by_score(value: SortedSet, low: bytes, high: bytes) -> Range:
     (min_score, above), (max_score, below) = _score_bound(low), _score_bound(high)
+    # `(score, b"")` sorts before every member with that score. To skip those members, search for
+    # the next larger double instead.
     start = value.order.bisect_left(
         (math.nextafter(min_score, math.inf) if above else min_score, b"")
     )
@@ -241,7 +246,13 @@ def _by_rank(value: SortedSet, first: bytes, last: bytes) -> Range:
 
 
 class Query(NamedTuple):
-    """A range query, as of ZRANGE. `by`: rank, score or lex; `limit`: (offset, count)."""
+    """The parsed arguments of ZRANGE or one of its relatives.
+
+    Attributes:
+        by: The kind of the bounds: `rank`, `score` or `lex`.
+        scores: Whether WITHSCORES was given.
+        limit: The (offset, count) of LIMIT, or None.
+    """
 
     by: str
     low: bytes
@@ -260,7 +271,12 @@ def _query(
     reverse: bool | None = None,
     scores_allowed: bool = True,
 ) -> Query:
-    """Parse a query. `by`, `reverse`: fixed by the command's name; None: set by options."""
+    """Parse the bounds and options of ZRANGE or one of its relatives.
+
+    Args:
+        by: The kind of range that the command's name implies; None to accept BYSCORE and BYLEX.
+        reverse: The direction that the command's name implies; None to accept REV.
+    """
     kind, backwards, scores, limit = by or "rank", bool(reverse), False, None
     rest = list(args)
     while rest:
@@ -281,6 +297,7 @@ def _query(
         )
     if scores and kind == "lex":
         raise BadSyntax("ERR syntax error, WITHSCORES not supported in combination with BYLEX")
+    # A reversed range by score or name gives its maximum first.
     if backwards and kind != "rank":
         low, high = high, low
     return Query(kind, low, high, backwards, scores, limit)
@@ -382,6 +399,7 @@ def store_scores(call: Call, key: bytes, scores: dict[bytes, float]) -> int:
 
 
 def _count(call: Call, cmd: Command, by: str) -> int:
+    # Reject malformed bounds before the key is looked up.
     _RANGES[by](SortedSet(), cmd[2], cmd[3])
     start, end = _RANGES[by](_sorted_set(call, cmd[1]), cmd[2], cmd[3])
     return end - start
@@ -398,6 +416,7 @@ def _zlexcount(call: Call, cmd: Command) -> Any:
 
 
 def _remove_range(call: Call, cmd: Command, by: str) -> int:
+    # Reject malformed bounds before the key is looked up.
     _RANGES[by](SortedSet(), cmd[2], cmd[3])
     value = _sorted_set(call, cmd[1])
     found = list(value.order.islice(*_RANGES[by](value, cmd[2], cmd[3])))
@@ -443,6 +462,7 @@ def _zpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
     count = integer(cmd[2], NOT_POSITIVE) if len(cmd) == 3 else 1
     if count < 0:
         raise Error(NOT_POSITIVE)
+    # Redis 6.2 replies to a count of 0 without checking the key's type.
     if count == 0 and not call.version.since((7, 0), (0, 0)):
         return []
     value = call.look(cmd[1], SortedSet)

@@ -44,6 +44,7 @@ def _options(call: Call, args: list[bytes], *, may_store: bool) -> _Options:
             store = args.pop(0)
         elif arg == b"BY" and args:
             by = args.pop(0)
+            # A pattern refers to keys that the command does not name, which may be on other shards.
             if call.state.sharded and b"*" in by:
                 raise Error("ERR BY option of SORT denied in cluster mode.")
         elif arg == b"GET" and args:
@@ -97,7 +98,11 @@ def _window(o: _Options, size: int) -> slice:
 
 
 def _number(call: Call, arg: bytes | None) -> float:
-    """Parse like C's strtod: None or an empty text is 0, and a NUL ends the text."""
+    """Parse an element or its BY weight as a number, as C's strtod does.
+
+    None or an empty text is 0, and a NUL ends the text. Newer servers reject an empty text or a
+    NUL.
+    """
     if arg is not None and arg[:1] in b"\0" and call.version.since((8, 8), (9, 1)):
         raise Error(NO_SCORE)
     if arg is not None and b"\0" in arg and call.version.since((8, 8)):
@@ -137,6 +142,8 @@ def _sort(call: Call, cmd: Command, *, may_store: bool) -> Any:
     elements = [] if value is None else list(value)
     if isinstance(value, SortedSet):
         elements = [member for _, member in value.order]
+    # A BY pattern without `*` disables sorting. Like Redis, still sort a set if the result is
+    # stored or read by a script, because the order of its members is not deterministic.
     if o.by is not None and b"*" not in o.by:
         if isinstance(value, Set) and (o.store is not None or call.in_script):
             elements = _sorted(call, elements, o._replace(by=None, alpha=True))

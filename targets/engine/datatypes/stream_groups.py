@@ -40,6 +40,7 @@ from targets.engine.version import Version
 
 COMMANDS: Commands = Commands()
 
+# XAUTOCLAIM examines at most COUNT times this many pending entries.
 EXAMINED_PER_CLAIM = 10
 DEFAULT_CLAIM_COUNT = 100
 NEEDS_A_KEY = (
@@ -66,7 +67,7 @@ def has_tombstones(stream: Stream, start: StreamId, version: Version) -> bool:
 
 
 def entries_up_to(stream: Stream, entry_id: StreamId, version: Version) -> int:
-    """Return how many entries were ever added up to an id, or UNKNOWN."""
+    """Return how many entries were ever added up to an id, or `ENTRIES_READ_UNKNOWN`."""
     if not stream.added:
         return 0
     if not len(stream) and entry_id <= stream.last_id:
@@ -102,7 +103,10 @@ def lag(stream: Stream, group: Group, version: Version) -> int | None:
 
 
 def read_after(stream: Stream, group: Group, entry_id: StreamId, version: Version) -> int:
-    """Return how many entries a group has read once an entry is delivered to it, or UNKNOWN."""
+    """Return a group's entries-read counter after an entry is delivered to the group.
+
+    The result is `ENTRIES_READ_UNKNOWN` if deletions make it impossible to compute.
+    """
     known = group.read != ENTRIES_READ_UNKNOWN
     if version.since((8, 2), (8, 1)):
         ahead = group.last_id >= stream.first_id
@@ -136,8 +140,11 @@ def setid_effect(key: bytes, name: bytes, group: Group) -> Command:
 
 
 def mark_seen(call: Call, group: Group, consumer: bytes) -> bool:
-    """Record that a consumer was seen; return whether it is new. Effects are applied at a negative
-    time, which does not change when a known consumer was last seen."""
+    """Update a consumer's seen-time, creating the consumer if needed; return whether it is new.
+
+    Effects are applied at the negative time `NEVER_MS`, which must not overwrite the seen-time of
+    an existing consumer.
+    """
     new = consumer not in group.consumers
     if call.time_ms >= 0 or new:
         group.consumers[consumer] = max(call.time_ms, 0)
@@ -148,6 +155,10 @@ def mark_seen(call: Call, group: Group, consumer: bytes) -> bool:
 
 
 def _group(call: Call, cmd: Command, *, needed: bool) -> tuple[Stream, Group | None]:
+    """Return the stream and the group that an XGROUP subcommand names.
+
+    Raises `Error` if the stream is missing, or if the group is missing and `needed` is set.
+    """
     stream = call.look(cmd[2], Stream)
     if stream is None:
         raise Error(NEEDS_A_KEY)
@@ -161,7 +172,10 @@ def _group(call: Call, cmd: Command, *, needed: bool) -> tuple[Stream, Group | N
 
 
 def _group_options(call: Call, cmd: Command, *, make: bool) -> tuple[bool, int]:
-    """Return (whether MKSTREAM is given, ENTRIESREAD or UNKNOWN)."""
+    """Parse the options of XGROUP CREATE or SETID.
+
+    Returns whether MKSTREAM is given, and the value of ENTRIESREAD or `ENTRIES_READ_UNKNOWN`.
+    """
     args = list(cmd[5:])
     if len(args) > make and not call.version.since((7, 0), (0, 0)):
         _group(call, cmd, needed=not make)  # 6.2 looks up the key and the group first
@@ -316,6 +330,8 @@ def _claim_options(call: Call, cmd: Command) -> _ClaimOptions:
             raise Error(
                 f"ERR Unrecognized XCLAIM option '{printable(cmd[len(cmd) - len(args) - 1])}'"
             )
+    # As in Redis, a negative or future delivery time is ignored. An effect is replayed at a
+    # negative time, and its delivery time is always accepted.
     if delivered is not None and delivered >= 0 and (delivered <= call.time_ms or call.time_ms < 0):
         time_ms = delivered
     return _ClaimOptions(ids, force, just_id, time_ms, count, last_id)
@@ -344,6 +360,8 @@ def _xclaim(call: Call, cmd: Command) -> Any:
         entry_id = stream_id(arg)
         pending = group.pending.get(entry_id)
         if entry_id not in stream.entries:
+            # The entry was deleted, so it leaves the pending list. The XCLAIM effect makes a
+            # replica take this branch too.
             if pending is not None:
                 effects.append(xclaim_effect(key, name, group, arg, pending))
                 del group.pending[entry_id]

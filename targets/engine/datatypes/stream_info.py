@@ -95,7 +95,7 @@ def _full_consumer(group: Group, consumer: bytes, limit: int) -> Map:
 @COMMANDS.command("XINFO|GROUPS", 3, "readonly", KEY_AT_TWO)
 def _xinfo_groups(call: Call, cmd: Command) -> Any:
     stream = _stream(call, cmd)
-    # Fields: 6.2 lacks entries-read and lag.
+    # Redis 6.2 lacks the last two fields, entries-read and lag.
     counts = 6 if call.version.since((7, 0), (0, 0)) else 4
     return [
         Map([

@@ -146,13 +146,14 @@ def _xread(call: Call, cmd: Command) -> Any:
         replies.append((key, [entry(entry_id, stream.entries[entry_id]) for entry_id in found]))
     if replies:
         return ByName(replies)
+    # Retry with resolved ids: `$` would move forward and skip the entry that wakes the client.
     return _wait(call, o, [id_text(start) for start in starts], cmd)
 
 
 def _before_the_last(call: Call, stream: Stream | None) -> StreamId:
-    """Return the id after which `XREAD … +` starts, so that it returns the last entry.
+    """Return the id after which `XREAD … +` starts, so that the command returns the last entry.
 
-    Before Redis 8.2, it returns nothing if the last entry ever added has been deleted.
+    Before Redis 8.2, the command returns nothing if the last entry ever added has been deleted.
     """
     if stream is None:
         return FIRST_ID
@@ -203,6 +204,7 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
         stream = call.look(key, Stream)
         group = stream.groups[name]
         nothing = start is None and stream.top_id <= group.last_id
+        # Since 7.2, a read that finds no entries still creates the consumer.
         if nothing and not call.version.since((7, 2), (7, 2)):
             continue
         new = mark_seen(call, group, consumer)
@@ -215,6 +217,7 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
             found, key_effects = _deliver(call, key, stream, o)
         else:
             found, key_effects = _redeliver(call, key, stream, o, start)
+        # An XCLAIM effect creates its consumer. Without one, the creation needs its own effect.
         if new and not any(effect[0] == b"XCLAIM" for effect in key_effects):
             key_effects.insert(0, (b"XGROUP", b"CREATECONSUMER", key, name, consumer))
         if key_effects:

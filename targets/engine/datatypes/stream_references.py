@@ -18,7 +18,7 @@ from targets.engine.values import COUNT_MAX, Group, Pending, Stream, StreamId
 COMMANDS: Commands = Commands()
 
 POLICIES: Final = (b"KEEPREF", b"DELREF", b"ACKED")
-ABSENT, DELETED, REFERENCED = -1, 1, 2  # replies for an id
+ABSENT, DELETED, REFERENCED = -1, 1, 2  # the reply codes of XDELEX and XACKDEL for each id
 
 
 def referenced(stream: Stream, entry_id: StreamId) -> bool:
@@ -63,7 +63,7 @@ def _arguments(args: Command) -> tuple[bytes, Sequence[bytes]]:
 
 
 def _delete(stream: Stream, entry_id: StreamId, policy: bytes) -> int:
-    """Delete an entry as a policy allows; return the reply for its id."""
+    """Delete an entry if the reference policy allows it; return the reply code for its id."""
     if policy == b"ACKED" and referenced(stream, entry_id):
         return REFERENCED
     existed = remove(stream, entry_id)
@@ -80,6 +80,7 @@ def _xdelex(call: Call, cmd: Command) -> Any:
     policy, args = _arguments(cmd[2:])
     if stream is None:
         return [ABSENT for _ in args]
+    # Parse every id first, so that a malformed id leaves the stream unchanged.
     replies = [_delete(stream, entry_id, policy) for entry_id in [*map(stream_id, args)]]
     if DELETED in replies or policy == b"DELREF":
         call.touch(cmd[1])
