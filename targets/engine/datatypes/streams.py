@@ -2,8 +2,8 @@
 
 Redis stores entries in nodes of limited size (`stream-node-max-entries`, `-bytes`), and `XTRIM …
 MAXLEN ~ 120` removes only whole nodes: 100 of 250 small entries, not 130. Exact trimming would
-satisfy the documentation of `~`, but clients can see the count. So `Block` tracks the bounds of
-each node, and entries are sized as Redis's t_stream.c serializes them.
+satisfy the documentation of `~`, but clients can see the count. So a `StreamBlock` tracks the
+bounds of each node, and entries are sized as Redis's t_stream.c serializes them.
 
 Effects contain the generated id and the exact trimming bound, because replicas apply them at
 another time and may have different node boundaries.
@@ -28,7 +28,8 @@ COMMANDS: Commands = Commands()
 
 BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
-MAX_TRIMMED_BLOCKS = 100  # the default LIMIT of approximate trimming
+# without LIMIT, approximate trimming removes at most this many full blocks
+MAX_TRIMMED_BLOCKS = 100
 _IDEMPOTENT = {b"IDMP": 2, b"IDMPAUTO": 1}  # options of XADD, with their numbers of arguments
 
 # --- ids
@@ -61,8 +62,12 @@ def _parsed(arg: bytes, missing: int, *, strict: bool, auto: bool = False) -> _I
 
 
 def stream_id(arg: bytes, missing: int = 0, *, strict: bool = True) -> StreamId:
-    """Parse an id: `ms` or `ms-seq`, and `-` or `+` unless `strict`; raises `Error`. `missing`: the
-    sequence number of an id without one."""
+    """Parse a stream id, `ms` or `ms-seq`. Raises `Error` if it is malformed.
+
+    Args:
+        missing: The sequence number to use if the id has none.
+        strict: Whether to reject the special ids `-` and `+`.
+    """
     return _parsed(arg, missing, strict=strict).id
 
 
@@ -71,7 +76,7 @@ def id_text(entry_id: StreamId) -> bytes:
 
 
 def after(entry_id: StreamId) -> StreamId | None:
-    """Return the next id, or None after the last."""
+    """Return the next possible stream id, or None for the largest id."""
     ms, seq = entry_id
     if seq < UINT64 - 1:
         return ms, seq + 1
@@ -79,7 +84,7 @@ def after(entry_id: StreamId) -> StreamId | None:
 
 
 def before(entry_id: StreamId) -> StreamId | None:
-    """Return the previous id, or None before the first."""
+    """Return the previous possible stream id, or None for 0-0."""
     ms, seq = entry_id
     if seq:
         return ms, seq - 1
@@ -122,6 +127,8 @@ def _entry_size(block: Block, entry_id: StreamId, fields: tuple[bytes, ...]) -> 
     """Return the size of an entry in a block's listpack, in bytes."""
     names = fields[::2]
     ms, seq = (wrapped(a - b) for a, b in zip(entry_id, block.first, strict=True))
+    # An entry with the same field names as the block's first entry stores only its values. The
+    # elements are flags, the id relative to the block, the data, and an element count.
     if names == block.fields:
         return _sizes([2, ms, seq, *fields[1::2], len(names) + 3])
     return _sizes([0, ms, seq, len(names), *fields, 2 * len(names) + 4])
@@ -139,7 +146,11 @@ def append(
     into: Block | None = None,
     limits: Encodings = DEFAULT,
 ) -> None:
-    """Append an entry to the block `into`, or else to the last block or, if full, to a new one."""
+    """Append an entry to a stream.
+
+    It goes into the block `into` if that is given. Otherwise it goes into the last block, or into a
+    new block if the last one has reached `limits`.
+    """
     block = into
     if block is None and stream.blocks:
         block = stream.blocks[-1]
@@ -465,6 +476,7 @@ def _xdel(call: Call, cmd: Command) -> Any:
     if stream is None:
         return 0
     removed = 0
+    # Parse every id first, so that a malformed id leaves the stream unchanged.
     for entry_id in [stream_id(arg) for arg in cmd[2:]]:
         if remove(stream, entry_id):
             stream.max_deleted = max(stream.max_deleted, entry_id)

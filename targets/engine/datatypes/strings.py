@@ -25,7 +25,7 @@ COMMANDS: Commands = Commands()
 MAX_NUMBER_BYTES = 4000
 MAX_STRING_BYTES = 512 * 1024 * 1024
 TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-# Options of SET that compare the old value, with the first Redis and Valkey that have them.
+# Options of SET that compare the old value, with the first (Redis, Valkey) versions that have them.
 _COMPARISONS = {b"IFEQ": ((8, 4), (8, 1)), b"IFNE": ((8, 4), None)}
 
 
@@ -122,7 +122,7 @@ def _set(call: Call, cmd: Command) -> Any:
 
 
 def _set_expiry(call: Call, key: bytes, value: bytes, expiry_ms: int) -> None:
-    """Set the expiry time of a string that was just stored, or delete it if that has passed."""
+    """Set the expiry time of a string that was just stored. A time in the past deletes the key."""
     if expiry_ms <= call.time_ms:
         call.remove(key)
         call.instead((b"DEL", key))
@@ -219,7 +219,8 @@ def _mset(call: Call, cmd: Command) -> Any:
 def _msetnx(call: Call, cmd: Command) -> Any:
     if len(cmd) % 2 == 0:
         raise Error("ERR wrong number of arguments for 'msetnx' command")
-    exist = [call.peek(key) is not None for key in cmd[1::2]]  # reads all of the keys
+    # No short circuit: every key must be recorded as read.
+    exist = [call.peek(key) is not None for key in cmd[1::2]]
     if any(exist):
         return 0
     for key, value in zip(cmd[1::2], cmd[2::2], strict=True):
@@ -338,8 +339,11 @@ def _digits(number: int) -> str:
 
 
 def parse_long_double(arg: bytes, error: str) -> Fraction:
-    """Parse an 80-bit float into a Fraction. Raises `Error` with the text `error` if malformed or
-    out of range, and with another text for infinity."""
+    """Parse a number, and round it to the precision of an 80-bit float.
+
+    Raises `Error(error)` if the number is malformed or out of range. Infinity raises Redis's own
+    error for it.
+    """
     text = arg.decode("latin-1").lower()
     if text.lstrip("+-") in ("inf", "infinity"):
         raise Error("ERR increment would produce NaN or Infinity")
@@ -350,6 +354,7 @@ def parse_long_double(arg: bytes, error: str) -> Fraction:
     exponent = exponent[: int(sign)] + (digits.lstrip("0") or digits[:1])
     if mark and not digits.isdecimal():
         raise Error(error)
+    # Decide a huge exponent here, since computing the power exactly would take too long.
     if exponent.lstrip("+-").isdecimal() and len(exponent) > 6:
         if any(digit in "123456789abcdef" for digit in mantissa.replace("0x", "")):
             raise Error(error)
@@ -360,6 +365,7 @@ def parse_long_double(arg: bytes, error: str) -> Fraction:
         number = _hexadecimal(mantissa, exponent) if "x" in text else _decimal(mantissa, exponent)
     except ValueError:
         raise Error(error) from None
+    # the range of an 80-bit float, including subnormal numbers
     if abs(number) >= Fraction(2) ** 16384 or 0 < abs(number) < Fraction(2) ** -16445:
         raise Error(error)
     return _round_to_long_double(number)
@@ -372,6 +378,7 @@ def _decimal(mantissa: str, exponent: str) -> Fraction:
 def _hexadecimal(mantissa: str, exponent: str) -> Fraction:
     sign = -1 if mantissa.startswith("-") else 1
     whole, _, part = mantissa.lstrip("+-").removeprefix("0x").partition(".")
+    # Without any digits, "z" makes `int` raise ValueError.
     value = Fraction(int(whole + part or "z", 16), 16 ** len(part))
     return sign * value * Fraction(2) ** int(exponent or "0")
 
@@ -423,6 +430,7 @@ def _lcs_options(args: list[bytes]) -> tuple[bool, bool, bool, int]:
 def _lcs_reply(
     one: bytes, two: bytes, length: bool, idx: bool, with_length: bool, min_match_len: int
 ) -> Any:
+    # table[i][j] is the length of the longest common subsequence of one[:i] and two[:j].
     table = [[0] * (len(two) + 1)]
     for a in one:
         above, row = table[-1], [0]

@@ -31,8 +31,10 @@ def synopses() -> dict[str, tuple[str, str]]:
 
 @cache
 def arguments(name: str) -> list[Argument]:
-    """Return a command's arguments, or [] if it is unknown. Each is a dict with `name`, `type` and,
-    if it has them, `token`, `flags` and `arguments`."""
+    """Return the specifications of a command's arguments, or [] for an unknown command.
+
+    Each is a dict with `name` and `type`, and optionally `token`, `flags` and nested `arguments`.
+    """
     _, notation = synopses().get(name, ("", ""))
     return _sequence(_Tokens(notation))
 
@@ -97,6 +99,7 @@ def _item(tokens: _Tokens) -> Argument:
     if not _is_token(token):
         return _named(token)
     follows = tokens.peek()
+    # A literal token directly before an argument or a group belongs to it, as in `COUNT count:i`.
     if follows == "(" or (follows not in ("", "[", "|", ")", ")+", "]") and not _is_token(follows)):
         return {**_item(tokens), "token": token}
     return {"name": token.lower(), "type": "pure-token", "token": token}

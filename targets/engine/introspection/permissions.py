@@ -30,7 +30,8 @@ _EXTRA_CATEGORIES: Final = {
     "scripting": "FCALL FCALL_RO FUNCTION SCRIPT",
     **dict.fromkeys(("set", "sortedset", "list"), "SORT SORT_RO"),
 }
-# The flags of the first key, and after a slash those of the others.
+# Commands by the access flags of their keys. With a slash, the flags before it apply to the first
+# key, and those after it to all other keys.
 _COMMANDS_BY_KEY_FLAGS: Final = {
     "RO": "EXISTS HEXISTS HLEN HSTRLEN LLEN MEMORY OBJECT SCARD SISMEMBER STRLEN TOUCH TYPE WATCH "
     "XLEN ZCARD",
@@ -59,7 +60,7 @@ _COMMANDS_BY_KEY_FLAGS: Final = {
 _KEY_FLAGS: Final = {
     name: use for use, names in _COMMANDS_BY_KEY_FLAGS.items() for name in names.split()
 }
-# Their "keys" only select the slot.
+# These commands declare a channel as their key, only so that it selects the slot.
 SHARD_CHANNEL_COMMANDS: Final = ("SPUBLISH", "SSUBSCRIBE", "SUNSUBSCRIBE")
 
 

@@ -1,8 +1,9 @@
 """The arguments of all commands, for COMMAND DOCS, in a short notation.
 
 `name` is a string, `name:i` an integer, `name:d` a double, `name:t` a Unix time, `name:p` a
-pattern, `name:k` and `key` a key. Words in capitals and signs are literal tokens; a token before an
-argument belongs to it. `[…]` is optional, `a | b` is a choice, `…+` occurs once or more.
+pattern, `name:k` and `key` a key. Upper-case words and symbols such as `~` are literal tokens; a
+token before an argument belongs to it. `[…]` is optional, `a | b` is a choice, `…+` occurs once or
+more.
 """
 
 from __future__ import annotations

@@ -1,6 +1,12 @@
--- Enforces a script's limits on instructions, work in C functions, time and memory. Takes the
--- memory limit, and functions that check whether the script must stop, grant more units of work,
--- and lift and set the memory limit. Returns begin, finish, outside and spend.
+-- Enforces a script's limits on instructions, work in C functions, time and memory.
+--
+-- Arguments of this chunk:
+-- - memory_max: the memory limit in bytes.
+-- - is_late: returns whether the script must stop.
+-- - more: grants more units of work.
+-- - lift, set: disable and enable the memory limit.
+--
+-- It returns the functions begin, finish, outside and spend.
 
 local memory_max, is_late, more, lift, set = ...
 local sethook, getinfo, error, collectgarbage = debug.sethook, debug.getinfo, error, collectgarbage
@@ -15,6 +21,7 @@ local function fail()
   if source ~= '=environment' and source ~= '=bounds' then error('script ran for too long', 0) end
 end
 
+-- Charge units of work, and abort the script if it has exceeded a limit.
 local function use(units)
   left = left - units
   if left < 0 then
@@ -27,6 +34,7 @@ end
 
 local function check() use(STEP) end
 
+-- Start metering a run that has an initial budget of `units`.
 local function begin(units)
   left = units
   collectgarbage('setpause', 120)  -- Lua 5.1 does not collect garbage when memory runs out
@@ -39,6 +47,7 @@ local function finish()
   lift()
 end
 
+-- Re-enable the limits after a call to Python, and pass its results through.
 local function inside(...)
   set()
   if is_late() then sethook(fail, '', 1) end

@@ -77,13 +77,17 @@ class ReplyConverter:
         if special is not None:
             return special
         replies: list[Any] = []
+        # As in Redis, an array ends at its first nil.
         while (each := self._field(value, len(replies) + 1)) is not None:
             self._size.add()
             replies.append(self.of(each, depth - 1))
         return replies
 
     def _special(self, table: Any, depth: int) -> Any:
-        """Convert a table that encodes a non-array reply, such as {err=…}; None otherwise."""
+        """Convert a table that encodes a non-array reply, such as {err=…}.
+
+        Returns None for any other table.
+        """
         field, tables = self._field, self._tables
         if isinstance(found := field(table, b"err"), bytes):
             return Error(found.decode("utf-8", "surrogateescape"))

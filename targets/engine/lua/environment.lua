@@ -1,7 +1,11 @@
--- The sandbox of scripts and functions. Takes library, which calls a function of libraries.py;
--- begin, finish and outside from bounds.lua; and optionally report, which is called when a script
--- observes something that may differ on another server. Returns compile, run, register, rawget,
--- null and upvalues.
+-- The sandbox of scripts and functions.
+--
+-- Arguments of this chunk:
+-- - library: calls a function of libraries.py.
+-- - begin, finish, outside: see bounds.lua.
+-- - report (optional): called when a script observes something that may differ on another server.
+--
+-- It returns compile, run, register, rawget, null and upvalues.
 --
 -- Redis patches Lua to support read-only tables. Here a read-only table is an empty proxy whose
 -- metatable points to the contents, so the functions that ignore metatables are replaced.
@@ -28,11 +32,13 @@ local lenient -- whether a run may temporarily modify the libraries, as in Redis
 local shortest -- whether number arguments use the shortest round-trip format
 local registered -- the functions of the library that is being loaded
 
+-- Unwrap the (success, results...) of a library call, raising its error on failure.
 local function checked(done, first, ...)
   if not done then error(first, 3) end
   return first, ...
 end
 
+-- Report that the script observed something that may differ on another server.
 local function unspecified(what)
   if report then outside(report, what) end
 end
@@ -53,11 +59,13 @@ end
 local shown = {} -- the contents of each proxy
 local hidden = {} -- the metatable that scripts see on a proxy
 
+-- The __newindex of a proxy: reject the assignment, unless this run may modify libraries.
 local function refuse(guard, name, value)
   if not lenient or rawget(shown[guard], '_G') then error(READ_ONLY, 2) end
   rawset(guard, name, value)
 end
 
+-- Return a read-only proxy for `content`. `guard` is an optional table to use as the proxy.
 local function guarded(content, guard)
   guard = guard or {}
   shown[guard] = content
@@ -81,6 +89,7 @@ local function restore()
   end
 end
 
+-- Wrap a function that modifies a table, so that it rejects read-only proxies.
 local function changing(f)
   return function(t, ...)
     if shown[t] then error(READ_ONLY, 2) end
@@ -88,6 +97,7 @@ local function changing(f)
   end
 end
 
+-- Wrap a function that reads a table raw, so that it sees the contents of a proxy.
 local function reading(f)
   return function(t, ...) return f(shown[t] or t, ...) end
 end
@@ -118,6 +128,7 @@ local function randomseed(seed)
   outside(ask, {'seed', format('%.17g', seed)})
 end
 
+-- Format a Lua number as a command argument.
 local function argument(number)
   if not shortest or (number % 1 == 0 and number > -2^53 and number < 2^53) then
     return format('%.17g', shortest and number == 0 and 0 or number)
@@ -136,11 +147,13 @@ local function with_words(f, ...)
   return outside(f, words)
 end
 
+-- Raise an error reply as a Lua error, and return any other reply.
 local function raising(reply)
   if type(reply) == 'table' and rawget(reply, 'err') then error(reply, 0) end
   return reply
 end
 
+-- Return an error reply unless the caller received exactly one argument, a string.
 local function one_text(count, text)
   if count == 1 and type(text) == 'string' then return nil end
   return {err = 'ERR wrong number or type of arguments'}
@@ -153,6 +166,7 @@ local function constants(api, version)
   return api
 end
 
+-- Build the `redis` table of a server version.
 local function api_of(version)
   return constants({
     error_reply = function(...)
@@ -182,6 +196,7 @@ local function api_of(version)
   }, version)
 end
 
+-- Copy the entries of `from` that `more` lacks into `more`, and return `more`.
 local function with(from, more)
   for name, value in pairs(from) do
     if more[name] == nil then more[name] = value end
@@ -190,6 +205,7 @@ local function with(from, more)
 end
 
 local function compile(text, source, environment)
+  -- Reject precompiled bytecode, which starts with ESC and could escape the sandbox.
   if sub(text, 1, 1) == '\27' then
     return nil, source .. ":1: unexpected symbol near 'char(27)'"
   end
@@ -198,6 +214,7 @@ local function compile(text, source, environment)
   return environment and setfenv(f, environment) or f
 end
 
+-- Build the globals that a running script or function sees.
 local function globals_of(version, guard)
   local env = {_G = guard, rawset = changing(rawset), setmetatable = changing(setmetatable),
     rawget = reading(rawget), next = reading(next)}
@@ -242,7 +259,8 @@ local function globals_of(version, guard)
     if not results[1] and type(why) == 'table' and rawget(why, 'err') then results[2] = why.err end
     return unpack(results, 1, table.maxn(results))
   end
-  -- Run the handler afterwards: inside an error raised by the limits, it would not be metered.
+  -- Run the handler after pcall returns. If it ran inside an error raised by the limits, it would
+  -- not be metered.
   env.xpcall = function(f, handler)
     local results = {pcall(f)}
     if results[1] then return unpack(results, 1, table.maxn(results)) end
@@ -281,7 +299,8 @@ end
 
 local function loading_globals_of(version)
   local api = guarded(strict(constants({register_function = register_function}, version)))
-  -- Every version must load what any version has logged.
+  -- Offer both names in every version, because every version must be able to load a library that
+  -- any other version has written to the log.
   return strict({redis = api, server = api})
 end
 
@@ -301,6 +320,7 @@ local globals = guarded({})
 local globals_meta = debug.getmetatable(globals)
 local running, loading = {}, {}  -- by version
 
+-- Call `f` with `content` as its globals, under the limits of bounds.lua.
 local function bounded(content, units, f)
   shown[globals], globals_meta.__index = content, content
   begin(units)
@@ -310,7 +330,8 @@ local function bounded(content, units, f)
   return done, reply
 end
 
--- Run a script or, if `passed`, a function, which takes keys and arguments as parameters.
+-- Run a script or a function. `passed` is true for a function, which takes its keys and arguments
+-- as parameters instead of as KEYS and ARGV.
 local function run(f, version, units, keys, argv, passed, ...)
   raw, ask = ...
   lenient, shortest = version.lenient, version.shortest
@@ -318,7 +339,8 @@ local function run(f, version, units, keys, argv, passed, ...)
   running[version] = content
   if not passed then content.KEYS, content.ARGV = keys, argv end
   local done, reply = bounded(content, units, passed and function() return (f(keys, argv)) end or f)
-  raw, ask, content.KEYS, content.ARGV = nil, nil, nil, nil -- they reference a server's data
+  -- Drop these references, which would keep a server's data alive.
+  raw, ask, content.KEYS, content.ARGV = nil, nil, nil, nil
   return done, reply
 end
 
