@@ -1,4 +1,4 @@
-"""Runs whose histories were written by hand: what `harness check` says of the run's folder."""
+"""The verdicts that `harness check` gives for run folders with hand-written histories."""
 
 from __future__ import annotations
 
@@ -19,6 +19,10 @@ MS = 1_000_000
 
 
 def op(process: int, f: str, asked: Any, answered: Any = None, type: str = "ok") -> list[Line]:
+    """Return the invocation and the completion of one operation.
+
+    The completion repeats `argument` if there is no `result`.
+    """
     return [("invoke", process, f, asked),
             (type, process, f, asked if answered is None else answered)]  # fmt: skip
 
@@ -36,6 +40,7 @@ def flat(lines: list[list[Line]]) -> list[Line]:
 
 
 def ended(*final: list[Line]) -> list[Line]:
+    """Return the end of a history: the markers of the last phases, around the final reads."""
     return mark("heal") + mark("final") + flat(list(final)) + mark("end")
 
 
@@ -47,6 +52,7 @@ PUSHES = flat([op(0, "push", [0, k]) for k in range(40)])
 POPS = flat([op(1, "pop", [0, None], [0, k]) for k in range(20)])
 LAST_20 = ended(op(50, "read", [0, None], [0, list(range(20, 40))]))
 SETS = flat([op(0, "set", [k, 1000]) for k in range(40)])
+# Maps the name of a case to its workload, history and expected verdict.
 HISTORIES: dict[str, tuple[str, list[Line], bool | str]] = {
     "a right set": ("set", ADDS + READS + LEFT, True),
     "an add of unknown outcome is read and gone": (
@@ -147,6 +153,12 @@ HISTORIES: dict[str, tuple[str, list[Line], bool | str]] = {
 def check_run_folder(
     folder: Path, workload: str, lines: list[Line], *, cut: range = range(0), **record: Any
 ) -> Results:
+    """Write a run folder with the given history, check it, and return the results.
+
+    Args:
+        omitted: Indexes of the lines to leave out, as if the history file were damaged.
+        **record: Additional fields of the `RunRecord`.
+    """
     folder.mkdir(exist_ok=True)
     spec = Spec(target="redis", workload=workload, nemesis="none", seed=1)
     about = RunRecord(spec=spec, command="", target=TargetInfo(target="redis", version="x"),

@@ -27,7 +27,7 @@ from harness.streams import stream
 
 
 class Scripted:
-    """An invoker whose completions a function returns."""
+    """An invoker that completes each operation by calling `act`, after an optional delay."""
 
     def __init__(self, act: Callable[[Op], Op], delay_s: float = 0.0) -> None:
         self.act, self.delay_s, self.closed = act, delay_s, False

@@ -1,4 +1,4 @@
-"""Processes that find an invariant broken: the run is invalid, whatever else happened."""
+"""A run is invalid if a server process reports a broken internal invariant."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_broken_invariant_stops_and_invalidates_a_simulated_run(
     assert f"az1 violated an internal invariant: {RULE}" in results.why
     assert RULE in judged.run.report.read_text()
     assert 1.8e9 < events.of(Ended)[0].time < 2e9
-    assert judged.recorded.final_index is None, "nobody read everything once more"
+    assert judged.recorded.final_index is None, "the run must stop before the final reads"
     assert all(op.index == i for i, op in enumerate(judged.recorded.history))
     assert replay(judged.run).identical
 

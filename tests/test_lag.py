@@ -1,4 +1,4 @@
-"""How far replicas were behind their primaries is recorded during a run."""
+"""A run records the replication lag of each replica."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_replicas_that_are_cut_off_fall_behind(
     seen = [event.what for event in events.of(LagSeen)]
     assert {each.unit for each in seen} == {UNITS[target]}
     times = [time for each in seen for time in each.times]
-    *looks, _ = times  # the last one is the end
+    *looks, _ = times  # the last sample is taken when the run ends
     assert all(after - before > 200_000_000 for before, after in pairwise(looks))
     cut = events.of(FaultBegan)[0].time
     behind = [

@@ -20,7 +20,8 @@ from tests.support.exploration import seeds, soak
 
 WRITING = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-register",
            "list-append", "bank", "replica-reads")  # fmt: skip
-READING = tuple(w for w in WRITING if w not in ("counter", "lock"))  # what they wrote
+# The workloads that read back the values that they wrote.
+READING = tuple(w for w in WRITING if w not in ("counter", "lock"))
 # For each defect and workload, the checks of which at least one must fail. An empty set means only
 # that the run must not be valid.
 LIES: dict[type[lying.FaultyNode], dict[str, set[str]]] = {
@@ -51,14 +52,15 @@ LIES: dict[type[lying.FaultyNode], dict[str, set[str]]] = {
     lying.ExpiresEarly: {"ttl": {"ttl"}, "lock": {"exclusive", "linearizable"}},
     lying.ReordersQueues: {"queue": {"queue"}, "replica-reads": {"linearizable"}},
     lying.SwapsReplies: {w: {"replies", "linearizable", w} for w in WRITING},
-    # A lock is compared with what its owner sends, which is cut, too; a counter has a number.
+    # `lock` is not affected: the stored owner is compared with a value that is truncated in the
+    # same way. `counter` stores only numbers.
     lying.CutsLongValues: {w: {"replies"} for w in READING},
     lying.CutsAtNul: {w: {"replies"} for w in ("register", "set", "list-append")},
     lying.ForgetsOldKeys: {"register": {"linearizable"}},
     # In `queue`, a replica exits when it has to rename a list that it lacks.
     lying.DivergesAReplica: {w: {"copies"} for w in WRITING if w not in ("ttl", "queue")}
     | {"queue": set()},
-    # Registers are overwritten, and queues emptied, so their copies are the same again.
+    # Registers are overwritten and queues are emptied, so their replicas converge again.
     lying.LosesAReplica: {w: {"copies"} for w in ("set", "counter", "lock", "ttl",
                                                   "replica-reads")},
 }  # fmt: skip
@@ -129,8 +131,10 @@ def test_random_commands_detect_a_faulty_engine(
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -> None:
-    """Replicas are compared at the end of a run, when generated commands may have overwritten or
-    deleted every string that differed. So the commands are scripted."""
+    """The commands are scripted, because replicas are compared only at the end of a run.
+
+    By then, generated commands may have overwritten or deleted every string that differed.
+    """
     plan = Plan(operations=(
         PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SET", "h:{0}0", "a"], None]]),
         PlannedOperation(at_s=0, client=0, f="read", value=[0, [["GET", "h:{0}0"], None]]),

@@ -1,5 +1,6 @@
-"""Incorrect replies of the reference database about blocking commands, stream entries or TTLs make
-a run invalid.
+"""Bugs that are injected into the reference make a run invalid.
+
+The bugs cause incorrect replies about blocking commands, stream entries and TTLs.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tests.support.scripted import simulate
 
 OPTIONS = {"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"}
 
-# One bug for each property that test_lying_servers.py does not cover. The others run nightly.
+# One bug for each property that test_faulty_servers.py does not cover. The other bugs run nightly.
 SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas forget")
 
 
@@ -60,7 +61,10 @@ def is_found_by_a_generated_run(folder: Path, told: BugScenario, seed: int) -> b
 def test_generated_operations_detect_an_incorrect_reply(
     tmp_path: Path, name: str, seed: int
 ) -> None:
-    """A random search. In 2 to 7 measured runs for each bug, the lowest hit rate was 2 of 7 ("LMOVE
-    wakes nobody"), at which 30 runs miss less than once in 20,000 nights. "replicas forget" was
-    found in 0 of 7 runs, which justifies no bound, so only its script tests it."""
+    """Each bug must be found by at least one of 30 random runs.
+
+    In 2 to 7 measured runs for each bug, the lowest hit rate was 2 of 7 ("LMOVE wakes nobody"). At
+    that rate, all 30 runs miss the bug less than once in 20,000 nights. "replicas forget" was found
+    in 0 of 7 runs, which justifies no bound, so only the scripted test covers that bug.
+    """
     assert any(is_found_by_a_generated_run(tmp_path, LIES[name], seed + n) for n in range(30))

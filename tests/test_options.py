@@ -1,4 +1,4 @@
-"""A specification by the names that options have on the command line."""
+"""Building a `Spec` from keyword arguments that are named like the command-line options."""
 
 from __future__ import annotations
 

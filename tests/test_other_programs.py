@@ -28,6 +28,7 @@ from tests.support.daemon import redis_process
 from tests.support.live import redis_server
 
 pytestmark = pytest.mark.real
+# An application that sends many kinds of writes: failing, blocking, transactional and scripted.
 BUSY = """
 import os, threading, time, redis
 r = redis.Redis.from_url(os.environ["REDIS_URL"])
@@ -55,7 +56,8 @@ for i in range(100):
     time.sleep(0.005)
 r.get("short")
 """
-# The programs synchronize through files, because startup time varies on a busy machine.
+# The application and the foreign client synchronize through files, because startup time varies on a
+# busy machine.
 PATIENT = """
 import os, pathlib, time, redis
 here = pathlib.Path(__file__).parent
@@ -81,7 +83,10 @@ time.sleep(300)
 
 @pytest.fixture
 def port(tmp_path: Path, any_server: Path) -> Iterator[int]:
-    """A primary that runs already, with a replica, as its commands count there, too."""
+    """Start a primary with a replica and one existing key, and yield the primary's port.
+
+    The replica matters because replicated commands also appear in its command statistics.
+    """
     with contextlib.ExitStack() as stack:
         reserved = Ports()
         stack.callback(reserved.close)
@@ -99,8 +104,10 @@ def port(tmp_path: Path, any_server: Path) -> Iterator[int]:
 def run(
     folder: Path, port: int, application: str, kind=UnrecordedTrafficSeen, **options
 ) -> tuple[Results, Any]:
-    """Run an application against a port. Also return the events about foreign clients, or events of
-    another kind.
+    """Run an application against the server on `port`.
+
+    Return the results and the run's only event of type `kind`. By default that is the event about
+    foreign clients.
     """
     (folder / "app.py").write_text(application)
     spec = Spec(addresses=f"127.0.0.1:{port}", time_limit_s=60, seed=1,
@@ -141,8 +148,13 @@ for database in 0, 1:
 
 @contextlib.contextmanager
 def other(folder: Path, port: int, said: str, then: Callable[[], object] = bool) -> Iterator[None]:
-    """A foreign client that sends a command after `PATIENT` has written, and stays connected.
-    `then` runs before `PATIENT` continues.
+    """Run a foreign client that sends one command after `WAITING_APPLICATION` has written.
+
+    The client stays connected until the context exits.
+
+    Args:
+        call: The redis-py method call to make, such as `get('order')`.
+        then: Called after the command, and before the application continues.
     """
     text = OTHER.format(port=port, said=said, written=str(folder / "written"))
     with subprocess.Popen([sys.executable, "-uc", text], stdout=subprocess.PIPE) as program:

@@ -1,4 +1,4 @@
-"""Runs against a database that has only a `Client`, written from docs/workloads.md."""
+"""Runs against a database that implements only `Client`, as docs/workloads.md describes it."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ DATA: dict[Any, Any] = {}  # shared by all clients, so that every operation is a
 
 
 class InMemory(harness.Client):
+    """Base class of the clients below: dispatches each operation to the method named `op.f`."""
+
     async def invoke(self, op: Op) -> Op:
         key, argument = op.value
         await asyncio.sleep(0.001)

@@ -1,4 +1,4 @@
-"""Plans: drawn from the available faults, edited by hand, and executed as they are."""
+"""Fault plans: random generation, hand-edited plan files, and exact execution."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from harness import pipeline
 from harness.cli import run_command
-from harness.compat.adapters import complete, draw_plan  # which find faults by name
+from harness.compat.adapters import complete, draw_plan  # these look up faults by name
 from harness.errors import UsageError
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import Plan, PlannedFault
@@ -25,7 +25,7 @@ from harness.running.assembly import RunParts, assemble
 from harness.spec import Spec
 from tests.support.exploration import seeds
 
-RUNS = 20  # per target and night
+RUNS = 20
 TARGETS = ("redis-model", "memorydb")
 
 
@@ -35,8 +35,10 @@ def parts(target: str, seed: int, folder: Path, **given) -> RunParts:
 
 
 def check(made: RunParts) -> None:
-    """Assert that every kind in a plan is available, at least one disturbs what the run depends on,
-    and all faults are within the time limit."""
+    """Assert that the planned faults are available and fit in the time limit.
+
+    At least one fault must also disturb something that the target or the workload depends on.
+    """
     plan, limit_s = made.plan, made.spec.time_limit_s
     faults = {name: catalogue.fault(name) for name in plan.kinds}
     assert faults
@@ -47,7 +49,7 @@ def check(made: RunParts) -> None:
     for planned in plan.faults:
         assert 0 <= planned.at_s < planned.until_s <= limit_s
     assert not set(plan.kinds) & set(plan.no_room)
-    assert limit_s < 8 or not plan.no_room, "there is room for every kind that was drawn"
+    assert limit_s < 8 or not plan.no_room, "every chosen kind of fault must fit in the run"
 
 
 @pytest.mark.parametrize("target", TARGETS)
@@ -76,8 +78,10 @@ def test_plans_are_valid_for_many_seeds(target: str, tmp_path: Path) -> None:
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("target", TARGETS)
 def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> None:
-    """Every kind in the plan has an effect, or the run is not valid and coverage names the kind;
-    fewer than 5 % of the faults are skipped."""
+    """A planned kind of fault without an effect must be named, and the run must not be valid.
+
+    Also, fewer than 5 % of the faults may be skipped.
+    """
     began = skipped = without = 0
     for seed in seeds(RUNS, nightly=RUNS):
         spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", rate=100.0)
@@ -109,7 +113,7 @@ def test_short_run_has_one_cycle_and_lists_faults_that_do_not_fit(tmp_path: Path
     left = set()
     for seed in range(50):
         plan = parts("memorydb", seed, tmp_path, time_limit_s=7.9).plan
-        assert len({fault.until_s for fault in plan.faults}) == 1, "they are healed together"
+        assert len({fault.until_s for fault in plan.faults}) == 1, "the faults must end together"
         assert len(plan.faults) == len(plan.kinds) <= 3
         left.update(plan.no_room)
     assert left
@@ -150,7 +154,7 @@ def test_a_short_simulation_with_an_interval_has_several_cycles(tmp_path: Path) 
     slow, kill = plan("local")
     assert kill.at_s - slow.at_s >= 0.3
     slow, kill, *later = plan("simulated")
-    assert kill.at_s - slow.at_s < 0.2, "a fault that widens needs no long wait"
+    assert kill.at_s - slow.at_s < 0.2, "a simulation must inject the next fault sooner"
     assert len(later) >= 4
 
 
@@ -203,7 +207,7 @@ def test_nemesis_all_picks_as_many_kinds_as_fit_in_30_s(tmp_path: Path) -> None:
     }  # fmt: skip
 
 
-# --- a plan by hand
+# --- Hand-written plans
 
 
 def plan_from_file(tmp_path: Path, plan: object, **spec) -> Plan:
@@ -314,7 +318,8 @@ def test_the_test_json_of_a_run_is_a_plan(tmp_path: Path) -> None:
 
 
 def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: Path) -> None:
-    """`wipe` heals when the AZ is a voter again, which a partition prevents for the whole run."""
+    """The `wipe` ends only when the AZ votes again, which a partition prevents for the whole
+    run."""
     spec = Spec(target="memorydb", environment="simulated", workload="set", time_limit_s=6,
                 rate=50, beyond_tolerance=True)  # fmt: skip
     azs = ["az1", "az2", "az3"]
@@ -362,7 +367,7 @@ def test_a_plan_and_named_faults_exclude_each_other() -> None:
 
 
 class Arguments(TypedDict):
-    """Argument names that have other types in the built-in faults."""
+    """Arguments that the built-in faults also have, but with different types."""
 
     victim: list[str]
     to: int
@@ -371,7 +376,7 @@ class Arguments(TypedDict):
 
 
 class OddFault(Kill):
-    """A user's fault, with arguments of its own."""
+    """A user-defined fault that declares its own argument types."""
 
     takes = Arguments
 
@@ -393,8 +398,11 @@ def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
 @pytest.mark.parametrize("nodes", [None, 1, 2, 3, 6])
 @pytest.mark.parametrize("target", TARGETS)
 def test_a_drawn_plan_is_accepted_unchanged(target: str, nodes: int | None, tmp_path: Path) -> None:
-    """A replay calls `complete` with the drawn plan, also if AZs have hosts of their own, as
-    memorydb's do with fewer than three nodes."""
+    """A replay passes the generated plan to `complete`, which must not alter it.
+
+    This must also hold if the AZs run on separate hosts, as they do for memorydb with fewer than
+    three nodes.
+    """
     for seed in seeds(4):
         for given in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):
             made = parts(target, seed, tmp_path, nodes=nodes, **given)

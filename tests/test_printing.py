@@ -21,7 +21,9 @@ from harness.printing import Styled, command_line, echo_data, escape_unprintable
 from harness.report.template import rendered
 from tests.conftest import ROOT
 
+# Matches text that a CI system would interpret as a command in its log.
 OBEYED = re.compile(r"^\s*::[a-z-]+|##(vso|teamcity)?\[", re.I)
+# ANSI colour and style codes.
 CODES = re.compile(r"\x1b\[[\d;]*m")
 PIECES = ("::error::", "::", "##[", "#", "[", "##vso[", "\n", "\r", " ", "\x1b[8m", "\x9b",
           "\u202e", "\u2028", "\udcff", "a", "é", "日", "👩‍👩‍👧")  # fmt: skip
@@ -100,7 +102,7 @@ def test_commands_print_by_echo_alone() -> None:
             "harness/environments/guard.py",
             "harness/__main__.py", "harness/printing.py",
                 "harness/environments/network/delay_line.py"}  # fmt: skip
-    others = {"harness/cli/output/text.py"}  # the progress line, and the stream itself
+    others = {"harness/cli/output/text.py"}  # implements the progress line and the stream
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
         text = path.read_text()
         if str(path.relative_to(ROOT)) in talk | others:
@@ -126,7 +128,7 @@ echo("the verdict")
 
 
 def on_a_terminal(program: str, folder: Path, **env: str) -> str:
-    """Return what a program of Python writes to a terminal of 80 columns."""
+    """Run Python source on a pseudo-terminal of 80 columns, and return its raw output."""
     controller, terminal = pty.openpty()
     argv = [sys.executable, "-c", program]
     process = subprocess.Popen(
@@ -138,7 +140,7 @@ def on_a_terminal(program: str, folder: Path, **env: str) -> str:
     while select.select([controller], [], [], 60)[0]:
         try:
             written += os.read(controller, 65536)
-        except OSError:  # the terminal's end is closed
+        except OSError:  # the program has closed its side of the terminal
             break
     os.close(controller)
     assert process.wait(60) == 0, written.decode()
@@ -146,7 +148,10 @@ def on_a_terminal(program: str, folder: Path, **env: str) -> str:
 
 
 def rows(written: str) -> list[str]:
-    """Return what a terminal of 80 columns shows; only the codes of the progress line are known."""
+    """Return the rows that a terminal of 80 columns shows for this output.
+
+    Only the escape codes of the progress line are supported.
+    """
     shown = [""]
     for piece in re.findall(r"\r\n|\r\x1b\[2K|[^\r]+", written):
         if piece == "\r\n":
