@@ -20,11 +20,11 @@ from tests.checkers.isolation import rows
 from tests.support.exploration import seeds
 
 R, W, A = "r", "w", "append"
-Done = tuple[str, list[Any]]  # an outcome and steps
+Done = tuple[str, list[Any]]  # one transaction
 
 
 def written(folder: Path, done: list[Done]) -> tuple[Path, History]:
-    """Return transactions that follow each other, as a file and as a history."""
+    """Write consecutive transactions to a file; return the path and the same history in memory."""
     events = [
         {"type": kind, "process": i, "f": "txn", "value": steps}
         for i, (outcome, steps) in enumerate(done)
@@ -118,7 +118,7 @@ def test_zero_is_initial_only_for_keys_to_which_nobody_writes_it(tmp_path: Path)
     assert "but also read that transaction's 0 from key 1" in why
 
 
-@pytest.mark.parametrize("seen", [1, 1.5])  # fractions are left to the reader in Python
+@pytest.mark.parametrize("seen", [1, 1.5])  # floats fall back to the Python parser
 def test_groups_in_a_history_of_a_run_need_no_option(tmp_path: Path, seen: float) -> None:
     steps = [[0, [["w", "x", seen]]], [1, [["r", "x", None]]], [0, [["r", "x", seen]]]]
     events = [(kind, value) for value in steps for kind in ("invoke", "ok")]

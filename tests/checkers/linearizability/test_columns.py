@@ -1,5 +1,4 @@
-"""Histories as columns: their values, their verdicts, several threads, and models without optional
-methods."""
+"""The columnar form of histories: values, verdicts, threads, and minimal models."""
 
 from __future__ import annotations
 
@@ -111,6 +110,8 @@ def test_columns_and_entries_get_the_same_outcome(name: str) -> None:
 
 
 def thaw(e: Entry) -> Any:
+    """Return the value of an entry as a history holds it: lists, and no `DIFFERED` marker."""
+
     def lists(value: Any) -> Any:
         return [lists(v) for v in value] if isinstance(value, tuple) else value
 
@@ -119,7 +120,7 @@ def thaw(e: Entry) -> Any:
 
 
 class Plain:
-    """A model that has only the required members."""
+    """Wraps a model and exposes only the required members."""
 
     def __init__(self, model: Model) -> None:
         self.recurs = model.recurs
@@ -155,7 +156,7 @@ def test_few_states_are_explored_in_advance() -> None:
     assert not EncodedModel(Plain(register), letters[:5], 1000, Budget()).needs_step
     assert EncodedModel(
         Plain(register), letters[:5], 1, Budget()
-    ).needs_step  # too few operations to be worth it
+    ).needs_step  # too few operations to precompute states
 
 
 def test_states_count_against_the_memory_budget() -> None:
@@ -165,7 +166,11 @@ def test_states_count_against_the_memory_budget() -> None:
 
 
 def busy_keys(keys: int, bad: int | None = None) -> tuple[array, array, array, array, array]:
-    """Return columns of registers, 400 operations per key, 6 at a time; key `bad` is invalid."""
+    """Return the columns of register keys, each with 400 operations, 6 of them concurrent.
+
+    Args:
+        bad: The key whose history is made invalid, if any.
+    """
     rng = random.Random(keys)
     call, ret, key, requires, installs = (array(t) for t in "qqiii")
     for k in range(keys):
@@ -198,7 +203,7 @@ def test_verdicts_do_not_depend_on_the_number_of_threads(bad: int | None) -> Non
 
 
 def test_the_core_releases_the_gil() -> None:
-    """Another thread goes on counting while the core searches."""
+    """Another thread keeps counting while the native search runs."""
     counted, stop = [0], threading.Event()
 
     def count() -> None:

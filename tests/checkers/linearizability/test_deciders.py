@@ -1,4 +1,4 @@
-"""The list of deciders: who gets which key."""
+"""How keys are dispatched to the deciders, the algorithms that check linearizability."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from harness.models.register import Register
 
 
 def queue(*values: int) -> list[Entry]:
-    """Return values that are enqueued and then dequeued."""
+    """Return sequential entries that enqueue all values and then dequeue them."""
     n = len(values)
     entries = [Entry("enqueue", v, True, 2 * i, 2 * i + 1) for i, v in enumerate(values)]
     return entries + [
@@ -27,7 +27,7 @@ def queue(*values: int) -> list[Entry]:
 
 def test_declined_keys_go_to_the_next_decider_and_keep_their_numbers() -> None:
     wrong = queue(5, 6)
-    wrong[2], wrong[3] = wrong[3], wrong[2]  # the same operations: only the order here differs
+    wrong[2], wrong[3] = wrong[3], wrong[2]  # reorders the list, but not the times
     keys = Keys([queue(1, 1), queue(1, 2), queue(3, 3, 4), wrong])
     outcomes = deciders.decide(Problem(keys, FifoQueue(), Budget()))
     assert [o.how for o in outcomes] == ["search", "fifo", "search", "fifo"]
@@ -61,7 +61,7 @@ def test_a_budget_for_the_rest_is_shorter_once_a_key_is_refuted(
 def test_the_search_is_not_shortened_for_a_model_that_no_decider_was_made_for(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A class that is derived from one of ours may do other steps."""
+    """A subclass may change `step`, so the decider of its base class does not apply."""
 
     class Own(ListQueue):
         pass

@@ -29,7 +29,7 @@ from tests.support.exploration import amount, random_for
 from tests.support.model_cases import CASES
 
 BUDGET = Budget()
-HISTORIES = amount(200, 3000)  # of each model
+HISTORIES = amount(200, 3000)  # per model
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -101,7 +101,10 @@ def test_small_registers(entries: list[Entry], valid: bool, zones: bool) -> None
 
 
 def busy_register(clients: int, operations: int, stale_at: int | None = None) -> list[Entry]:
-    """Operations on one register, `clients` in flight, linearizable except for one stale read."""
+    """Return operations on one register, with `clients` of them in flight at any time.
+
+    They are linearizable, except that operation number `stale_at`, if set, is a stale read.
+    """
     rng = random.Random(f"{clients}/{operations}")
     state, entries, values = None, [], [None]
     for i in range(operations):
@@ -148,8 +151,11 @@ def test_a_spent_budget_is_unknown_and_named(budget: Budget) -> None:
 
 
 def endless_history() -> list[Entry]:
-    """Thirty compare-and-sets and forty writes, all concurrent, whose orders are as good as each
-    other, and final reads that no order explains."""
+    """Return a history that the search cannot finish.
+
+    It has 30 compare-and-sets and 40 writes, all concurrent, with no hint of their order. No order
+    explains the final reads.
+    """
     entries = [Entry("cas", (i % 5, 5 + i), True, i, 1000 + i) for i in range(30)]
     entries += [w(i % 5, 100 + i, 2000 + i) for i in range(40)]
     return [*entries, r(99, 3000, 3001), Entry("write", 99, False, 2999, OPEN), r(3, 3002, 3003),
@@ -168,7 +174,7 @@ def as_history(entries: list[Entry]) -> History:
 
 
 class Looks(Meter):
-    """Time is up at the fifth look."""
+    """A meter that reports a timeout from the fifth poll on."""
 
     left = 5
 
@@ -182,11 +188,11 @@ def test_time_is_a_budget_too() -> None:
     budget = Budget(configurations=1 << 60, meter=meter)
     outcome = decide_entries(endless_history(), CasRegister(), budget, zones=False)
     assert (outcome.valid, outcome.how) == (None, "time")
-    assert meter.left > -100  # each of the model's states looks as well
+    assert meter.left > -100  # each state of the model polls the meter too
 
 
 def test_the_time_budget_holds_for_many_hard_keys() -> None:
-    """A regression test: with enough keys for several threads, the search did not end."""
+    """With enough keys, the search uses several threads, and all of them must stop."""
     budget = Budget(configurations=1 << 60, meter=Meter(0.3))
     outcomes = decide_by_key({k: endless_history() for k in range(300)}, CasRegister(), budget)
     assert {o.how for o in outcomes.values()} == {"time"}
@@ -250,8 +256,11 @@ def test_many_hard_keys_share_the_memory_and_are_decided_one_after_the_other() -
 
 
 def test_a_change_of_order_midway_skips_no_candidate() -> None:
-    """A regression test, once falsely invalid: more candidates than the search keeps, then another
-    order, then a return to a state whose candidates were partly dropped."""
+    """Regression test for a false positive.
+
+    The search meets more candidates than it stores, switches to another candidate order, and then
+    backtracks to a state whose candidates were partly dropped.
+    """
     clock = iter(range(10**6))
 
     def now() -> int:

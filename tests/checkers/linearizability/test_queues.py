@@ -17,10 +17,15 @@ from tests.support.brute_force import linearizable
 
 def recorded(rng: random.Random, clients: int, pushes: int, *, lengths: bool = True,
              unknown: float = 0.0) -> list[Entry]:  # fmt: skip
-    """Return what clients, of which each is always busy, see of a queue, and a last read."""
+    """Return the operations of continuously busy clients on a correct queue, and a final read.
+
+    Args:
+        lengths: Whether a push returns the new length of the queue.
+        unknown: The probability that the outcome of an operation is unknown.
+    """
     inside: deque[int] = deque()
     entries: list[Entry] = []
-    busy: dict[int, int] = {}  # client: when its operation began
+    busy: dict[int, int] = {}  # the invocation time of each client's pending operation
     now = pushed = 0
     while pushed < pushes or busy:
         now += 1
@@ -40,7 +45,7 @@ def recorded(rng: random.Random, clients: int, pushes: int, *, lengths: bool = T
         if rng.random() < unknown:
             asked = None if f == "pop" else value[0] if lengths else value
             entries.append(Entry(f, asked, False, call, OPEN))
-        else:  # the answer may take a while
+        else:  # the reply may be delayed
             entries.append(Entry(f, value, True, call, now + rng.randrange(3 * clients)))
     end = max((e.ret for e in entries if e.ret != OPEN), default=0) + now
     entries.append(Entry("read", tuple(inside), True, end, end + 1))
@@ -61,7 +66,7 @@ def test_many_clients_need_no_search(clients: int, lengths: bool) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_queue_that_the_first_guesses_do_not_explain_needs_no_search(seed: int) -> None:
-    """Among these queues are some for which the first order that is tried is wrong."""
+    """For some of these 30 queues, the first order that the algorithm tries is wrong."""
     rng = random.Random(seed)
     keys = [recorded(rng, 100, 50) for _ in range(30)]
     first = [queues.decide([entries])[0] for entries in keys]
@@ -76,7 +81,7 @@ def test_a_queue_without_a_final_read_needs_no_search() -> None:
 
 
 def test_keys_that_take_a_search_share_a_short_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each is tried, and says that it was not decided for lack of configurations."""
+    """Every key is searched, and reports that it ran out of configurations."""
     monkeypatch.setattr(queues, "decide", lambda keys: [None] * len(keys))
     shorter = [d._replace(work=50_000) if d.of is ListQueue else d for d in deciders.DECIDERS]
     monkeypatch.setattr(deciders, "DECIDERS", shorter)
@@ -96,7 +101,7 @@ def test_an_element_that_was_delivered_twice_is_found_without_a_search() -> None
 
 
 def wrong(e: Entry, rng: random.Random) -> object:
-    """Return another answer."""
+    """Return a randomly altered result for the entry."""
     if e.f == "push":
         return e.value[0], e.value[1] + rng.choice((-1, 1))
     return rng.choice((None, 0, 1, 2)) if e.f == "pop" else e.value[1:] or (0,)

@@ -1,4 +1,4 @@
-"""Witnesses of commands on many keys have only what the wrong answer depends on."""
+"""Backward slicing keeps only the multi-key commands on which an incorrect reply depends."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ commands = st.one_of(
 
 
 def executed(model: CommandModel, sent) -> list[Entry]:
-    """Return commands with their right replies, each overlapping the next one."""
+    """Execute the commands and return entries with correct replies; each overlaps the next."""
     engine, entries = PythonEngine(), []
     for i, (f, words) in enumerate(sent):
         outcome = engine.execute(tuple(map(str.encode, words)), Context(0, random.Random(0)))

@@ -19,10 +19,13 @@ from tests.support.exploration import amount
 
 
 def recorded(rng: random.Random, clients: int, operations: int) -> list[Entry]:
-    """Return what clients, of which each is always busy, see of a set as in `keyspace`."""
+    """Return the operations of continuously busy clients on a correct set.
+
+    The operations are those of the `keyspace` workload.
+    """
     members: set[int] = set()
     entries: list[Entry] = []
-    known: list[int] = []  # whose additions were acknowledged
+    known: list[int] = []  # elements whose addition was acknowledged
     added, steps = 0, [(rng.random(), client, "ask", ("", 0.0, None)) for client in range(clients)]
     heapify(steps)
     while steps:
@@ -92,7 +95,7 @@ def test_a_read_that_lacks_a_key_is_found_at_once_and_shown_by_few_operations() 
 
 
 def test_snapshots_that_contradict_each_other_are_found_among_many_clients() -> None:
-    """Each element alone would be possible: only their order is not."""
+    """The history of each element alone is linearizable, but no common order exists."""
     shown = 0
     for seed in range(6):
         rng = random.Random(seed)
@@ -123,10 +126,11 @@ def test_a_size_that_the_set_never_had_is_found_without_a_search(by: int) -> Non
 
 
 def test_the_more_clients_the_sooner_a_search_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each configuration costs more then, and one more hardly ever helps."""
+    """With more clients, each configuration costs more, and a longer search rarely helps."""
     entries = recorded(random.Random(4), 100, 1_000)
     first = next(e for e in entries if e.f == "add")
-    entries.insert(entries.index(first) + 1, first)  # which the algorithm for snapshots leaves
+    # The snapshot algorithm leaves a history with a repeated add to the search.
+    entries.insert(entries.index(first) + 1, first)
     shorter = [d._replace(work=200_000) if d.of is Set else d for d in deciders.DECIDERS]
     monkeypatch.setattr(deciders, "DECIDERS", shorter)
     found = judged(entries)

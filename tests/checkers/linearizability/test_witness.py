@@ -37,7 +37,7 @@ from tests.support.model_cases import CASES
 
 
 def with_pairs(entries: list[Entry]) -> list[Entry]:
-    """Return entries with their pairs, as if they came from a history."""
+    """Return the entries with `pair` filled in, as if they came from a history."""
     made = []
     for i, e in enumerate(entries):
         value = list(e.value) if isinstance(e.value, tuple) else e.value
@@ -101,6 +101,7 @@ def test_dropping_a_value_never_creates_a_violation(name: str) -> None:
 
 def operation(process: int, f: str, value, call: int, ret: int | None, node: str = "n1",
               asked=None) -> list[Op]:  # fmt: skip
+    """Return the invocation of an operation on key "k" and, if `ret` is set, its completion."""
     ops = [Op(0, call, "invoke", process, f, ["k", asked if f == "read" else value])]
     if ret is not None:
         ops.append(Op(0, ret, "ok", process, f, ["k", value], node=node))
@@ -168,7 +169,7 @@ def cas(old, new, seen, call, ret) -> Entry:
 
 
 def test_a_witness_includes_the_writer_of_the_value() -> None:
-    """Without the writer of the value, its two compare-and-sets would show a thin-air read only."""
+    """Without the writer of the value 2, the last two compare-and-sets look like thin-air reads."""
     entries = with_pairs([
         Entry("write", 1, True, 0, 1), cas(1, 2, 1, 2, 3), cas(2, 3, 2, 4, 5), cas(2, 4, 2, 6, 7),
     ])  # fmt: skip
@@ -179,7 +180,7 @@ def test_a_witness_includes_the_writer_of_the_value() -> None:
 
 @pytest.mark.parametrize("name", CASES)
 def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
-    """It stays a violation when each update that it omits is added as an open operation."""
+    """A witness stays a violation if every omitted update is added with an unknown outcome."""
     model, ask, answer = CASES[name]
     rng = random_for(f"context {name}")
     found = 0
@@ -323,7 +324,7 @@ def test_a_prefix_names_why_it_can_not_be_extended() -> None:
 
 
 def judged(model: Model, *operations: tuple) -> Verdict:
-    """Return the verdict on operations (f, value) that follow each other."""
+    """Return the verdict on consecutive (f, value) operations of one client."""
     events = []
     for f, value in operations:
         at = 2 * len(events)
@@ -335,7 +336,7 @@ def judged(model: Model, *operations: tuple) -> Verdict:
 
 
 def test_a_window_of_transactions_is_a_witness() -> None:
-    """Some transactions can't name the state that they require."""
+    """Some transactions do not determine the state that they require."""
     writes = [("txn", [["w", 0, i], ["w", 1, i], ["w", 2, i]]) for i in range(40)]
     read = "read", [["r", 0, 38], ["r", 1, 38], ["r", 2, 38]]
     last = "txn", [["w", 0, 1], ["r", 1, 7]]
@@ -383,7 +384,7 @@ def test_the_witness_of_a_counter_keeps_updates_that_may_explain_it() -> None:
 
 
 class Odd:
-    """A user's model: its operations are named like the harness', its values have other shapes."""
+    """A user's model with the built-in operation names, but differently shaped values."""
 
     recurs = True
 
@@ -422,7 +423,7 @@ def test_a_model_without_optional_members_has_a_witness_in_few_steps() -> None:
     verdict = judged(model, *writes, ("read", 7))
     assert verdict.valid is False
     assert len(verdict.evidence["witnesses"][0]["words"]) < 100
-    assert model.steps < 40 * len(writes)  # without care: hundreds for each operation
+    assert model.steps < 40 * len(writes)  # naive shrinking takes hundreds per operation
 
 
 def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) -> None:
@@ -438,13 +439,13 @@ def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) 
 
 
 def sentence(core: list[Entry], model: Model) -> str:
-    """Return what is said about a core that is the whole history."""
+    """Return the explanation of a counterexample that consists of the whole history."""
     of_key = KeyHistory(core, {e.call: e.pair for e in core}, model)
     return Diagnoser(Core(core, None, minimal=False), None, of_key).diagnose(core[-1])[1]
 
 
 def test_different_replies_to_commands_are_no_lost_value() -> None:
-    """They are on several keys of a group."""
+    """The commands belong to one object, but read different keys."""
     model = load("harness.models", "redis")()
     entries = with_pairs([
         Entry("write", (("MSET", "a", "1", "b", "2"), "OK"), True, 0, 1),
@@ -468,7 +469,7 @@ def test_a_value_that_may_have_been_written_again_is_not_called_lost() -> None:
 
 @pytest.mark.parametrize("count", [200, 2000, 3000])
 def test_a_stale_read_at_the_end_is_shown_by_two_operations(count: int) -> None:
-    """The search had given up before it, and the witness had a tenth of all operations."""
+    """If shrinking gives up before the read, the witness keeps a tenth of all operations."""
     entries = []
     for i in range(count):
         entries.append(Entry("write", i % 5, True, 4 * i, 4 * i + 1))
