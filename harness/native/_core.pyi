@@ -10,10 +10,13 @@ from harness.checkers.isolation.observed import Transaction
 from harness.history.operations import Pair
 from harness.simulation.link import Delays
 
-# Buffers are columns with one element per operation: int64 for `call` and `ret`, otherwise int32.
-# A "letter" is the id of a distinct operation. If `letter` is passed, `requires` and `installs`
-# have one element per letter. The result for a key is (valid: 1, 0 or -1, how, order,
-# configurations, bytes, stuck); see Verdict in history.hpp.
+# Each Buffer is a column with one element per operation: int64 for `call` and `ret`, otherwise
+# int32. The column `letter` holds the id of each row's distinct operation; rows that differ only in
+# time and key share an id. If `letter` is passed, `requires` and `installs` have one element per
+# distinct operation.
+#
+# The result for a key is the tuple (valid, how, order, configurations, bytes, stuck), where `valid`
+# is 1, 0, or -1 for undecided; see `Verdict` in history.hpp.
 
 def check(
     call: Buffer,
@@ -36,7 +39,10 @@ def check(
 ) -> tuple[int, list[tuple[int, str, list[int], int, int, int]]]: ...
 
 class Few:
-    """Checks subsets of one key's operations. The columns are the same as for `check`."""
+    """Checks the linearizability of subsets of one key's operations, to minimize a counterexample.
+
+    The columns are the same as for `check`.
+    """
 
     def __init__(
         self,
@@ -52,7 +58,10 @@ class Few:
         texts: tuple[list[str], list[str]] | None,
     ) -> None: ...
     def check(self, rows: Buffer, open: Buffer, configurations: int, bytes: int) -> tuple[int, int]:
-        """Check `rows`, ignoring the returns flagged in `open`. Return (valid, configurations)."""
+        """Check the operations in `rows`, and return (valid, configurations searched).
+
+        Operations that are flagged in `open` are treated as if they had never returned.
+        """
 
 def edn_lines(text: bytes) -> bytes | None: ...
 def commands(data: bytes) -> tuple[list[tuple[bytes, ...]], int]: ...
@@ -98,11 +107,14 @@ def load(
 ]: ...
 
 class Clock:
-    """A machine's clocks: a monotonic one, which runs `drift_ppm` parts per million fast, and a
-    wall clock that is `offset_ns` ahead of it. All times are in nanoseconds."""
+    """The monotonic clock and the wall clock of a simulated machine.
+
+    The monotonic clock runs `drift_ppm` parts per million fast, and the wall clock is `offset_ns`
+    ahead of it. "True time" is the simulator's undistorted time. All times are in nanoseconds.
+    """
 
     def __init__(self, epoch_ns: int) -> None:
-        """`epoch_ns`: the wall clock's reading at true time 0."""
+        """Create the clocks, with the wall clock reading `epoch_ns` at true time 0."""
     @property
     def drift_ppm(self) -> int: ...
     @property
@@ -124,12 +136,12 @@ RETRANSMIT_NS: int  # TCP's initial retransmission timeout
 LOOPBACK_NS: int  # the latency within a host
 
 class TraceText:
-    """The text of a trace, with a line for each event."""
+    """The buffered trace of a simulated run, with one line for each event."""
 
-    sealed: bool  # whether later lines are ignored
+    sealed: bool  # if True, `add` ignores further lines
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
-        """`write` receives the text in chunks."""
+        """Create an empty trace, which passes its text to `write` in chunks."""
     @property
     def count(self) -> int:
         """The number of lines."""
@@ -154,7 +166,7 @@ class Link:
     def sink(self) -> str: ...
     @property
     def extra_ns(self) -> int:
-        """The additional delay."""
+        """The delay that a fault adds to each segment, in nanoseconds."""
     @property
     def bytes_per_s(self) -> int: ...
     @property
@@ -176,8 +188,10 @@ class Link:
         earliest: int,
         later: int,
     ) -> int:
-        """Send a segment `later` nanoseconds after `now`, with a line in the trace; return when it
-        arrives, not before `earliest`."""
+        """Send and trace a TCP segment, and return its arrival time.
+
+        The segment is sent `later` nanoseconds after `now`, and does not arrive before `earliest`.
+        """
 
 class Callback(asyncio.TimerHandle):
     """A callback with its arguments and its context."""
@@ -190,7 +204,7 @@ class Processor:
     """The CPU of a simulated process.
 
     Attributes:
-        busy_until: The true time at which it can run the next callback.
+        busy_until: The simulated time at which the CPU can run the next callback.
         runs: False while the process is paused or dead.
     """
 
@@ -206,11 +220,16 @@ class Events:
     """
 
     def __init__(self, loop: object, process: ContextVar[Any], clock: Clock) -> None:
-        """`loop` supplies the order of lanes and handles errors. `process` holds the running
-        process. `clock` is the harness's clock."""
+        """Create an empty queue.
+
+        Args:
+            loop: The event loop, which supplies the order of lanes and handles errors.
+            process: The context variable that holds the running process.
+            clock: The clock of the harness itself.
+        """
     @property
     def now(self) -> int:
-        """The true time, in nanoseconds."""
+        """The simulator's true time, which no clock fault affects, in nanoseconds."""
     def time(self) -> float: ...
     def call_soon(
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
@@ -257,7 +276,7 @@ class Traffic:
 
     def __init__(self, seed: int) -> None: ...
     def flow(self) -> int:
-        """Create a flow."""
+        """Create a flow (one direction of the traffic between two processes), and return its id."""
     def accept(self, fd: int, there: int, back: int, node: str) -> int:
         """Take ownership of a client's socket, and return the id of the new connection.
 
@@ -307,7 +326,10 @@ class Transactions:
     ) -> None: ...
     @property
     def malformed(self) -> list[int]:
-        """Transactions that make the history unusable. If there are any, call nothing else."""
+        """The transactions that make the history uncheckable.
+
+        If the list is not empty, no other method may be called.
+        """
     def counts(self) -> tuple[int, int, int, int]:
         """Return (transactions that took effect, committed ones, sessions, external reads)."""
     def anomalies(self) -> dict[str, list[int]]:
@@ -318,14 +340,20 @@ class Transactions:
         Return (found, respects real time, respects real time per key).
         """
     def nearly(self) -> tuple[bool, bool, bool]:
-        """Return the levels that the execution from `serial` proves despite a few stale reads.
+        """Return the weaker levels that the order found by `serial` proves despite stale reads.
 
         The result is (strong snapshot isolation, strong session snapshot isolation, causal).
         """
     def suspects(self) -> list[int]:
-        """Return a few transactions that contain all anomalies of that execution, or []."""
+        """Return a few transactions that contain all anomalies of the order found by `serial`.
+
+        The list is empty if there are too many.
+        """
     def cycle(self, kinds: int, snapshots: bool) -> list[int]:
-        """Return a dependency cycle, or []. With `snapshots`, one without adjacent rw edges."""
+        """Return the transactions on a dependency cycle over edges of `kinds`, or [].
+
+        With `snapshots`, only cycles without two adjacent rw edges count.
+        """
     def pair(self, kinds: int, snapshots: bool) -> list[int]:
         """Return two transactions that may form a cycle over edges of `kinds`, or [].
 
@@ -347,16 +375,25 @@ class Transactions:
         Return (whether an execution exists or None if undecided, a counterexample).
         """
     def contradiction(self, level: str) -> list[int] | None:
-        """Return transactions that violate an axiomatic level: [] if it holds, None if unknown."""
+        """Return transactions that violate `level`, which is causal consistency or weaker.
+
+        Return [] if the level holds, and None if the search could not decide.
+        """
     def with_readers(self, wanted: list[int]) -> list[int]:
-        """Return `wanted`, plus the readers that reveal the order of their shared lists."""
+        """Return `wanted`, plus the longest reader of each list that two of them access.
+
+        That reader reveals the order of their appends.
+        """
     @property
     def is_open(self) -> bool:
         """Whether any read may have seen one of several versions."""
     def items(self) -> Transactions | None:
-        """Return this history without the misses of range queries, or None if it has none."""
+        """Return this history with each range query reduced to the rows that it returned.
+
+        Return None if no range query was recorded.
+        """
     def sources(self, wanted: list[int]) -> list[int]:
-        """Return the other transactions that wrote what the `wanted` ones read."""
+        """Return the other transactions whose writes the `wanted` transactions read."""
     def excerpt(self, wanted: list[int]) -> Transactions:
         """Return a history of the `wanted` transactions and the writes that they read."""
 
@@ -396,25 +433,26 @@ class Text:
     def is_timed(self) -> bool: ...
     @property
     def is_keyed(self) -> bool:
-        """Whether all values may be [key, value]."""
+        """Whether every value has the shape of a [key, value] pair."""
     def has_transactions(self, grouped: bool) -> bool: ...
     def operation(self, number: int) -> tuple[int, int, bytes, bytes | None]:
         """Return (call position, return position, invocation JSON, completion JSON or None)."""
     def at(self, call: int) -> int:
         """Return the number of the operation that was invoked at a position, or -1."""
     def transactions(self, grouped: bool, timed: bool, initial: str) -> Transactions:
-        """Raises `Unusual`."""
+        """Return the history as transactions. Raise `Unusual` for unsupported values."""
     def columns(self, keyed: bool, primary: bool) -> dict[str, Any]:
-        """Return the columns as bytes, or raise `Unusual`.
+        """Return the history's columns as bytes, by name. Raise `Unusual` for unsupported values.
 
-        `keys` and `values` are (the integer of each id, [(id, JSON text) of each non-integer]).
+        The entries `keys` and `values` decode the ids in the columns. Each is a pair: a list with
+        the integer for each id, and a list of (id, JSON text) for the non-integers.
         """
 
 class Sessions:
-    """A scanned history file in Plume's format."""
+    """A scanned history file in the text format of the isolation checker Plume."""
 
     def __init__(self, data: Buffer) -> None:
-        """Raises `Unusual`."""
+        """Scan `data`. Raise `Unusual` if it needs the Python reader."""
     def __len__(self) -> int: ...
     def lines(self, number: int) -> tuple[int, bytes]:
         """Return the session id and the source lines of a transaction."""

@@ -14,11 +14,11 @@
 namespace harness {
 
 constexpr int32_t NEVER = INT32_MAX;  // the return time of an operation of unknown outcome
-constexpr int32_t ANY = -1;           // as `req`: the operation is legal in every state
-// As `req`: the model's step function decides, and `ins` is the id of the distinct operation to
-// pass to it.
+constexpr int32_t ANY = -1;           // as `Op::req`: the operation is legal in every state
+// As `Op::req`: the operation is opaque, so only the model's step function knows its effect.
+// `Op::ins` is then the id of the distinct operation to pass to that function.
 constexpr int32_t OPAQUE = -2;
-constexpr int32_t KEEP = -1;  // as `ins`: the operation leaves the state unchanged
+constexpr int32_t KEEP = -1;  // as `Op::ins`: the operation leaves the state unchanged
 
 // Scrambles the bits of `x`, for use as a hash.
 inline uint64_t mix(uint64_t x) {
@@ -29,8 +29,8 @@ inline uint64_t mix(uint64_t x) {
   return x ^ (x >> 32);
 }
 
-// As `req`: the operation is legal in every state except `state`, and leaves the state unchanged. A
-// failed compare-and-set is an example.
+// Encodes, for `Op::req`, that the operation is legal in every state except `state`. Such an
+// operation leaves the state unchanged. A failed compare-and-set is an example.
 constexpr int32_t all_but(int32_t state) { return -3 - state; }
 constexpr bool is_all_but(int32_t requires_) { return requires_ <= -3; }
 
@@ -101,6 +101,7 @@ class Ranks {
     if (backwards) throw std::invalid_argument("an operation returns before it is called");
     first_ = first;
     uint64_t range = n ? static_cast<uint64_t>(last) - static_cast<uint64_t>(first) : 0;
+    // Shifted timestamps serve as ranks only if they are dense, fit in 32 bits and are distinct.
     if (range >= 16 * n + 64 || range >= NEVER / 2 || has_ties(range)) sort();
   }
 
@@ -117,6 +118,7 @@ class Ranks {
   int64_t first_;
   std::vector<int32_t> calls_, rets_;  // empty if the shifted timestamps are the ranks
 
+  // Returns whether two events share a timestamp. `range` is the last timestamp minus the first.
   bool has_ties(uint64_t range) const {
     std::vector<uint64_t> occupied(range / 64 + 1);
     uint64_t tie = 0;
@@ -132,6 +134,7 @@ class Ranks {
     return tie;
   }
 
+  // Computes the ranks by sorting all calls and returns.
   void sort() {
     size_t n = call_.size();
     struct Event {
@@ -157,7 +160,7 @@ class Ranks {
   }
 };
 
-// Maps the global state ids of a history to dense ids within one partition.
+// Maps the global state ids of a history to dense ids for the operations of one key (a partition).
 //
 // This is a sparse set: an entry of `sparse_` counts only if `dense_` points back to it, so
 // starting a new partition takes constant time.
@@ -173,6 +176,7 @@ class StateMap {
     identity_ = true;
     size_ = states;
   }
+  // Returns the dense id of a global state, and assigns the next free id to a new state.
   int32_t of(int32_t state) {
     if (identity_) {
       size_ = std::max(size_, state + 1);
@@ -210,7 +214,9 @@ struct Verdict {
   const char* how = "";
   // If valid, a linearization; if invalid, the operations that conflict, where known.
   std::vector<int32_t> order;
+  // the number of search states visited
   int64_t configurations = 0;
+  // the memory that the search used
   int64_t bytes = 0;
   int32_t stuck = -1;  // the operation that cannot be linearized, or -1
 };

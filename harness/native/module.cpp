@@ -1,8 +1,8 @@
 // Defines the Python module `_core`, with the bindings of the linearizability checker and the load
 // generator. The other directories have their own binding files.
 //
-// The bindings validate their input, because the C++ code indexes arrays without bounds checks. On
-// the Python side, a distinct operation is called a `distinct_op`.
+// The bindings validate their input, because the C++ code indexes arrays without bounds checks. The
+// Python interface calls the id of a distinct operation (see encoding.hpp) a `letter`.
 #include <nanobind/nanobind.h>
 #include <nanobind/ndarray.h>
 #include <nanobind/stl/optional.h>
@@ -59,12 +59,14 @@ Values values_of(const Column<int32_t>& f, const Column<int32_t>& shape, const C
   return {rows(f, n), rows(shape, n), rows(a, n), rows(b, n), rows(c, n), rows(ret, n)};
 }
 
+// Implements `_core.letters`: numbers the distinct operations of a history.
 nb::tuple find_distinct_ops(Column<int32_t> f, Column<int32_t> shape, Column<int32_t> a,
                             Column<int32_t> b, Column<int32_t> c, Column<int64_t> ret) {
   DistinctOps found = distinct(values_of(f, shape, a, b, c, ret));
   return nb::make_tuple(as_bytes(found.distinct_op), found.first_row);
 }
 
+// Implements `_core.registers`: computes the state that each row requires and installs.
 nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int32_t> shape,
                            Column<int32_t> a, Column<int32_t> b, Column<int32_t> c,
                            Column<int64_t> ret, int32_t differed) {
@@ -78,7 +80,7 @@ nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int3
 }
 
 // Returns whether an operation refers only to states below `states`. `opaque` is the number of
-// opaque operations that the model has.
+// distinct operations that the model's step function accepts.
 bool has_valid_states(int32_t requires_, int32_t installs, int32_t states, int64_t opaque) {
   if (requires_ == OPAQUE) return installs >= 0 && installs < opaque;
   if (installs < KEEP || installs >= states || requires_ >= states) return false;
@@ -86,7 +88,8 @@ bool has_valid_states(int32_t requires_, int32_t installs, int32_t states, int64
   return requires_ > all_but(states) && installs == KEEP;
 }
 
-// For the string-append model: (the string of each state, the suffix of each opaque operation).
+// The input of `StringAppendModel`: the string of each state, and the suffix that each distinct
+// append adds.
 using AppendStrings = std::optional<std::pair<std::vector<std::string>, std::vector<std::string>>>;
 
 // Builds the callbacks of a model, from Python functions or from the native string-append model.
@@ -101,6 +104,7 @@ class Model {
       callbacks_.step = [step](int32_t state, int32_t operation) {
         nb::gil_scoped_acquire gil;
         int32_t to = nb::cast<int32_t>(step(state, operation));
+        // -1 is an illegal step; -2 means that the model ran out of memory for states
         if (to < -1) throw OutOfStates();
         return to;
       };
@@ -120,6 +124,7 @@ class Model {
   ModelCallbacks callbacks_;
 };
 
+// Throws if the columns refer to a state or a distinct operation that does not exist.
 void validate_ops(const Columns& columns, const nb::object& step, const AppendStrings& texts) {
   size_t distinct_ops = columns.requires_.size();
   if (columns.states < 1) throw std::out_of_range("no initial state");
@@ -135,6 +140,10 @@ void validate_ops(const Columns& columns, const nb::object& step, const AppendSt
     throw std::invalid_argument("the number of texts differs from that of states");
 }
 
+// Implements `_core.check`: checks the linearizability of every key, without the GIL.
+//
+// `exhausted` is None, or a callable that returns the name of the resource that has run out, if
+// any.
 nb::tuple check(Column<int64_t> call, Column<int64_t> ret, std::optional<Column<int32_t>> key,
                 std::optional<Column<int32_t>> distinct_op, Column<int32_t> requires_,
                 Column<int32_t> installs, int32_t states, bool recurs, const nb::object& step,
@@ -175,7 +184,8 @@ nb::tuple check(Column<int64_t> call, Column<int64_t> ret, std::optional<Column<
   return nb::make_tuple(operations, as_tuples(verdicts));
 }
 
-// A `Subsets` together with the model whose callbacks it uses.
+// Implements `_core.Few`: checks subsets of one key's operations. Owns the model, whose callbacks
+// `Subsets` uses.
 class SubsetChecker {
  public:
   SubsetChecker(Column<int64_t> call, Column<int64_t> ret, Column<int32_t> distinct_op,
@@ -218,6 +228,7 @@ class SubsetChecker {
   std::unique_ptr<Subsets> subsets_;
 };
 
+// Implements `_core.containers`: checks one queue, stack or priority queue per key.
 nb::list containers(int discipline, Column<int64_t> call, Column<int64_t> ret,
                     std::optional<Column<int32_t>> key, Column<int32_t> kind, Column<int32_t> value,
                     int32_t keys) {
@@ -240,11 +251,13 @@ nb::list containers(int discipline, Column<int64_t> call, Column<int64_t> ret,
   return as_tuples(verdicts);
 }
 
+// Returns (count, median, 99th percentile, maximum), with the latencies in ms.
 nb::tuple quantiles(std::vector<uint32_t>& latencies) {
   return nb::make_tuple(latencies.size(), quantile_ms(latencies, 0.5), quantile_ms(latencies, 0.99),
                         quantile_ms(latencies, 1));
 }
 
+// Implements `_core.load`: runs the load generator without the GIL, and returns its measurements.
 nb::tuple load(const std::string& host, int port, int clients, double seconds, int read_percent,
                int value_bytes, int64_t keys, double rate, uint64_t seed) {
   if (clients < 1 || keys < 1 || value_bytes < 0 || seconds <= 0)

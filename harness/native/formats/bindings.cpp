@@ -23,7 +23,8 @@ using namespace harness::transactions;
 
 namespace {
 
-// Holds the buffer of a Python object.
+// A read-only view of a Python object's buffer, such as bytes or an mmap. The buffer stays valid
+// until the view is destroyed.
 class Buffer {
  public:
   explicit Buffer(nb::object owner) {
@@ -43,9 +44,11 @@ class Buffer {
 // memory. A page that is accessed again is reloaded from the file.
 class PageReleaser {
  public:
-  // Does nothing unless `mapped`, because MADV_DONTNEED would discard other memory's contents.
+  // `mapped`: whether `text` is a memory-mapped file. If not, nothing is released, because
+  // MADV_DONTNEED would discard the contents of ordinary memory.
   PageReleaser(std::string_view text, bool mapped) : text_(text), mapped_(mapped) {}
 
+  // Reports that the text up to offset `until` has been read.
   void operator()(size_t until) {
     if (!mapped_ || until < from_ + RELEASE_BYTES) return;
     until -= until % RELEASE_BYTES;
@@ -60,7 +63,8 @@ class PageReleaser {
   size_t from_ = 0;
 };
 
-// Returns whether a value looks like a list of steps or, if `grouped`, like [group, steps].
+// Returns whether a JSON value looks like a transaction: a list of steps such as ["r", key, value]
+// or, if `grouped`, a pair [group, steps].
 bool has_steps(std::string_view value, bool grouped) {
   JsonScanner json(value);
   if (!json.consume('[') || json.consume(']')) return false;
@@ -90,13 +94,16 @@ bool may_be_keyed(std::string_view value, bool is_cas) {
   return json.consume(']');
 }
 
+// A scanned history file in JSON or EDN, which Python sees as `_core.Text`. EDN is translated to
+// JSON Lines first, so that one scanner serves both formats.
 class Text {
  public:
-  // `mapped`: whether `data` is a memory-mapped file; see `PageReleaser`.
+  // `own`, `drops_nil` and `keyed` are described at `Dialect`. `mapped` is whether `data` is a
+  // memory-mapped file; see `PageReleaser`.
   Text(nb::object data, bool own, bool edn, bool drops_nil, bool keyed, bool mapped)
       : buffer_(data), text_(buffer_.text()), mapped_(mapped) {
     if (edn) {
-      EdnToJson translator(text_, own);  // foreign histories are indexed by counting
+      EdnToJson translator(text_, own);  // drops `:index` unless the harness wrote the history
       auto lines = translator.lines(page_releaser());
       left_out_index_ = translator.left_out_index;
       if (!lines) throw UnsupportedInput();
@@ -111,6 +118,7 @@ class Text {
   size_t size() const { return operations_->all.size(); }
   const std::vector<std::string>& names() const { return operations_->names; }
 
+  // Returns the names of the fields that client events have, including a dropped `:index`.
   std::vector<std::string> fields() const {
     std::vector<std::string> found = operations_->fields();
     if (left_out_index_ && std::ranges::find(found, "index") == found.end())
@@ -146,6 +154,8 @@ class Text {
     return found == all.end() || found->call != call ? -1 : found - all.begin();
   }
 
+  // Parses the operations as transactions. `initial` is the initial value of registers as JSON, or
+  // empty for nil.
   std::unique_ptr<IsolationChecker> transactions(bool grouped, bool timed,
                                                  const std::string& initial) {
     auto read = [&](const std::set<int32_t>& whole) {
@@ -155,6 +165,9 @@ class Text {
     return std::make_unique<IsolationChecker>(read, timed, initial.starts_with('['));
   }
 
+  // Returns the operations that did not fail as columns, by name. With `keyed`, values are [key,
+  // value] pairs. With `primary`, operations that were sent to a specific node or served by a
+  // replica are omitted.
   nb::dict columns(bool keyed, bool primary) const;
 
  private:
@@ -166,6 +179,7 @@ class Text {
 
   PageReleaser page_releaser() const { return {text_, mapped_}; }
 
+  // Returns the JSON text of the event that starts at byte offset `at`.
   nb::bytes event(size_t at) const {
     std::string_view text = JsonScanner(text_.substr(at)).value();
     return nb::bytes(text.data(), text.size());
@@ -189,6 +203,7 @@ class ValueTable {
   // up in an array instead of the hash table.
   explicit ValueTable(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {}
 
+  // Returns the id of the value with the JSON text `text`, and assigns the next id to a new value.
   int32_t number(std::string_view text) {
     Token token = values.token(text);
     if (token == NIL) return 0;
@@ -201,13 +216,13 @@ class ValueTable {
     return is_new ? at->second = add(token) : at->second;
   }
 
-  // `numbers` returns the value of each id, with 0 for non-integers. `others` returns (id, JSON
-  // text) for those non-integers.
+  // Returns the integer value of each id, with 0 for non-integers.
   nb::list numbers() const {
     nb::list found;
     for (Token token : tokens) found.append(ValueTokens::is_number(token) ? token / 2 : 0);
     return found;
   }
+  // Returns (id, JSON text) for each value that is neither nil nor an integer.
   nb::list others() const {
     nb::list found;
     for (size_t i = 1; i < tokens.size(); i++)
@@ -257,6 +272,8 @@ nb::dict Text::columns(bool keyed, bool primary) const {
         text = json.value();
         if (!json.consume(']')) throw UnsupportedInput();
       }
+      // A flat list of two or three elements, such as the argument of a cas, is split into the
+      // columns a, b and c, and its shape is its length. Any other value goes into a, with shape 0.
       int32_t numbers[3] = {}, count = 0;
       JsonScanner list(text);
       bool flat = list.consume('[') && !list.consume(']');
@@ -289,12 +306,14 @@ nb::dict Text::columns(bool keyed, bool primary) const {
   return found;
 }
 
-// A history in Plume's format; see `SessionLines`.
+// A scanned history file in the format of the isolation checker Plume; see `SessionLines`. Python
+// sees it as `_core.Sessions`.
 class Sessions {
  public:
   explicit Sessions(nb::object data) : buffer_(data), lines_(buffer_.text()) {}
 
   size_t size() const { return lines_.begins.size() - 1; }
+  // Returns the session id and the source lines of transaction `i`.
   nb::tuple lines(size_t i) const {
     size_t begin = lines_.begins.at(i), end = lines_.begins.at(i + 1);
     return nb::make_tuple(lines_.session[i], nb::bytes(buffer_.text().data() + begin, end - begin));
@@ -302,6 +321,7 @@ class Sessions {
   std::unique_ptr<IsolationChecker> transactions() {
     nb::gil_scoped_release gil;
     auto read = [&](const std::set<int32_t>&) {
+      // The first call takes the steps that the constructor parsed. Later calls parse again.
       Steps found = std::exchange(lines_.steps, {});
       return found.size() ? std::move(found) : SessionLines(buffer_.text()).steps;
     };

@@ -1,3 +1,4 @@
+// Python bindings of the history file readers.
 #pragma once
 
 #include <nanobind/nanobind.h>

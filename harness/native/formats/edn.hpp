@@ -18,19 +18,25 @@
 
 namespace harness {
 
+// A single-pass, recursive-descent translator from EDN to JSON Lines. For example, `{:f :read,
+// :value nil}` becomes `{"f":"read","value":null}`.
 class EdnToJson {
  public:
-  // `indices`: whether to retain the `:index` of operations. The output is a little longer than the
-  // input, because the colon of a keyword becomes two quotes.
+  // `indices`: whether to retain the `:index` of operations.
+  //
+  // The output buffer is sized a quarter larger than the input, because the colon of a keyword
+  // becomes two quotes.
   explicit EdnToJson(std::string_view text, bool indices)
       : begin_(text.data()),
         end_(begin_ + text.size()),
         indices_(indices),
         out_(text.size() + text.size() / 4) {}
 
+  // whether any `:index` was dropped from the output
   bool left_out_index = false;
 
-  // `progress` is called with the number of bytes read so far.
+  // Returns the translation, or nullopt if the text is not supported. `progress` is called with the
+  // number of bytes read so far.
   template <typename Progress>
   std::optional<TextBuffer> lines(Progress progress) {
     const char* at = begin_;
@@ -57,7 +63,8 @@ class EdnToJson {
   bool indices_;
   TextBuffer out_;
 
-  // Character classes. NAME: allowed in a symbol, and needs no escape in a JSON string.
+  // Character classes, as bits. An END character terminates a token. A NAME character is allowed in
+  // a symbol, and needs no escape in a JSON string.
   enum Class : uint8_t { SPACE = 1, END = 2, NAME = 4, DIGIT = 8, LETTER = 16 };
   static constexpr std::array<uint8_t, 256> CLASSES = [] {
     std::array<uint8_t, 256> found{};
@@ -72,12 +79,14 @@ class EdnToJson {
     return CLASSES[static_cast<unsigned char>(c)] & char_class;
   }
 
+  // Returns the first position from `at` on whose character is not in `char_class`.
   const char* after(const char* at, Class char_class) const {
     while (at != end_ && is_of(*at, char_class)) at++;
     return at;
   }
   bool ends_token(const char* at) const { return at == end_ || is_of(*at, END); }
 
+  // Skips whitespace, which in EDN includes commas, and comments.
   const char* after_space(const char* at) const {
     while ((at = after(at, SPACE)) != end_ && *at == ';') at = std::find(at, end_, '\n');
     return at;
@@ -95,6 +104,7 @@ class EdnToJson {
     return at;
   }
 
+  // Tests for keywords and numbers first, and leaves all other forms to `other`.
   const char* value(const char* at, int depth) {
     return *at == ':' ? name(at + 1) : is_of(*at, DIGIT) ? number(at) : other(at, depth);
   }

@@ -26,6 +26,7 @@ bool is(std::string_view text, const char (&literal)[N]) {
   return text.size() == N - 1 && !__builtin_memcmp(text.data(), literal, N - 1);
 }
 
+// A cursor over JSON text. Its methods consume the next token or value and validate it.
 class JsonScanner {
  public:
   explicit JsonScanner(std::string_view text) : at_(text.data()), end_(text.data() + text.size()) {}
@@ -110,7 +111,9 @@ class JsonScanner {
   static constexpr int MAX_DEPTH = 200, MAX_DIGITS = 18;
   const char *at_, *end_;
 
-  enum Class : uint8_t { PLAIN = 1, END = 2 };  // needs no check in a string; may follow a literal
+  // Character classes, as bits. A PLAIN character needs no special handling inside a string. An END
+  // character may follow a number, null, true or false.
+  enum Class : uint8_t { PLAIN = 1, END = 2 };
   static constexpr std::array<uint8_t, 256> CLASSES = [] {
     std::array<uint8_t, 256> found{};
     for (int c = 0x20; c < 0x7f; c++) found[c] = c == '"' || c == '\\' ? 0 : PLAIN;
@@ -142,7 +145,8 @@ class JsonScanner {
     return (at = digits(at)) && (at == end_ || is_delimiter(*at)) ? at : nullptr;
   }
 
-  // Like `plain`, for nested lists of plain values without whitespace.
+  // Returns the end of a list of plain values (see `plain`), which may be nested but contains no
+  // whitespace. Returns nullptr for anything else.
   const char* plain_list(const char* at) const {
     for (int depth = 0; at < end_ && depth < MAX_DEPTH;) {  // at the start of a value
       if (*at == '[') {
@@ -181,6 +185,7 @@ class JsonScanner {
     return next;
   }
 
+  // Consumes and validates any supported value. This is the general, slower path of `value`.
   void skip_value(int depth) {
     skip_space();
     if (at_ == end_ || depth > MAX_DEPTH) throw UnsupportedInput();
@@ -200,8 +205,8 @@ class JsonScanner {
     if (!consume(closing)) throw UnsupportedInput();
   }
 
-  // Accepts only a few escapes, so that each character has one spelling and strings can be compared
-  // as raw text.
+  // Consumes an escape sequence. Only a few escapes are accepted, so that each character has one
+  // spelling and strings can be compared as raw text.
   void escape() {
     if (end_ - at_ < 2 || std::string_view("\"\\nrt").find(at_[1]) == std::string_view::npos)
       throw UnsupportedInput();
