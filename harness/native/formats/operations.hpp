@@ -11,15 +11,18 @@
 
 namespace harness {
 
-enum class Ended : uint8_t { ok, fail, info };  // info: the outcome is unknown
+// The type of an operation's completion, as in Jepsen. `info` means that the outcome is unknown.
+enum class Ended : uint8_t { ok, fail, info };
 
+// A client operation: an invocation event, paired with its completion event if there is one.
 struct Operation {
-  std::string_view invoked, completed;  // the JSON values; "null" if absent
+  std::string_view invoked, completed;  // the JSON text of each event's value; "null" if absent
   int64_t call, ret = -1;     // positions in the history; `ret` is -1 if it never completed
-  size_t line, end_line = 0;  // the byte offsets of its two events
+  size_t line, end_line = 0;  // the byte offsets of the invocation and the completion
   int32_t process, f;         // ids of the process and the function name
   Ended ended = Ended::info;
   bool elsewhere;  // addressed to a specific node, or served by a replica
+  // a read of nil that `drop_nil_reads` will remove
   bool dropped = false;
 
   // Returns the completion's value if the operation succeeded, and otherwise the invocation's.
@@ -34,6 +37,8 @@ struct Dialect {
   bool own, drops_nil, keyed;
 };
 
+// Scans a history in JSON Lines, or a JSON array of events, into a list of client operations.
+// Nemesis events are skipped.
 class Operations {
  public:
   std::vector<Operation> all;      // client operations, in invocation order
@@ -86,14 +91,15 @@ class Operations {
   std::string_view text_;
   Dialect dialect_;
   std::unordered_map<std::string_view, int32_t> processes_;  // process name -> id
-  std::vector<int32_t> by_number_;                           // the same, for small integer names
-  std::vector<int32_t> in_flight_;                           // by process: its operation, or -1
+  std::vector<int32_t> by_number_;  // the same map as an array, for short numeric names
+  std::vector<int32_t> in_flight_;  // by process: its operation, or -1
   int64_t events_ = 0, last_index_ = -1;
   int64_t last_time_ = 0;
   bool lacks_a_time_ = false;
   unsigned standard_fields_ = 0;
   std::vector<std::string_view> extra_fields_, extra_fields_of_event_;
 
+  // Parses each event of the text, and calls `take(event, its byte offset)`.
   template <typename Take>
   void for_each_event(Take take) {
     JsonScanner json(text_);
@@ -118,7 +124,8 @@ class Operations {
     if (lacks_a_time_) throw UnsupportedInput();
     struct TimedEvent {
       int64_t time;
-      size_t line, run;  // run: the id of its stretch of lines with non-decreasing time
+      // `run` numbers the stretches of consecutive events whose times do not decrease.
+      size_t line, run;
     };
     std::vector<TimedEvent> by_time;
     size_t run = 0;
@@ -134,6 +141,7 @@ class Operations {
     events_ = nil_reads = 0;
     for (size_t i = 0; i < by_time.size(); i++) {
       bool is_tie = i > 0 && by_time[i - 1].time == by_time[i].time;
+      // Line order breaks a tie only within one stretch. Other ties are left to the Python reader.
       if (is_tie && by_time[i - 1].run != by_time[i].run) throw UnsupportedInput();
       JsonScanner json(text_.substr(by_time[i].line));
       add(event(json), by_time[i].line);
@@ -141,6 +149,7 @@ class Operations {
     last_time_ = by_time.back().time;
   }
 
+  // Adds the names of an event's fields to those that `fields` returns.
   void note_fields(const Event& event) {
     standard_fields_ |= event.standard_fields;
     for (std::string_view name : extra_fields_of_event_) {
@@ -160,6 +169,7 @@ class Operations {
     return found;
   }
 
+  // Consumes and returns one event, which is a JSON object.
   Event event(JsonScanner& json) {
     Event found;
     extra_fields_of_event_.clear();
@@ -187,6 +197,8 @@ class Operations {
     return found;
   }
 
+  // Consumes a field that `event` did not match literally: a non-standard field, or a standard
+  // field with whitespace before its colon.
   void read_field(JsonScanner& json, Event& found) {
     std::string_view field = json.string();
     if (!json.consume(':') || is(field, "returned")) throw UnsupportedInput();
@@ -220,6 +232,8 @@ class Operations {
     throw UnsupportedInput();
   }
 
+  // Returns whether a JSON value is a supported process name: only letters, digits and underscores,
+  // optionally quoted.
   static bool is_process(std::string_view text) {
     if (text.starts_with('"')) text = text.substr(1, text.size() - 2);
     for (char c : text)
@@ -228,6 +242,7 @@ class Operations {
     return !text.empty();
   }
 
+  // Returns the dense id of a process. A new process gets the next id, `in_flight_.size()`.
   int32_t process_of(std::string_view text) {
     bool is_short = text.size() < 6 && !text.starts_with('"');
     if (!is_short)
@@ -247,6 +262,7 @@ class Operations {
     return true;
   }
 
+  // Returns the id of a function name, which `text` holds in quotes, and registers a new name.
   int32_t kind_of(std::string_view text) {
     text = text.substr(1, text.size() - 2);
     for (size_t i = 0; i < names.size(); i++)
@@ -256,6 +272,7 @@ class Operations {
     return static_cast<int32_t>(names.size()) - 1;
   }
 
+  // Detects missing or decreasing timestamps. A history that the harness wrote must be in order.
   void track_time(const Event& event) {
     lacks_a_time_ |= !(event.standard_fields & TIME);
     sorted |= event.time < last_time_;
@@ -263,6 +280,8 @@ class Operations {
     last_time_ = event.time;
   }
 
+  // Adds an event at byte offset `line`: an invocation starts an operation, and a completion ends
+  // it.
   void add(const Event& event, size_t line) {
     if (dialect_.own && event.index <= last_index_) throw UnsupportedInput();
     last_index_ = event.index;
@@ -275,7 +294,8 @@ class Operations {
     if (in_flight_[process] >= 0 || (!dialect_.own && is_special(names[f])))
       throw UnsupportedInput();
     if (dialect_.keyed && !dialect_.own && names[f] == "cas")
-      pair(event.value);  // not [key, old, new]
+      // throws for the form [key, old, new], which only the Python reader supports
+      pair(event.value);
     in_flight_[process] = static_cast<int32_t>(all.size());
     Operation op{};
     op.invoked = event.value;
@@ -289,10 +309,12 @@ class Operations {
     all.push_back(op);
   }
 
+  // Returns whether only the Python reader supports a function: lock operations, and queue drains.
   static bool is_special(std::string_view name) {
     return name == "acquire" || name == "release" || name == "drain";
   }
 
+  // Completes the operation that `process` has in flight. `at` is the position in the history.
   void end(int32_t process, int32_t f, const Event& event, int64_t at, size_t line) {
     int32_t open = std::exchange(in_flight_[process], -1);
     if (open < 0 || (all[open].f != f && !dialect_.own)) throw UnsupportedInput();
@@ -311,7 +333,9 @@ class Operations {
     }
   }
 
-  // The completion may supply a value that the invocation lacks, or a write may have no value.
+  // Checks an operation of unknown outcome whose invocation contains null. Two cases are left to
+  // the Python reader: the completion supplies a value that the invocation lacks, or a write has no
+  // value.
   void check_indeterminate(const Operation& op) const {
     bool has_more = op.invoked != op.completed && !is(op.completed, "null");
     if (op.invoked.starts_with("[["))
@@ -323,6 +347,7 @@ class Operations {
 
   // --- checks that a completion matches its invocation, as the Python reader requires
 
+  // Checks the completion of a successful operation, and marks a read of nil for dropping.
   void check_completion(Operation& op) {
     bool is_read = names[op.f] == "read", is_nil = is(op.completed, "null");
     if (dialect_.keyed && !is_nil && op.invoked != op.completed) {
@@ -344,6 +369,7 @@ class Operations {
     check_steps(op.invoked, op.completed);
   }
 
+  // Splits the JSON text `[key, value]` into its two elements.
   static std::pair<std::string_view, std::string_view> pair(std::string_view text) {
     JsonScanner json(text);
     if (!json.consume('[')) throw UnsupportedInput();
@@ -354,6 +380,8 @@ class Operations {
     return {key, value};
   }
 
+  // Checks that a transaction's completion has the same steps as its invocation, except for the
+  // results of reads.
   static void check_steps(std::string_view invoked, std::string_view completed) {
     JsonScanner one(invoked), other(completed);
     bool more = one.consume('[') && other.consume('[');

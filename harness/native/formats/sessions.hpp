@@ -9,11 +9,13 @@
 
 namespace harness::transactions {
 
+// Parses a whole file in Plume's format into transaction steps. The format has no timestamps, and
+// the transaction number -1 marks an aborted transaction.
 class SessionLines {
  public:
   std::vector<size_t> begins;    // by transaction: its byte offset, plus an end sentinel
   std::vector<int32_t> session;  // by transaction: its session, numbered by first appearance
-  Steps steps;                   // the caller may move these out
+  Steps steps;                   // the parsed transactions; the caller may move them out
 
   explicit SessionLines(std::string_view text) : text_(text), at_(text.data()) {
     size_t lines = text.size() / TYPICAL_LINE_BYTES;
@@ -43,6 +45,7 @@ class SessionLines {
 
   const char* end() const { return text_.data() + text_.size(); }
 
+  // Consumes and returns an integer, which must be followed by the character `closing`.
   int64_t number(char closing) {
     const char* begin = at_;
     int64_t found = 0;
@@ -68,6 +71,7 @@ class SessionLines {
       begin_transaction(begin, session_name, transaction);
     int32_t key = keys_.of(0, key_);
     if (writes) {
+      // the token of the integer n is 2n
       steps.add(Step::write, key, 2 * value);
       if (value == 0) note_zero(key);
     } else if (steps.outcome.back() == Outcome::committed) {
@@ -75,6 +79,7 @@ class SessionLines {
     }
   }
 
+  // Ends the previous transaction, and starts the one whose first line is at byte offset `begin`.
   void begin_transaction(size_t begin, int64_t session_name, int64_t number_) {
     if (!begins.empty()) steps.end();
     auto at = static_cast<int64_t>(2 * begins.size());
@@ -96,12 +101,15 @@ class SessionLines {
     if (std::adjacent_find(names.begin(), names.end()) != names.end()) throw UnsupportedInput();
   }
 
-  // Zero stands for the initial value of a key, unless some transaction writes zero to it.
+  // Records that a transaction writes zero to `key`. For all other keys, a read of zero stands for
+  // the initial value.
   void note_zero(int32_t key) {
     if (key >= static_cast<int32_t>(writes_zero_.size())) writes_zero_.resize(key + 1);
     writes_zero_[key] = 1;
   }
 
+  // Turns reads of the initial value back into reads of zero, for the keys to which zero is
+  // written.
   void restore_zeros() {
     writes_zero_.resize(steps.keys());
     for (size_t i = 0; i < steps.what.size(); i++)

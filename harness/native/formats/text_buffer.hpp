@@ -9,6 +9,7 @@
 
 namespace harness {
 
+// A growable byte buffer without a terminator.
 class TextBuffer {
  public:
   static constexpr size_t BLOCK_BYTES = 16;  // short pieces are copied as one fixed-size block
@@ -25,7 +26,8 @@ class TextBuffer {
     size_++;
   }
 
-  // `readable` is the number of bytes that may safely be read from the start of `piece`.
+  // Appends `piece`. `readable` is the number of bytes that may safely be read from its start,
+  // which lets a short piece be copied as a whole block.
   void add(std::string_view piece, size_t readable = 0) {
     char* at = reserve(piece.size() + BLOCK_BYTES);
     if (piece.size() <= BLOCK_BYTES && readable >= BLOCK_BYTES)
@@ -42,6 +44,7 @@ class TextBuffer {
   std::unique_ptr<char, Free> begin_;
   size_t size_ = 0, capacity_ = 0;
 
+  // Makes room for `more` bytes, and returns the position at which to write them.
   char* reserve(size_t more) {
     if (capacity_ - size_ < more) grow(size_ + size_ / 2 + more);
     return begin_.get() + size_;
@@ -50,6 +53,7 @@ class TextBuffer {
   [[gnu::noinline]] void grow(size_t capacity) {
     void* moved = std::realloc(begin_.get(), capacity);
     if (!moved) throw std::bad_alloc();
+    // realloc has already freed or reused the old block
     (void)begin_.release();
     begin_.reset(static_cast<char*>(moved));
     capacity_ = capacity;

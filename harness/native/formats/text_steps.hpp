@@ -6,10 +6,15 @@
 
 namespace harness::transactions {
 
+// Builds `Steps` from the JSON text of each operation's value, such as [["r", 1, 5], ["w", 2, 6]].
+// It serves as the `Source` of `RecordedSteps`.
 class TextSteps {
  public:
-  // `progress` is called with the number of bytes read so far. For `initial` and `whole`, see
-  // `RecordedSteps`.
+  // - `grouped`: whether each value is a pair [group, steps], where each group is a separate key
+  //   space.
+  // - `initial`: the initial value of registers as JSON, or empty for nil.
+  // - `whole`: keys whose lists are opaque register values.
+  // - `progress`: called with the number of bytes read so far.
   template <typename Progress>
   TextSteps(const std::vector<Operation>& all, bool grouped, const std::string& initial,
             const std::set<int32_t>& whole, Progress progress)
@@ -35,7 +40,7 @@ class TextSteps {
 
   Steps steps() { return recorded_.take(); }
 
-  // --- the parts of a step, for `RecordedSteps::add`
+  // --- the `Source` interface of `RecordedSteps::add`: each method consumes one part of a step
 
   std::string_view what() {
     recorded_.check(json_.consume('['));
@@ -81,6 +86,7 @@ class TextSteps {
   JsonScanner json_{""};
   std::vector<Token> list_;
 
+  // Consumes the range of a query, which is [low, high] or null. Returns false if it is malformed.
   bool read_range(Range& found) {
     if (!json_.consume('[')) return value() == NIL;
     found.low = value();
@@ -89,6 +95,7 @@ class TextSteps {
     return found.is_valid() && json_.consume(']');
   }
 
+  // Consumes the list of steps of the current transaction.
   void read(Token group) {
     json_.skip_space();
     if (json_.peek() != '[') {  // a value that is falsy in Python has no steps
@@ -113,6 +120,7 @@ class TextSteps {
   };
   std::vector<Longest> longest_;  // by key
 
+  // Adds a read of the list whose JSON text is `whole`.
   void read_list(Steps& steps, std::string_view whole, int32_t key) {
     whole = whole.substr(1, whole.size() - 2);
     if (key >= static_cast<int32_t>(longest_.size())) longest_.resize(key + 1);
@@ -122,6 +130,7 @@ class TextSteps {
     size_t length = key < steps.keys() ? steps.longest[key].elements.size() : 0;
     if (text.data() && known.ends.size() == length &&
         text.substr(0, both) == known.text.substr(0, both)) {
+      // Fast path: the text is a prefix or an extension of the longest list's text.
       list_.clear();
       if (both == known.text.size() && (both == 0 || text.size() == both || text[both] == ',')) {
         size_t begin = both + (both > 0 && text.size() > both);
@@ -133,6 +142,7 @@ class TextSteps {
       if (text.empty() || (end != known.ends.end() && *end == text.size()))
         return steps.add_prefix(key, text.empty() ? 0 : end - known.ends.begin() + 1, {});
     }
+    // Slow path: parse all elements, and remember the text if this is the longest list.
     list_.clear();
     std::vector<uint32_t> ends;
     tokens(whole, 0, ends);
@@ -162,6 +172,8 @@ class TextSteps {
     return text;
   }
 
+  // Appends the tokens of the comma-separated values in `text` to `list_`, and their end offsets to
+  // `ends`. `begin` is the offset of `text` within the whole list.
   void tokens(std::string_view text, size_t begin, std::vector<uint32_t>& ends) {
     JsonScanner json(text);
     json.skip_space();

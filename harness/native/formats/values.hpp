@@ -13,6 +13,7 @@ using transactions::EMPTY;
 using transactions::NIL;
 using transactions::Token;
 
+// Converts JSON values to tokens, and stores the text of the values that are not integers.
 class ValueTokens {
  public:
   // The texts of the non-integer values, in token order.
@@ -52,8 +53,8 @@ class ValueTokens {
     return id;
   }
 
-  // Normalizes whitespace, so that equal lists have equal text. Objects are unsupported, because
-  // their field order would need normalizing too.
+  // Returns the token of a list. Whitespace is removed first, so that equal lists have equal text.
+  // Objects are unsupported, because their field order would need normalizing too.
   Token list(std::string_view text) {
     if (JsonScanner empty(text); empty.consume('[') && empty.consume(']')) return EMPTY;
     if (text.find('{') != text.npos) throw UnsupportedInput();

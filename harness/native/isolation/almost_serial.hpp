@@ -8,6 +8,15 @@
 //
 // Otherwise the anomaly lies among the transactions between the missed write and the reader. With
 // many stale reads, no conclusion is drawn.
+//
+// Example: the order is T1, T2, T3, and each transaction has its own session.
+//
+//   T1: write x=1
+//   T2: read x=1, write x=2
+//   T3: read x=1               stale: it missed the write of T2
+//
+// T2 does not causally precede T3, so the order proves causal consistency. T3 can have taken its
+// snapshot between T1 and T2, so the order also proves snapshot isolation.
 #pragma once
 #include <set>
 
@@ -15,6 +24,7 @@
 
 namespace harness::transactions {
 
+// Finds the stale reads of a serial order, and tests whether a weaker level allows all of them.
 class AlmostSerial {
  public:
   // In `order`, each transaction follows its session predecessors and the writers that it read
@@ -36,6 +46,7 @@ class AlmostSerial {
     if (is_usable_) follow_sessions();
   }
 
+  // Returns whether the order proves causal consistency.
   bool is_causal() const {
     int64_t work = 0;
     return is_complete() && std::all_of(stale_.begin(), stale_.end(), [&](const StaleRead& read) {
@@ -75,6 +86,7 @@ class AlmostSerial {
   static constexpr size_t MAX_STALE_READS = 50;
   static constexpr int64_t MAX_VISITED_TRANSACTIONS = 1'000'000;
 
+  // A read of a version that had already been replaced at the reader's position in the order.
   struct StaleRead {
     int32_t reader;
     uint32_t step;
@@ -87,7 +99,8 @@ class AlmostSerial {
   std::vector<int32_t> position_;  // by transaction: its index in `order_`, or -1
   std::vector<int32_t> previous_;  // by transaction: its session predecessor, or -1
   std::vector<int32_t> replaces_;  // by version: the version that it replaced
-  // By version, then by key for the initial states: the next version.
+  // The version that replaced each version, or -1. Indexed by version id, followed by one entry per
+  // key for its initial state.
   std::vector<int32_t> replaced_by_;
   std::vector<StaleRead> stale_;
   std::vector<int32_t> missing_;  // transactions that could not be executed
@@ -98,11 +111,12 @@ class AlmostSerial {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
+  // Returns the version that replaced `version` (which may be INITIAL) in the order, or -1.
   int32_t replacement(int32_t key, int32_t version) const {
     return replaced_by_[version == INITIAL ? versions_.writer.size() + key : version];
   }
 
-  template <typename Visit>  // calls visit(step) for each external read
+  template <typename Visit>  // Calls `visit(step)` for each external read of `t`.
   void each_read(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
       if (!writes(step) && versions_.version[step] != NOT_EXTERNAL) visit(step);
@@ -150,6 +164,7 @@ class AlmostSerial {
       visit(versions_.writer[at]);
   }
 
+  // Computes the session predecessor of each transaction.
   void follow_sessions() {
     std::vector<int32_t> last;
     for (int32_t t = 0; t < steps_.size(); t++) {
@@ -161,8 +176,8 @@ class AlmostSerial {
     }
   }
 
-  // Returns whether `first` causally precedes `t`. Conservatively returns true if the work runs
-  // out.
+  // Returns whether `first` causally precedes `t`, by searching backward from `t`. Conservatively
+  // returns true once `work`, the number of visited transactions, reaches its limit.
   bool may_precede(int32_t first, int32_t t, int64_t& work) const {
     std::set<int32_t> seen{t};
     std::vector<int32_t> stack{t};
@@ -188,7 +203,8 @@ class AlmostSerial {
     return seen.contains(first) || work >= MAX_VISITED_TRANSACTIONS;
   }
 
-  // The bounds on the position in `order_` at which `t` can have taken its snapshot.
+  // Returns the position in `order_` before which `t` must have taken its snapshot: its own
+  // position, or that of the first writer to replace a version that `t` read.
   int32_t begins_before(int32_t t) const {
     int32_t found = position_[t];
     each_read(t, [&](uint32_t step) {
@@ -198,6 +214,9 @@ class AlmostSerial {
     return found;
   }
 
+  // Returns the position in `order_` after which `t` must have taken its snapshot, or -1. The
+  // snapshot includes the versions that `t` read or replaced, and its session predecessor. With
+  // `strong`, it also includes every transaction that ended before `t` began.
   int32_t begins_after(int32_t t, bool strong) const {
     int32_t found = -1;
     auto follow = [&](int32_t version) {

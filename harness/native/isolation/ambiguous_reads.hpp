@@ -1,10 +1,19 @@
-// Checks an axiomatic level when some reads are ambiguous: they found nothing, and may have seen
-// any of several versions.
+// Checks an isolation level of visibility.hpp when some reads are ambiguous: they found nothing,
+// and may have seen any of several versions.
 //
 // The level holds if it holds for some assignment of versions to these reads. The backtracking
 // search first tries a guess, taken from a greedy execution that explains most reads. If the guess
 // fails, the search picks an ambiguous read from the counterexample and branches on its candidates.
 // The level is violated if every branch fails.
+//
+// Example, for causal consistency: one session runs T1: write x=1, T2: delete x, T3: write x=2, and
+// T4: read x=nil. The read may have seen the initial state or the deletion.
+//
+// 1. With the read unassigned, there is no violation. With the guess there is one, so the search
+//    branches on the read.
+// 2. The initial state fails, because T4 has earlier writes of x in its causal past.
+// 3. The deletion fails, because T3 would have to precede T2, against session order.
+// 4. No candidate is left, so the level is violated.
 #pragma once
 #include <set>
 
@@ -12,6 +21,7 @@
 
 namespace harness::transactions {
 
+// A backtracking search for an assignment of versions to ambiguous reads that satisfies a level.
 class AmbiguousReadSearch {
  public:
   // Returns the transactions that violate the level, or an empty vector if it holds.
@@ -40,12 +50,13 @@ class AmbiguousReadSearch {
   const Steps& steps_;
   const Versions& versions_;
   Versions assigned_;           // `versions_` with the current partial assignment
-  std::vector<int32_t> guess_;  // by ambiguous read
+  std::vector<int32_t> guess_;  // by ambiguous read: the version to try first
   std::vector<uint8_t> is_assigned_ = std::vector<uint8_t>(versions_.ambiguous_reads.size());
   Check check_;
   int64_t checks_left_;
   std::set<int32_t> counterexample_;
 
+  // Guesses that each ambiguous read saw the latest matching version in a greedy serial execution.
   void guess(bool timed) {
     guess_.assign(versions_.ambiguous_reads.size(), INITIAL);
     std::vector<std::vector<int32_t>> written(steps_.keys());
@@ -64,6 +75,7 @@ class AmbiguousReadSearch {
     }
   }
 
+  // Returns the index of `step` in `Versions::ambiguous_reads`.
   size_t index_of(uint32_t step) const {
     return std::lower_bound(versions_.ambiguous_reads.begin(), versions_.ambiguous_reads.end(),
                             step) -
@@ -97,6 +109,7 @@ class AmbiguousReadSearch {
     return true;
   }
 
+  // Checks the level with all unassigned reads temporarily set to their guessed versions.
   std::vector<int32_t> check_guess() {
     for (size_t i = 0; i < guess_.size(); i++)
       if (!is_assigned_[i]) assigned_.version[versions_.ambiguous_reads[i]] = guess_[i];

@@ -16,6 +16,7 @@ using namespace harness::transactions;
 
 namespace {
 
+// The Python name of each `Anomaly`, in the order of that enum.
 constexpr const char* ANOMALIES[] = {"thin-air",
                                      "duplicate-elements",
                                      "cyclic-versions",
@@ -26,6 +27,7 @@ constexpr const char* ANOMALIES[] = {"thin-air",
                                      "internal",
                                      "non-repeatable-read",
                                      "lost-update"};
+// The Python name of each `Level`, in the order of that enum.
 constexpr const char* AXIOMS[] = {"monotonic-atomic-view", "strong-session-read-committed",
                                   "read-atomic", "causal"};
 
@@ -38,7 +40,8 @@ class ObjectReader {
     initial_ = initial.is_none() ? NIL : token(initial);
   }
 
-  // `whole`: keys whose lists are opaque register values.
+  // Returns the steps of the transactions `all`. `whole` holds the keys whose lists are opaque
+  // register values.
   Steps read(nb::sequence all, const std::set<int32_t>& whole) {
     try {
       return read_all(all, whole);
@@ -49,8 +52,9 @@ class ObjectReader {
   }
 
  private:
-  // Range queries need tokens that are ordered like their numbers. Fractions and very large numbers
-  // get such tokens only if all numbers are ranked first, so this exception restarts the reading.
+  // Aborts reading, so that it can be repeated after all numbers have been ranked. Range queries
+  // need tokens that are ordered like their numbers, and fractions and very large numbers get such
+  // tokens only from a ranking.
   struct NeedsRanking {};
   bool has_ranges_ = false, has_inexact_numbers_ = false;  // inexact: fractions, huge numbers
   bool is_ranked_ = false;
@@ -90,6 +94,7 @@ class ObjectReader {
 
   static bool is_bound(nb::handle value) { return value.is_none() || is_number(value); }
 
+  // Gives every number in the history an even token, in numerical order.
   void rank(nb::sequence all) {
     nb::dict found;
     for (nb::handle each : all) {
@@ -117,17 +122,19 @@ class ObjectReader {
       found[value] = nb::none();
   }
 
+  // Throws `NeedsRanking` once the history has both a range query and an inexact number.
   void check_order() const {
     if (has_ranges_ && has_inexact_numbers_ && !is_ranked_) throw NeedsRanking();
   }
 
-  // Values that are equal in Python have the same token.
+  // Returns the token of a value. Values that are equal in Python have the same token.
   Token token(nb::handle value) {
     if (PyLong_CheckExact(value.ptr()) && !is_ranked_)
       if (Token number = small_integer(value); number >= 0) return 2 * number;
     return value.is_none() ? NIL : slow_token(value);
   }
 
+  // Returns the token of a value that is neither None nor handled by `small_integer`.
   Token slow_token(nb::handle value) {
     if (is_ranked_) return ranked(value);
     if (PyFloat_Check(value.ptr())) {
@@ -157,6 +164,7 @@ class ObjectReader {
 #endif
   }
 
+  // Returns the token of a value after `rank` has run.
   Token ranked(nb::handle value) {
     if (is_number(value))
       if (PyObject* known = PyDict_GetItemWithError(ranks_.ptr(), value.ptr()))
@@ -164,6 +172,7 @@ class ObjectReader {
     return intern(value);
   }
 
+  // Returns the token of a value that has no numeric token. Each new value gets the next odd token.
   Token intern(nb::handle value) {
     // An empty list and an empty dict both freeze to the empty tuple.
     if ((is_list(value) || PyDict_Check(value.ptr())) && nb::len(value) == 0) return EMPTY;
@@ -184,11 +193,12 @@ class ObjectReader {
     return PyList_Check(value.ptr()) || PyTuple_Check(value.ptr());
   }
 
+  // Returns element `i` of a list or tuple, without a bounds check.
   static nb::handle item(nb::handle list, Py_ssize_t i) {
     return PySequence_Fast_GET_ITEM(list.ptr(), i);
   }
 
-  // A step, for `RecordedSteps::add`.
+  // Presents one step, a Python list [what, key, value], as a `Source` for `RecordedSteps::add`.
   struct Source {
     ObjectReader& reader;
     nb::handle step;
@@ -238,6 +248,7 @@ class ObjectReader {
     }
   };
 
+  // Adds a transaction from a `Pair` of an invocation and its completion.
   void read_pair(RecordedSteps& found, nb::handle pair) {
     nb::object invoke = pair.attr(invoke_), done = pair.attr(done_);
     Outcome outcome = Outcome::unknown;
@@ -260,6 +271,7 @@ class ObjectReader {
     read_steps(found, value, group);
   }
 
+  // Adds a transaction from an already parsed Python `Transaction`.
   void read_known(RecordedSteps& found, nb::handle transaction) {
     bool known = nb::cast<bool>(transaction.attr("known"));
     bool aborted = nb::cast<bool>(transaction.attr("aborted"));
@@ -274,6 +286,7 @@ class ObjectReader {
     read_steps(found, nb::len(recorded) ? recorded : transaction.attr("steps"), 0);
   }
 
+  // Adds the list `steps` to the current transaction, and ends the transaction.
   void read_steps(RecordedSteps& found, nb::handle steps, Token group) {
     if (nb::cast<bool>(nb::bool_(steps))) {
       found.check(is_list(steps));
@@ -294,6 +307,7 @@ void poll() {
   if (PyErr_CheckSignals() != 0) throw nb::python_error();
 }
 
+// Calls `work` with the GIL released, and returns its result.
 template <typename Work>
 auto without_gil(Work work) {
   nb::gil_scoped_release gil;

@@ -1,3 +1,4 @@
+// Python bindings of the isolation checker.
 #pragma once
 
 #include <nanobind/nanobind.h>

@@ -11,6 +11,11 @@
 //
 // The alternative of guessing an order and adding only the edges that contradict it finds fewer
 // pairs. But it recomputes all clocks for each guess, and longer histories need more guesses.
+//
+// Example: session A runs T1: write x=1, then T2: write x=2, write y=1. Session B runs T3: read
+// y=1, read x=1. The clock of T3 has reached T2 in session A, and the clock of T1, the source of
+// x=1, only T1. The last write of x in between is that of T2, so x=2 must precede x=1. That
+// contradicts session order, which the caller finds as a cycle.
 #pragma once
 #include <deque>
 #include <utility>
@@ -22,7 +27,7 @@ namespace harness::transactions {
 // Session ids for causal order. A transaction of unknown outcome precedes no other transaction of
 // its session, so it gets a session of its own.
 struct CausalSessions {
-  std::vector<int32_t> of;  // by transaction
+  std::vector<int32_t> of;  // by transaction: its session id
   int32_t count = 0;
 
   CausalSessions(const Steps& steps, const Versions& versions) : of(steps.session) {
@@ -32,10 +37,11 @@ struct CausalSessions {
   }
 };
 
+// Propagates vector clocks through the dependency graph to find the writes visible to each read.
 class CausalWriteOrder {
  public:
-  // `graph` has the transactions first, then junctions. Its edges of the kinds in `causes` define
-  // causal order.
+  // The nodes of `graph` are the transactions, followed by auxiliary nodes (see dependencies.hpp).
+  // The edges whose kinds are in `causes` define causal order.
   CausalWriteOrder(const Steps& steps, const Versions& versions, const CausalSessions& sessions,
                    const Digraph& graph, uint8_t causes)
       : steps_(steps),
@@ -47,8 +53,8 @@ class CausalWriteOrder {
     sort_writes(stamp());
   }
 
-  // Calls `visit(reader, step, version)` for the versions that are visible to a read but not to its
-  // source. `order` is a topological order of the graph.
+  // Calls `visit(reader, step, version)` for each version that is visible to a read, but not to the
+  // transaction that it read from. `order` is a topological order of the graph.
   template <typename Visit>
   void each(std::span<const int32_t> order, Visit visit) {
     for (int32_t node : order) {
@@ -65,6 +71,7 @@ class CausalWriteOrder {
       }
       graph_.each(node, [&](int32_t to, uint8_t kinds) {
         if (kinds & causes_) join(clock_of(to), clock);
+        // each reader holds a reference to the clock
         if (kinds & WR) clock[sessions_.count]++;
       });
       release(node);
@@ -73,9 +80,11 @@ class CausalWriteOrder {
   }
 
  private:
-  static constexpr size_t MAX_SCAN_PER_SESSION = 4;  // versions; beyond this, use binary search
+  // With up to this many versions of a key per session, a linear scan replaces the binary searches.
+  static constexpr size_t MAX_SCAN_PER_SESSION = 4;
 
-  static constexpr size_t MAX_RETAINED_ENTRIES = 1 << 23;  // over all clocks that await readers
+  // The total size of the clocks that await readers, in entries. Beyond it, the oldest are evicted.
+  static constexpr size_t MAX_RETAINED_ENTRIES = 1 << 23;
 
   struct Write {
     int32_t session, stamp, version;
@@ -92,6 +101,7 @@ class CausalWriteOrder {
   std::vector<int32_t> empty_clock_;
   std::vector<Write> writes_;  // each transaction's final writes, sorted by key, then stamp
   std::vector<uint32_t> end_;  // by key: the end of its writes, which begin at `versions_.first`
+  // each node's clock or null; clocks available for reuse
   std::vector<int32_t*> clocks_, free_;
   std::deque<std::vector<int32_t>> storage_;
   std::deque<int32_t> retained_;  // writers whose clocks await readers, oldest first
@@ -112,6 +122,7 @@ class CausalWriteOrder {
     return found;
   }
 
+  // Fills `writes_`. `stamped` holds the transactions in stamp order.
   void sort_writes(const std::vector<int32_t>& stamped) {
     end_.assign(versions_.first.begin(), versions_.first.end() - 1);
     writes_.resize(versions_.writer.size());
@@ -130,6 +141,7 @@ class CausalWriteOrder {
     if (static_cast<size_t>(end - begin) <= MAX_SCAN_PER_SESSION * sessions_.count) {
       for (const Write* at = begin; at < end; at++) {
         int32_t low = earlier[at->session], high = later[at->session];
+        // One unsigned comparison tests low < stamp <= high.
         bool is_between =
             static_cast<uint32_t>(high - at->stamp) < static_cast<uint32_t>(high - low);
         if (is_between && (at + 1 == end || at[1].stamp > high)) visit(at->version);
@@ -143,6 +155,7 @@ class CausalWriteOrder {
     }
   }
 
+  // Returns the clock of `node`, and allocates an empty clock on first use.
   int32_t* clock_of(int32_t node) {
     int32_t*& clock = clocks_[node];
     if (clock) return clock;
@@ -153,17 +166,20 @@ class CausalWriteOrder {
     return clock;
   }
 
+  // Merges `other` into `clock`, by taking the maximum of each entry.
   void join(int32_t* __restrict clock, const int32_t* __restrict other) const {
     for (int32_t i = 0, count = sessions_.count; i < count; i++)
       clock[i] = std::max(clock[i], other[i]);
   }
 
+  // Gives up one reference to the clock of `node`, and frees the clock with the last reference.
   void release(int32_t node) {
     if (--clocks_[node][sessions_.count] == 0) drop(node);
   }
 
   void drop(int32_t node) { free_.push_back(std::exchange(clocks_[node], nullptr)); }
 
+  // Queues the clock of `writer` for its readers, and evicts the oldest clocks beyond the limit.
   void retain(int32_t writer) {
     retained_.push_back(writer);
     while (!retained_.empty() && (!clocks_[retained_.front()] ||

@@ -20,6 +20,7 @@
 
 namespace harness::transactions {
 
+// Holds the transactions of one history, and runs the isolation checks on them.
 class IsolationChecker {
  public:
   // - `read(whole)` returns the steps, treating the lists of the keys in `whole` as opaque register
@@ -45,9 +46,10 @@ class IsolationChecker {
   IsolationChecker(Steps steps, bool timed)
       : timed_(timed), steps_(std::move(steps)), versions_(std::make_unique<Versions>(steps_)) {}
 
-  // Transactions that make the history unusable; if any, nothing can be checked.
+  // The transactions that make the history uncheckable. If there are any, no method may be called.
   std::vector<int32_t> malformed;
 
+  // Returns, for each `Anomaly`, the transactions of its first occurrence.
   const auto& anomalies() const { return versions_->anomalies; }
 
   // Returns a checker for the `wanted` transactions and the writers of what they read.
@@ -63,13 +65,16 @@ class IsolationChecker {
     if (steps_.ranges.empty()) return nullptr;
     return std::make_unique<IsolationChecker>(Excerpt::items(steps_), timed_);
   }
+  // Returns the other transactions whose writes the `wanted` transactions read.
   std::vector<int32_t> sources(const std::vector<int32_t>& wanted) const {
     return Excerpt(steps_, *versions_, wanted).sources();
   }
+  // Returns `wanted`, plus the longest reader of each list that two of them access.
   std::vector<int32_t> with_readers(const std::vector<int32_t>& wanted) const {
     return Excerpt(steps_, *versions_, wanted).with_readers();
   }
 
+  // Statistics for the report. `transactions` counts the transactions that took effect.
   struct Counts {
     size_t transactions = 0, committed = 0, sessions = 0,
            reads = 0;  // counts only reads whose writer is known
@@ -95,9 +100,11 @@ class IsolationChecker {
   struct SerialResult {
     bool is_complete, keeps_time, keeps_keys;
   };
+  // Searches greedily for a serial execution. If that fails on a timed history, the forced order is
+  // retained in `almost_serial`, where it may still prove a weaker level.
   SerialResult serial() {
     SerialScheduler found(steps_, *versions_, timed_,
-                          timed_);  // forcing is of little use without real time
+                          timed_);  // force blocked transactions only if real time guides the order
     bool whole = found.is_complete(), time = whole && found.respects_time();
     if (timed_ && !whole) {
       auto retain = [&](SerialScheduler execution) {
@@ -135,15 +142,19 @@ class IsolationChecker {
     return Pairs(steps_, *versions_, kinds, snapshots).find();
   }
 
+  // The result of the exact search for a serializable or snapshot-isolated execution.
   struct Execution {
     std::optional<bool> exists;          // nullopt if undecided
     std::vector<int32_t> contradiction;  // transactions that have no valid execution
     size_t undecided = 0;                // transaction pairs whose order is still open
-    int64_t work = 0;                    // the work spent
+    int64_t work = 0;                    // the nodes, steps and solver options visited
   };
+  // Searches for a serializable or, with `snapshots`, a snapshot-isolated execution that respects
+  // the edges in `kinds`. `work` limits the nodes and solver options visited.
   Execution execution(uint8_t kinds, bool snapshots, int64_t work,
                       const Interrupt& interrupt) const {
     Execution result;
+    // The search needs a topological order of the known edges, so cycles are ruled out first.
     result.contradiction = cycle(kinds, snapshots);
     result.exists = false;
     result.work = static_cast<int64_t>(steps_.what.size());
@@ -206,6 +217,7 @@ class IsolationChecker {
     return last >= 0;
   }
 
+  // Returns only the transactions among `nodes`, without the graph's auxiliary nodes.
   std::vector<int32_t> without_junctions(const std::vector<int32_t>& nodes) const {
     std::vector<int32_t> found;
     for (int32_t node : nodes)
