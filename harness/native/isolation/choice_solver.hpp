@@ -8,11 +8,20 @@
 // needs. That is the reason for not using an off-the-shelf solver, which needs all pairs of writers
 // up front and learns of a cycle only after a complete assignment. `benchmarks/unordered.py
 // --solver` compares the two approaches.
+//
+// Example: the graph has the edge A -> B. Choice 0 is "B -> C or C -> B", and choice 1 is
+// "C -> A or C -> B". The first options are preferred.
+//
+// 1. The solver decides on C -> A for choice 1, and then on B -> C for choice 0.
+// 2. B -> C would close the cycle A -> B -> C -> A. The solver learns the clause "not C -> A, or
+//    not B -> C", and undoes the second decision.
+// 3. The clause now forces C -> B for choice 0. The graph is acyclic, so all choices are decided.
 #pragma once
 #include "isolation/topological.hpp"
 
 namespace harness {
 
+// Called periodically during a long search. It may throw to abort the search.
 using Interrupt = std::function<void()>;
 
 // One alternative of a choice: the edges that it adds.
@@ -20,10 +29,12 @@ struct Option {
   std::vector<std::pair<int32_t, int32_t>> edges;
 };
 
+// Takes one option of every choice, such that the options' edges keep the graph acyclic.
 class ChoiceSolver {
  public:
   explicit ChoiceSolver(TopologicalOrder& order) : order_(order) {}
 
+  // the number of choices
   size_t size() const { return options_.size() / 2; }
 
   int64_t work() const { return work_ + order_.work(); }  // nodes and options visited so far
@@ -31,7 +42,7 @@ class ChoiceSolver {
   // Returns whether a choice is forced, independently of any decision that could be undone.
   bool is_decided(size_t choice) const { return taken_[choice] >= 0 && level_[choice] == 0; }
 
-  // `preferred`: the option to try first.
+  // Adds a choice between two options. `preferred` is the index of the option to try first.
   void add(Option first, Option second, bool preferred) {
     options_.push_back(std::move(first));
     options_.push_back(std::move(second));
@@ -94,6 +105,7 @@ class ChoiceSolver {
   struct Core {
     std::vector<int32_t> choices, nodes;
   };
+  // Returns the unsatisfiable core, by following the derivation of the final conflict backward.
   Core core() const {
     Core found;
     std::vector<uint8_t> visited(clauses_.size());
@@ -130,13 +142,16 @@ class ChoiceSolver {
   TopologicalOrder& order_;
   std::vector<Option> options_;  // two for each choice
   std::vector<int8_t> taken_;    // by choice: the option taken (0 or 1), or -1
+  // By choice: the decision level at which it was taken, and the clause that forced it or -1.
   std::vector<int32_t> level_, reason_;
+  // By choice: the option to try next (phase saving), and whether `learn` has visited the choice.
   std::vector<uint8_t> phase_, seen_;
   std::vector<int32_t> unassigned_;  // a stack of the choices that may be unassigned
   std::vector<Clause> clauses_;
   std::vector<std::vector<int32_t>> watched_;  // by option: the clauses that watch it
   std::vector<int32_t> trail_;                 // the options taken, in order
-  // The trail's size before each decision; the edge count before each option on the trail.
+  // `levels_` holds the size of the trail before each decision. `edge_counts_` holds the number of
+  // added edges before each option on the trail.
   std::vector<size_t> levels_, edge_counts_;
   size_t propagated_ = 0;  // the length of the trail's propagated prefix
   int64_t work_ = 0;       // clause options visited
@@ -145,6 +160,7 @@ class ChoiceSolver {
   bool is_taken(int32_t option) const { return taken_[option / 2] == option % 2; }
   bool is_rejected(int32_t option) const { return taken_[option / 2] == 1 - option % 2; }
 
+  // Takes an option. `reason` is the clause that forces it, or -1 for a decision.
   void take(int32_t option, int32_t reason) {
     int32_t choice = option / 2;
     taken_[choice] = static_cast<int8_t>(option % 2);
@@ -154,6 +170,7 @@ class ChoiceSolver {
     trail_.push_back(option);
   }
 
+  // Returns the next choice to decide, or -1 if all choices are assigned.
   int32_t choose() {
     while (!unassigned_.empty()) {
       int32_t choice = unassigned_.back();
@@ -180,6 +197,8 @@ class ChoiceSolver {
     return -1;
   }
 
+  // Adds a clause that forbids taking all options on a cycle together, and returns its id. The
+  // cycle consists of an edge of `option` and the edges of `path`.
   int32_t add_cycle_clause(int32_t option, const std::vector<TopologicalOrder::PathStep>& path) {
     Clause clause;
     clause.options.push_back(option ^ 1);

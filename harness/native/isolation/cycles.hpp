@@ -3,6 +3,10 @@
 // Every cycle has an edge that points backward in the node numbering. Nodes are numbered in time
 // order, so an edge that contradicts time points far back. The search starts from the nodes with
 // the longest backward edges.
+//
+// Example: the edges are 0 -> 1 -> 2 -> 3, 3 -> 0 and 2 -> 1. The search starts at node 3, whose
+// backward edge is the longest, and finds the cycle 3, 0, 1, 2. It then starts at node 2 and finds
+// the cycle 2, 1. No cycle is shorter than two nodes, so it stops.
 #pragma once
 #include <deque>
 
@@ -10,6 +14,8 @@
 
 namespace harness {
 
+// Finds short cycles and shortest paths by breadth-first search. The number of start nodes is
+// limited, so a cycle is not always the shortest in the graph.
 class ShortCycle {
  public:
   // Only nodes below `counted` contribute to a cycle's length. The rest are auxiliary nodes.
@@ -61,6 +67,7 @@ class ShortCycle {
         parent_[to] = node;
         seen.push_back(to);
         arrived = to == end;
+        // Auxiliary nodes add no length, so they go to the front of the queue.
         to < counted_ ? queue.push_back(to) : queue.push_front(to);
       });
     }

@@ -16,6 +16,7 @@
 
 namespace harness::transactions {
 
+// The kinds of dependency edges, as bits. IMPLIED is a write order that visibility.hpp infers.
 // KEYTIME is real-time order, restricted to transactions that access the same key.
 enum Kind : uint8_t {
   WW = 1,
@@ -28,6 +29,7 @@ enum Kind : uint8_t {
 };
 constexpr uint8_t ANY_KIND = 255;
 
+// Builds the edge list of the dependency graph.
 class Dependencies {
  public:
   std::vector<Edge> edges;
@@ -54,13 +56,14 @@ class Dependencies {
   const Versions& versions_;
   uint8_t kinds_;
   std::vector<int32_t> junction_;  // by key: the junction before its unordered writers, or -1
-  // By key: the last reader with direct edges to those writers.
+  // By key: the last reader that got direct edges to the key's unordered writers.
   std::vector<int32_t> direct_reader_;
 
   void add(int32_t from, int32_t to, Kind kind) {
     if (from != to && (kind & kinds_)) edges.push_back({from, to, kind});
   }
 
+  // Adds the wr and rw edges of the external reads of `t`.
   void order_reads(int32_t t) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
@@ -112,6 +115,7 @@ class Dependencies {
     add(t, junction_[key], RW);
   }
 
+  // Calls `visit` with each writer of `key` that took effect, and whose write is in no list read.
   template <typename Visit>
   void each_unordered_writer(int32_t key, Visit visit) const {
     for (uint32_t each = versions_.first[key]; each < versions_.first[key + 1]; each++)
@@ -119,6 +123,8 @@ class Dependencies {
         visit(versions_.writer[each]);
   }
 
+  // Adds ww edges along the observed order of a list, and from its last element to the appends that
+  // were never read.
   void order_appends(int32_t key) {
     int32_t last = -1;
     for (int32_t each : versions_.order[key]) {
@@ -129,8 +135,8 @@ class Dependencies {
     if (last >= 0) each_unordered_writer(key, [&](int32_t writer) { add(last, writer, WW); });
   }
 
-  // A transaction of unknown outcome may take effect at any later time, so it precedes no other
-  // transaction of its session.
+  // Adds the session edges. A transaction of unknown outcome may take effect at any later time, so
+  // it precedes no other transaction of its session.
   void order_sessions() {
     std::vector<int32_t> last;
     for (int32_t t = 0; t < steps_.size(); t++) {
@@ -142,8 +148,8 @@ class Dependencies {
     }
   }
 
-  // Builds a chain of junctions in time order. Each transaction follows the last junction before
-  // its start, and precedes a junction after its end.
+  // Adds the real-time edges, through a chain of junctions in time order. Each transaction follows
+  // the last junction before its start, and precedes a junction after its end.
   void order_by_time() {
     std::vector<std::pair<int64_t, int32_t>> begins, ends;
     for (int32_t t = 0; t < steps_.size(); t++) {

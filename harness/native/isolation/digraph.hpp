@@ -9,12 +9,14 @@
 
 namespace harness {
 
-// `kinds` is a bit set. Each query takes a mask, and ignores the edges that do not match it.
+// A directed edge. `kinds` is a bit set of its dependency types; graph queries take a mask, and
+// ignore the edges that do not match it.
 struct Edge {
   int32_t from, to;
   uint8_t kinds;
 };
 
+// A directed graph whose nodes are numbered from 0, with each node's edges stored contiguously.
 class Digraph {
  public:
   Digraph(int32_t nodes, std::span<const Edge> edges)
@@ -31,7 +33,8 @@ class Digraph {
 
   int32_t size() const { return static_cast<int32_t>(first_.size()) - 1; }
 
-  template <typename Visit>  // calls visit(successor, kinds of the edge)
+  // Calls `visit(successor, kinds of the edge)` for each edge that leaves `node`.
+  template <typename Visit>
   void each(int32_t node, Visit visit) const {
     for (uint32_t at = first_[node]; at < first_[node + 1]; at++) visit(to_[at], kinds_[at]);
   }
@@ -78,6 +81,7 @@ class Digraph {
   std::vector<int32_t> components(uint8_t kinds) const {
     std::vector<int32_t> found(size(), -1);
     std::vector<int32_t> index(size()), low(size()), stack;
+    // An explicit stack of (node, next edge) replaces recursion, because paths can be very long.
     std::vector<std::pair<int32_t, uint32_t>> work;
     for (int32_t node : sorted(kinds)) index[node] = -1;  // not on a cycle
     int32_t count = 0, number = 0;

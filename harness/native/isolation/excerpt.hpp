@@ -11,6 +11,7 @@
 
 namespace harness::transactions {
 
+// Selects the transactions of a counterexample, and the others that are needed to explain them.
 class Excerpt {
  public:
   // `wanted`: the transactions to include with their reads.
@@ -63,6 +64,7 @@ class Excerpt {
     return {found.begin(), found.end()};
   }
 
+  // Calls `visit` with the writer of each of the first `length` elements of a list.
   template <typename Visit>
   void each_appender(const std::vector<int32_t>& order, int64_t length, Visit visit) const {
     for (int64_t i = 0; i < length; i++)
@@ -72,7 +74,7 @@ class Excerpt {
   // Returns the wanted transactions, plus the longest reader of each list that two of them access.
   // Only that reader reveals the order of their appends.
   std::vector<int32_t> with_readers() const {
-    // By list: the transaction that accesses it, or -1 for several.
+    // By list key: the one transaction that accesses the list, or -1 if several do.
     std::map<int32_t, int32_t> users;
     for (int32_t t : wanted_)
       for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
@@ -86,6 +88,7 @@ class Excerpt {
     return {found.begin(), found.end()};
   }
 
+  // Returns the excerpt as a history of its own, with transactions and keys renumbered from 0.
   Steps steps() const {
     std::vector<int32_t> all = sources();
     all.insert(all.end(), wanted_.begin(), wanted_.end());

@@ -33,6 +33,7 @@ namespace harness::transactions {
 
 constexpr uint8_t BEGIN_TO_COMMIT = 128;  // the kind of the edge inside each transaction
 
+// The exact search for a serializable or snapshot-isolated execution.
 class ExecutionSearch {
  public:
   // `kinds`: the edges that an execution must respect. `snapshots`: check snapshot isolation
@@ -52,8 +53,9 @@ class ExecutionSearch {
 
   enum class Result : uint8_t { exists, impossible, undecided };
 
-  // If no execution exists, sets `contradiction` to the transactions that prove it. `interrupt` is
-  // called periodically and may throw.
+  // Runs the search, visiting at most about `work` nodes, steps and options. If no execution
+  // exists, sets `contradiction` to the transactions that prove it. `interrupt` is called
+  // periodically and may throw.
   Result find(int64_t work, std::vector<int32_t>& contradiction, const Interrupt& interrupt) {
     while (true) {
       interrupt();
@@ -69,7 +71,8 @@ class ExecutionSearch {
     }
   }
 
-  int64_t work() const { return replay_work_ + choices_.work(); }  // in the unit of `find`
+  // Returns the work done so far, in the unit of the budget of `find`.
+  int64_t work() const { return replay_work_ + choices_.work(); }
 
   // Returns the number of transaction pairs that occur in choices and whose order is not forced.
   size_t undecided() const {
@@ -93,7 +96,7 @@ class ExecutionSearch {
   TopologicalOrder order_;
   ChoiceSolver choices_;
   int64_t replay_work_ = 0;           // nodes, steps and options, summed over all replays
-  std::vector<int32_t> replaced_by_;  // by slot: the version that replaced it
+  std::vector<int32_t> replaced_by_;  // by version (see `slot`): the version that replaced it
   std::vector<int32_t> removed_;      // by deletion: the version that it deleted, or -1
   std::vector<std::array<int32_t, 3>> involved_;  // by choice: its transactions, padded with -1
 
@@ -109,9 +112,11 @@ class ExecutionSearch {
     return found;
   }
 
+  // The graph nodes at which `t` reads and writes. For serializability they are the same node.
   int32_t begin(int32_t t) const { return snapshots_ ? 2 * t : t; }
   int32_t commit(int32_t t) const { return snapshots_ ? 2 * t + 1 : t; }
 
+  // Returns the dependency edges that hold in every execution, and sets `nodes_`.
   std::vector<Edge> known_edges(uint8_t kinds) {
     Dependencies found(steps_, versions_, kinds);
     nodes_ = found.nodes;
@@ -138,10 +143,11 @@ class ExecutionSearch {
   }
 
  private:
-  // A slot is a version id, extended by one id per key for its initial state.
+  // Returns an array index for a version: its id, or for INITIAL one extra index per key.
   int32_t slot(int32_t key, int32_t version) const {
     return version == INITIAL ? static_cast<int32_t>(versions_.writer.size()) + key : version;
   }
+  // Returns the transaction that wrote the version in `slot`, or -1 for an initial state.
   int32_t writer(int32_t slot) const {
     return slot < static_cast<int32_t>(versions_.writer.size()) ? versions_.writer[slot] : -1;
   }
@@ -161,6 +167,8 @@ class ExecutionSearch {
     }
   }
 
+  // Replays the reads of `t`, and adds a choice for each read that did not see the current version.
+  // `current` holds the slot of each key's current version.
   void read(int32_t t, const std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
@@ -180,6 +188,7 @@ class ExecutionSearch {
     if (!removed_.empty()) record_deleted_versions(t, current);
   }
 
+  // Records, for each deletion by `t`, the version that it removes from its snapshot, or -1.
   void record_deleted_versions(int32_t t, const std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       if (steps_.what[step] != Step::write || steps_.value[step] != NIL) continue;
@@ -188,11 +197,12 @@ class ExecutionSearch {
     }
   }
 
-  // Alternative options, with the transactions that each involves.
+  // A set of options of which at least one must hold.
   struct Disjunction {
     std::vector<Option> all;
+    // by option: its transactions, padded with -1
     std::vector<std::array<int32_t, 3>> about;
-    size_t nearest = 0;  // the option closest to the current order
+    size_t nearest = 0;  // the index of the option closest to the current order, to try first
     int32_t min_distance = std::numeric_limits<int32_t>::max();
 
     void add(Option option, std::array<int32_t, 3> transactions, int32_t distance) {
@@ -203,6 +213,7 @@ class ExecutionSearch {
     }
   };
 
+  // Passes a disjunction to the solver.
   void require(Disjunction options) {
     replay_work_ += static_cast<int64_t>(options.all.size());
     involved_.insert(involved_.end(), options.about.begin(), options.about.end());
@@ -227,6 +238,8 @@ class ExecutionSearch {
   bool may_be_noop_delete(int32_t version) const {
     return snapshots_ && writer(version) >= 0 && versions_.is_removal(version);
   }
+  // If `version` is a deletion, adds the options under which it found the key absent, and so wrote
+  // nothing.
   void add_noop_delete_options(Disjunction& options, int32_t version) {
     if (may_be_noop_delete(version))
       add_unseen_write_options(options, writer(version), versions_.step_of(version),
@@ -257,6 +270,8 @@ class ExecutionSearch {
     involved_.push_back({reader, wrote, other});
   }
 
+  // Replays the writes of `t`. Under snapshot isolation, adds a choice for each write that
+  // conflicts with a concurrent transaction.
   void write(int32_t t, std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
@@ -287,6 +302,7 @@ class ExecutionSearch {
     involved_.push_back({t, other, -1});
   }
 
+  // Returns the transactions in the solver's unsatisfiable core, in ascending order.
   std::vector<int32_t> core() const {
     ChoiceSolver::Core found = choices_.core();
     std::vector<int32_t> involved;

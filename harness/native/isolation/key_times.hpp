@@ -6,6 +6,9 @@
 // is read again later must not precede those later readers, so they get a separate junction until
 // the last such read. Two such versions at the same time are already a contradiction, so edges from
 // one of them are enough to show it.
+//
+// Example: T1 writes x=1 and ends. Then T2 reads x=1 and ends, and then T3 reads x=1. T1 precedes
+// both readers through one junction. T2 does not precede T3, because both only read x=1.
 #pragma once
 #include <map>
 
@@ -46,6 +49,7 @@ inline bool keeps_key_times(const Steps& steps, const Versions& versions,
   return true;
 }
 
+// Generates the edges of per-key real-time order. The constructor does all the work.
 template <typename Add>
 class KeyTimes {
  public:
@@ -65,6 +69,7 @@ class KeyTimes {
   }
 
  private:
+  // as a version: the transaction wrote the key
   static constexpr int32_t CHANGED = NOT_EXTERNAL;
 
   // One transaction's access to a key. `version` is the version read, or CHANGED for a write.
@@ -72,6 +77,7 @@ class KeyTimes {
     int32_t key, transaction, version;
   };
 
+  // The last node of a chain of junctions, or -1 if the chain is empty.
   struct Junction {
     int32_t node = -1;
     bool has_successor = false;  // if set, further predecessors need a new junction
@@ -83,6 +89,7 @@ class KeyTimes {
   Add add_;
   std::vector<uint32_t> read_last_;  // by version: the index of its last read-only use
 
+  // Returns one entry for each transaction and each key that it accessed, in transaction order.
   std::vector<Use> all_uses() const {
     std::vector<Use> found;
     std::vector<size_t> last_use(steps_.keys());  // by key: 1 + the index of its last use
@@ -105,6 +112,7 @@ class KeyTimes {
     return found;
   }
 
+  // Returns `uses` sorted by key, with a stable counting sort.
   std::vector<Use> by_key(const std::vector<Use>& uses) const {
     std::vector<uint32_t> next(steps_.keys() + 1);
     for (const Use& use : uses) next[use.key + 1]++;
@@ -114,6 +122,7 @@ class KeyTimes {
     return found;
   }
 
+  // Returns the index of the last use that only read the same version as `use`.
   uint32_t& read_last(const Use& use) {
     return read_last_[use.version == INITIAL ? versions_.writer.size() + use.key : use.version];
   }
@@ -150,6 +159,7 @@ class KeyTimes {
     }
   }
 
+  // Makes `node`, which has ended, a predecessor of the junction.
   void end(int32_t node, Junction& junction) {
     if (junction.node < 0 || junction.has_successor) {
       int32_t next = nodes_++;
@@ -159,6 +169,7 @@ class KeyTimes {
     add_(node, junction.node);
   }
 
+  // Makes `transaction`, which begins, a successor of the junction.
   void begin(int32_t transaction, Junction& junction) {
     if (junction.node < 0) return;
     add_(junction.node, transaction);

@@ -4,6 +4,9 @@
 // In such a pair, T misses a write of U although U must precede T: T read another of U's writes, U
 // missed a write of T, or U ended before T began. One pass over the reads and their neighbours
 // finds most pairs. It is a heuristic, so the caller must verify the pair.
+//
+// Example: U writes x=1 and y=1. T reads x=1, and the initial state of y. The read of x puts U
+// before T, and the read of y missed a write of U, so the pair is (T, U).
 #pragma once
 #include <unordered_map>
 
@@ -11,6 +14,7 @@
 
 namespace harness::transactions {
 
+// A heuristic search for two transactions that form a dependency cycle.
 class Pairs {
  public:
   // `kinds`: the dependencies to consider. `snapshots`: allow two transactions to miss each other's
@@ -30,15 +34,19 @@ class Pairs {
   }
 
  private:
-  static constexpr uint32_t MAX_NEIGHBOURS = 16;  // reads per transaction, or writers per version
-  static constexpr size_t MAX_VERSION_DISTANCE = 64;  // on each side of the version read
+  // These limits bound the work for each read. At most this many other reads of a transaction, or
+  // other writers of a key, are examined.
+  static constexpr uint32_t MAX_NEIGHBOURS = 16;
+  // Writers are examined up to this many versions before and after the version that was read.
+  static constexpr size_t MAX_VERSION_DISTANCE = 64;
 
   const Steps& steps_;
   const Versions& versions_;
   uint8_t kinds_;
   bool snapshots_;
-  // By version, and by key: the first to end among the writers of later versions, or -1. For a
-  // register, "later" means that the writer began later.
+  // By version: of the transactions that wrote later versions, the one that ended first, or -1. By
+  // key: the same for the key's initial state. For a register, a version counts as later if its
+  // writer began later.
   std::vector<int32_t> first_ended_, first_ended_of_key_;
 
   // Calls `visit` with up to `limit` external reads of `t`, until it returns another transaction.
@@ -55,6 +63,8 @@ class Pairs {
     return -1;
   }
 
+  // Returns the first pair {t, other(t, read)} over all external reads, or an empty vector. `other`
+  // returns -1 if a read has no conflicting transaction.
   template <typename Other>
   std::vector<int32_t> first(Other other) const {
     for (int32_t t = 0; t < steps_.size(); t++) {
@@ -78,6 +88,8 @@ class Pairs {
     return steps_.appended[key] && versions_.position[written] > versions_.position[seen];
   }
 
+  // Returns a transaction that forms a cycle of ww, wr and rw edges with `t`, through the step
+  // `read`. Returns -1 if none is found.
   int32_t by_data(int32_t t, uint32_t read) const {
     int32_t source = writer_of(read);
     if (source >= 0 && source != t && sees_or_misses(source, t, false)) return source;
@@ -128,6 +140,8 @@ class Pairs {
            }) >= 0;
   }
 
+  // Returns a transaction that missed an earlier write of its own session, and that writer. Returns
+  // an empty vector if there is no such pair.
   std::vector<int32_t> in_session() const {
     std::unordered_map<int64_t, int32_t> last;  // by session and key: the last writer
     for (int32_t t = 0; t < steps_.size(); t++) {
@@ -151,6 +165,8 @@ class Pairs {
     return {};
   }
 
+  // Returns whichever of two transactions ended first. Either may be -1, and `one` is ignored
+  // unless it took effect.
   int32_t ended_first(int32_t one, int32_t other) const {
     if (one < 0 || !versions_.took_effect[one]) return other;
     return other < 0 || steps_.ended[one] < steps_.ended[other] ? one : other;
@@ -175,6 +191,8 @@ class Pairs {
     }
   }
 
+  // Returns a transaction that `read` contradicts in real time, or -1: either its writer, which
+  // began after `t` ended, or a later writer, which ended before `t` began.
   int32_t in_time(int32_t t, uint32_t read) const {
     int32_t seen = versions_.version[read], key = steps_.key[read], source = writer_of(read);
     if (source >= 0 && steps_.ended[t] < steps_.began[source]) return source;

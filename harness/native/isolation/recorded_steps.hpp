@@ -10,7 +10,9 @@
 
 namespace harness::transactions {
 
-// A `Source` yields the parts of one step, in order:
+// Builds `Steps` one transaction at a time, and throws `Malformed` for an invalid step.
+//
+// The template argument `Source` yields the parts of one step, in order:
 //   std::string_view what();                // empty if it is not a string
 //   Token key();
 //   bool is_list();                         // whether the value is a list
@@ -67,7 +69,8 @@ class RecordedSteps {
   const std::set<int32_t>& whole_;
   TokenIds keys_;
 
-  // Range queries require a nil initial value, since otherwise every possible key would exist.
+  // Adds a range query. That requires nil as the initial value, since otherwise every possible key
+  // would exist.
   template <typename Source>
   void add_select(Source& source, Token group) {
     Select found;
@@ -82,6 +85,7 @@ class RecordedSteps {
       return source.skip();  // the result of the read is unknown
     if (source.is_list() && !whole_.contains(key)) return source.list(steps, key);
     Token seen = source.value();
+    // The initial value is always stored as NIL, so an actual read of nil needs another token.
     if (initial_ != NIL) seen = seen == initial_ ? NIL : seen == NIL ? NOTHING : seen;
     steps.add(Step::read, key, seen);
   }

@@ -5,11 +5,15 @@
 // transaction must be earlier. Of the versions written by its own session only the last matters,
 // because the others precede it. This yields about one constraint per read, without guessing an
 // order (AWDIT, Moldrup & Pavlogiannis 2025).
+//
+// Example: T1 writes x=1 and y=1, and T2 writes x=2. T3 reads y=1, then x=2. The first read makes
+// the write x=1 visible to T3, so T1 must precede T2.
 #pragma once
 #include "isolation/versions.hpp"
 
 namespace harness::transactions {
 
+// Enumerates the pairs of register writers whose order the reads imply.
 class RegisterWriteOrder {
  public:
   // With `atomic`, the visible writes are those of every transaction that the reader reads from,
@@ -28,6 +32,7 @@ class RegisterWriteOrder {
       if (!versions_.took_effect[t]) continue;
       if (atomic_) follow_session(t, visit);
       find_sources(t);
+      // Scan backward, so that `last_read_` holds exactly the reads to which a writer is visible.
       uint32_t step = steps_.first[t + 1];
       for (auto [first, writer] : sources_) {
         for (uint32_t until = atomic_ ? steps_.first[t] : steps_.end_of(first); step > until;)
@@ -49,10 +54,11 @@ class RegisterWriteOrder {
   std::vector<LastRead> last_read_;
   // By key: the last writer, as the sessions are scanned in turn.
   std::vector<int32_t> last_writer_;
-  // (first step that reads from it, writer) for each source of the current transaction, latest step
-  // first.
+  // For each transaction that the current transaction reads from: (the first step that does so, the
+  // writer). Sorted by descending step.
   std::vector<std::pair<uint32_t, int32_t>> sources_;
 
+  // Returns all transactions grouped by session, each session in its own order.
   std::vector<int32_t> by_session() const {
     std::vector<uint32_t> next;
     for (int32_t session : steps_.session) {
@@ -69,6 +75,8 @@ class RegisterWriteOrder {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
+  // Returns whether `step` is an external read: a read of INITIAL or of another transaction's
+  // write.
   bool reads(uint32_t step) const {
     return !writes(step) && versions_.version[step] != NOT_EXTERNAL;
   }
@@ -90,6 +98,8 @@ class RegisterWriteOrder {
     later_read = {t, version};
   }
 
+  // Orders the session's last write of each key that `t` reads before the version that `t` read.
+  // Then records the writes of `t` as the session's latest.
   template <typename Visit>
   void follow_session(int32_t t, Visit visit) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
@@ -103,6 +113,7 @@ class RegisterWriteOrder {
       if (writes(step)) last_writer_[steps_.key[step]] = t;
   }
 
+  // Fills `sources_` with the transactions that `t` reads from.
   void find_sources(int32_t t) {
     sources_.clear();
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)

@@ -9,9 +9,10 @@
 
 namespace harness::transactions {
 
+// A range query and its result.
 struct Select {
   Range keys, values;
-  std::vector<std::pair<Token, Token>> rows;  // key and value
+  std::vector<std::pair<Token, Token>> rows;  // the (key, value) pairs that the query returned
 
   bool rows_match_query() const {
     return std::all_of(rows.begin(), rows.end(), [&](const auto& row) {
@@ -20,6 +21,7 @@ struct Select {
   }
 };
 
+// Collects range queries, and expands them into reads once all written keys are known.
 class Selects {
  public:
   bool empty() const { return selects_.empty(); }
@@ -58,13 +60,15 @@ class Selects {
   }
 
  private:
+  // A range query that has not been expanded yet. `rows` maps key ids to the values returned.
   struct PendingSelect {
     int32_t transaction;
-    size_t at;  // the index of the step that follows it
+    size_t at;  // the index of the step that follows the query
     Token group;
     Range keys, values;
     std::map<int32_t, Token> rows;
   };
+  // A key that some transaction writes, with its dense id in `number`.
   struct Key {
     Token group, token;
     int32_t number;
@@ -75,6 +79,7 @@ class Selects {
   std::vector<Key> written_;
   std::map<std::pair<Token, Token>, Token> missed_;  // by range: its MISSED token
 
+  // Fills `written_` with the written keys, sorted so that a key range is contiguous.
   void sort_written(const Steps& steps, const TokenIds& keys) {
     std::vector<uint8_t> is_written(steps.keys());
     for (size_t i = 0; i < steps.what.size(); i++)
@@ -85,6 +90,8 @@ class Selects {
     std::sort(written_.begin(), written_.end());
   }
 
+  // Adds a read for each returned row, and a read that found nothing for every other written key in
+  // the range.
   void add_reads(Steps& steps, const PendingSelect& select) {
     for (auto [key, value] : select.rows) steps.add(Step::read, key, value);
     Token missed = miss_token(steps, select.values);
@@ -97,6 +104,7 @@ class Selects {
     }
   }
 
+  // Returns the token for a read that found no value within `range`; see MISSED.
   Token miss_token(Steps& steps, const Range& range) {
     auto [at, is_new] = missed_.emplace(std::pair(range.low, range.high),
                                         MISSED + static_cast<Token>(steps.ranges.size()));
