@@ -22,6 +22,7 @@
 
 namespace harness::transactions {
 
+// Schedules transactions greedily into a serial order. The constructor runs the search.
 class SerialScheduler {
  public:
   // - `timed`: whether positions in the history reflect real time.
@@ -56,9 +57,11 @@ class SerialScheduler {
   // predecessors.
   using Priority = std::pair<int64_t, int32_t>;
 
+  // A transaction with more steps resumes its scan where it blocked; see `resume_waiting`.
   static constexpr uint32_t LONG_TRANSACTION_STEPS = 64;
 
-  // How far a long transaction has been scanned without blocking, for each reason to block.
+  // How far the steps of a long transaction have been checked without blocking. There is one cursor
+  // for each reason to block.
   struct Progress {
     uint32_t reads, appends, absences, writes;
     std::unordered_map<int32_t, int32_t> own;  // by slot: how often the transaction reads it
@@ -67,20 +70,28 @@ class SerialScheduler {
   const Steps& steps_;
   const Versions& versions_;
   std::unordered_map<int32_t, Progress> progress_;  // by transaction
-  // A slot is a version id, extended by one id per key for its initial state.
+  // A slot is an array index for a version: its id, or one extra index per key for the initial
+  // state.
   std::vector<int32_t> readers_;         // by slot: the number of reads that have yet to run
   std::vector<int32_t> wake_threshold_;  // by slot: wake waiters at this many pending reads
-  std::vector<int32_t> current_;         // by key
+  std::vector<int32_t> current_;         // by key: the slot of its current version
   std::vector<int32_t> waiting_;         // by slot: the first transaction that waits for it, or -1
+  // By transaction: links to the next waiter for the same slot, and to the session successor.
   std::vector<int32_t> next_waiting_, next_in_session_;
+  // by transaction: its end time or depth; lower runs first
   std::vector<int64_t> priority_;
+  // By transaction: whether it has run, is waiting for a slot, and has been released by its
+  // session.
   std::vector<uint8_t> done_, parked_, released_;
   using Queue = std::priority_queue<Priority, std::vector<Priority>, std::greater<>>;
-  Queue ready_, blocked_;  // blocked: waiting for readers of a version they would replace
+  // `blocked_` holds the transactions that wait until a current version is read or replaced.
+  Queue ready_, blocked_;
   std::vector<int32_t> order_;
+  // the number of transactions that took effect
   size_t expected_ = 0;
   bool timed_, force_blocked_, force_early_, forced_ = false, is_complete_, respects_time_;
 
+  // Runs ready transactions in priority order, until none is ready or can be forced.
   void run() {
     while (true) {
       while (!ready_.empty()) {
@@ -132,6 +143,7 @@ class SerialScheduler {
     return true;
   }
 
+  // Counts the external reads of each version.
   void count_readers() {
     readers_.assign(versions_.writer.size() + steps_.keys(), 0);
     waiting_.assign(readers_.size(), -1);
@@ -162,6 +174,7 @@ class SerialScheduler {
                                                : versions_.order[steps_.key[step]][position - 1];
   }
 
+  // Links the transactions of each session, and makes the first transaction of each session ready.
   void queue_sessions() {
     int32_t count = steps_.size();
     next_waiting_.assign(count, -1);
@@ -195,6 +208,8 @@ class SerialScheduler {
     }
   }
 
+  // Executes `t` if the versions that it read are current, and no other transaction still has to
+  // read a version that `t` replaces. Otherwise parks `t`.
   void attempt(int32_t t) {
     int32_t blocked = -1;
     bool reads = each_read(t, [&](int32_t key, int32_t read) {
@@ -203,6 +218,7 @@ class SerialScheduler {
     });
     if (!reads || !appends_follow(t, blocked)) return wait_for_writer(t, blocked);
     if (int32_t seen = blocking_version(t); seen >= 0) return wait_for_others(t, seen, 0);
+    // The reads of `t` must not block its own writes, so they are discounted for this test.
     count_reads(t, -1);
     bool free = each_write(t, [&](int32_t key, int32_t) {
       if (readers_[current_[key]]) blocked = current_[key];
@@ -252,6 +268,7 @@ class SerialScheduler {
     wake_threshold_[version] = std::max(wake_threshold_[version], own);
   }
 
+  // Adds `change` to the count of pending reads of each version that `t` read.
   void count_reads(int32_t t, int32_t change) {
     each_read(t, [&](int32_t, int32_t read) {
       readers_[read] += change;
@@ -259,11 +276,13 @@ class SerialScheduler {
     });
   }
 
+  // Executes a blocked transaction. The resulting order no longer proves serializability.
   void force(int32_t t) {
     forced_ = true;
     execute(t);
   }
 
+  // Appends `t` to the order, applies its writes, and wakes the transactions that it was blocking.
   void execute(int32_t t) {
     done_[t] = 1;
     order_.push_back(t);
@@ -277,7 +296,8 @@ class SerialScheduler {
     if (steps_.has_ended(t)) release(next_in_session_[t], priority_[t] + 1);
   }
 
-  // Returns a current version of a key in which `t` found nothing, or -1.
+  // Returns a current version that `t` would see although its read of that key found nothing, or
+  // -1.
   int32_t blocking_version(int32_t t) const {
     int32_t found = -1;
     versions_.each_ambiguous_read(t, [&](uint32_t step) {
@@ -286,6 +306,7 @@ class SerialScheduler {
     return found;
   }
 
+  // Returns whether the key's current version contradicts `step`, a read that found nothing.
   bool blocks_empty_read(uint32_t step) const {
     int32_t now = current_[steps_.key[step]];
     bool is_written = now < static_cast<int32_t>(versions_.writer.size());
@@ -334,12 +355,15 @@ class SerialScheduler {
     if (released_[writer]) ready_.push({priority_[t], writer});
   }
 
+  // Adds `t` to the list of transactions that wait for a change to the slot `version`.
   void park(int32_t t, int32_t version) {
     parked_[t] = 1;
     next_waiting_[t] = waiting_[version];
     waiting_[version] = t;
   }
 
+  // Makes all transactions that wait for the slot `version` ready. Always returns true, so that it
+  // can serve as a visitor that continues the iteration.
   bool wake(int32_t version) {
     for (int32_t t = std::exchange(waiting_[version], -1); t >= 0;) {
       parked_[t] = 0;
@@ -349,6 +373,8 @@ class SerialScheduler {
     return true;
   }
 
+  // Returns whether the order respects real time: no transaction follows one that began after it
+  // ended.
   bool ends_in_order() const {
     int64_t earliest = FOREVER;  // the earliest end among the later transactions
     for (size_t i = order_.size(); i-- > 0;) {

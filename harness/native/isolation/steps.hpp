@@ -17,11 +17,15 @@
 
 namespace harness::transactions {
 
+// Stands for a value. Two tokens are equal exactly when their values are.
 using Token = int64_t;
 constexpr Token NIL = std::numeric_limits<Token>::min();  // the value of a key before it is written
 constexpr Token NOTHING = NIL + 1;  // a read of nil, when keys start with another value
 constexpr Token EMPTY = NIL + 2;    // an empty list, which may also stand for nil
-constexpr Token MISSED = NIL + 16;  // MISSED + i: nil, or a value outside `Steps::ranges[i]`
+// The token MISSED + i stands for a key that a range query did not return: the key was nil, or its
+// value was outside `Steps::ranges[i]`.
+constexpr Token MISSED = NIL + 16;
+// the end time of a transaction of unknown outcome
 constexpr int64_t FOREVER = std::numeric_limits<int64_t>::max();
 
 // An inclusive range of numbers, where a NIL bound means unbounded. The tokens of numbers are even,
@@ -34,6 +38,7 @@ struct Range {
     return is_number(low) && is_number(high);
   }
   bool is_open() const { return low == NIL && high == NIL; }
+  // Returns whether a value is in the range. An unbounded range contains every value except nil.
   bool has(Token token) const {
     if (token == NIL || is_open()) return token != NIL;
     bool is_number = token % 2 == 0 && token > EMPTY;
@@ -43,17 +48,19 @@ struct Range {
 };
 
 enum class Outcome : uint8_t { committed, unknown, aborted };
-enum class Step : uint8_t { read, write, append, list };  // list: a read of a list
+// The type of a micro-operation. `list` is a read that returned a list.
+enum class Step : uint8_t { read, write, append, list };
 
 // Thrown if the history cannot be checked, for example because a value is written twice.
-// `transactions` are the ones at fault.
+// `transactions` lists the transactions at fault.
 struct Malformed : std::runtime_error {
   std::vector<int32_t> transactions;
   explicit Malformed(std::vector<int32_t> involved)
       : std::runtime_error("a malformed transaction"), transactions(std::move(involved)) {}
 };
 
-// Assigns dense ids to (group, token) pairs, in order of first appearance.
+// Assigns dense ids to keys or sessions, in order of first appearance. Each is identified by its
+// token, within a group that serves as a namespace.
 class TokenIds {
  public:
   // Calls `visit(group, token, id)` for each pair.
@@ -64,8 +71,9 @@ class TokenIds {
     for (const Pair& entry : pairs_) visit(entry.group, entry.token, entry.number);
   }
 
+  // Returns the id of a (group, token) pair, and assigns the next id to a new pair.
   int32_t of(Token group, Token token) {
-    // The common case needs no hashing.
+    // The common case, a small token without a group, is an array lookup.
     if (group == 0 && token >= 0 && token < DIRECT_TOKEN_LIMIT) {
       if (token >= static_cast<Token>(small_.size()))
         small_.resize(std::max<size_t>(token + 1, 2 * small_.size()), -1);
@@ -91,6 +99,7 @@ class TokenIds {
   int32_t count_ = 0;
   std::vector<int32_t> small_;  // by token of group 0: its id
   std::vector<Pair> pairs_;     // all other pairs
+  // A hash table with linear probing, of indexes in `pairs_`.
   std::vector<int32_t> slots_ = std::vector<int32_t>(64, -1);
 
   size_t find_slot(Token group, Token token) const {
@@ -114,32 +123,37 @@ struct Contents {
   int32_t reader = -1;
 };
 
+// The transactions of a history and their steps, as parallel arrays.
+//
 // For a step that reads a list, `value` is the length of a prefix of `longest`, or ~i for
 // `irregular[i]`. An irregular read is stored in full. It either diverges from the longest read, or
 // lacks the reader's own appends.
 struct Steps {
-  // by transaction, in the order of their invocations
+  // Columns indexed by transaction, in order of invocation.
   std::vector<int32_t> session;
   std::vector<int64_t> began, ended;  // positions in the history; FOREVER if unknown
   std::vector<Outcome> outcome;
-  std::vector<uint32_t> first{0};  // the index of its first step, plus an end sentinel
-  // by step
+  // the index of the transaction's first step, plus an end sentinel
+  std::vector<uint32_t> first{0};
+  // Columns indexed by step.
   std::vector<Step> what;
   std::vector<int32_t> key;
   std::vector<int64_t> value;
-  // by step, only if there are range queries: the first step of the same statement
+  // By step: the first step of the same statement. A range query is one statement that expands into
+  // many reads. Empty if there are no range queries.
   std::vector<uint32_t> statement;
-  // by key
-  std::vector<Contents> longest;
-  std::vector<uint8_t> appended;  // whether it is a list
+  // Columns indexed by key.
+  std::vector<Contents> longest;  // the longest list that was read from the key
+  std::vector<uint8_t> appended;  // whether the key is a list rather than a register
 
   std::vector<Range> ranges;  // the value ranges of range queries; see MISSED
 
+  // list reads that are not a prefix of the longest read
   std::vector<Contents> irregular;
   std::vector<uint8_t> lacks_own;  // by irregular read: whether it lacks the reader's own appends
 
   int32_t size() const { return static_cast<int32_t>(session.size()); }
-  // The bounds [begin, end) of the statement that `step` belongs to.
+  // `begin_of` and `end_of` return the bounds [begin, end) of the statement that contains `step`.
   uint32_t begin_of(uint32_t step) const { return statement.empty() ? step : statement[step]; }
   uint32_t end_of(uint32_t step) const {
     uint32_t end = step + 1;
@@ -162,6 +176,7 @@ struct Steps {
 
   // Returns whether a read found no value, either at all or within the range that it queried.
   bool is_missing(uint32_t step) const { return value[step] == NIL || is_outside(step); }
+  // Returns whether `step` stands for a key that a range query did not return.
   bool is_outside(uint32_t step) const {
     return what[step] == Step::read && value[step] >= MISSED &&
            value[step] < MISSED + static_cast<Token>(ranges.size());
@@ -180,6 +195,7 @@ struct Steps {
     own_.clear();
   }
 
+  // Adds a register read, a write or an append to the current transaction.
   void add(Step kind, int32_t key_id, Token token) {
     ensure_key(key_id);
     if (kind == Step::append) {
@@ -193,14 +209,16 @@ struct Steps {
     value.push_back(token);
   }
 
+  // Adds a read of the list `seen`, which must end with the current transaction's own appends.
   void add_list(int32_t key_id, std::span<const Token> seen) {
-    size_t own = own_appends(key_id).count, at = seen.size();  // the list must end with these
+    size_t own = own_appends(key_id).count, at = seen.size();
     bool ends_with_own = own <= seen.size() &&
                          each_own(key_id, [&](Token appended_) { return seen[--at] == appended_; });
     add_contents(key_id, ends_with_own ? seen.first(seen.size() - own) : seen, !ends_with_own);
   }
 
-  // The current transaction's appends to one key. `last` is an index in `own_`.
+  // The number of the current transaction's appends to one key, and the index of the last one in
+  // `own_`.
   struct Own {
     size_t count = 0;
     int32_t last = -1;
@@ -272,12 +290,14 @@ struct Steps {
   }
 
  private:
+  // An append of the current transaction, as a node in a linked list per key.
   struct Appended {
     Token token;
     int32_t before;  // the transaction's previous append to the same key, or -1
   };
+  // The appends to one key by the last transaction that appended to it.
   struct LastOwn {
-    int32_t transaction = 0;  // size() at the time of the append
+    int32_t transaction = 0;  // 1 + the transaction's index, so that 0 means none
     Own own;
   };
   std::vector<Appended> own_;      // the appends of the current transaction

@@ -1,10 +1,16 @@
 // Maintains a topological order while edges are added, and removed in reverse order (Pearce & Kelly
 // 2007). An edge that points backward moves only nodes between its endpoints.
+//
+// Example: the order is A, B, C, D, and the only edge is A -> B. Adding D -> A points backward. The
+// forward search from A finds {A, B}, and the backward search from D finds {D}. These nodes are
+// rearranged within the positions that they occupy, which gives the order D, A, C, B.
 #pragma once
 #include "isolation/digraph.hpp"
 
 namespace harness {
 
+// A topological order of a fixed graph plus a stack of added edges. It rejects edges that would
+// close a cycle.
 class TopologicalOrder {
  public:
   // `order` must be a topological order for the edges of `graph` that match `kinds`. Those edges
@@ -24,16 +30,18 @@ class TopologicalOrder {
 
   const std::vector<int32_t>& order() const { return order_; }
   int32_t position(int32_t node) const { return position_[node]; }
+  // the number of added edges
   size_t added() const { return added_.size(); }
   int64_t work() const { return work_; }  // nodes visited so far
 
-  // A node on a path, and the cause of the edge that leaves it, or -1 for a permanent edge.
+  // A node on a path, and the `cause` that was passed to `add` for the edge that leaves the node.
+  // The cause is -1 for a permanent edge.
   struct PathStep {
     int32_t node, cause;
   };
 
   // Adds an edge and returns an empty vector. If the edge would close a cycle, it is not added, and
-  // the rest of the cycle is returned.
+  // the rest of the cycle is returned. `cause` is the caller's label for the edge.
   std::vector<PathStep> add(int32_t from, int32_t to, int32_t cause) {
     if (from == to) return {{from, cause}};
     if (position_[from] > position_[to]) {
@@ -61,6 +69,7 @@ class TopologicalOrder {
   }
 
  private:
+  // The other endpoint of an added edge, and the caller's label for the edge.
   struct AddedEdge {
     int32_t node, cause;
   };
@@ -81,7 +90,8 @@ class TopologicalOrder {
     return found;
   }
 
-  // Collects the nodes reachable from `start` up to position `until`. Returns whether `end` is one.
+  // Collects in `found` the nodes reachable from `start`, up to position `until`. Returns whether
+  // `end` is among them, and stops early if so.
   bool reach(int32_t start, int32_t end, int32_t until, std::vector<int32_t>& found) {
     parent_[start] = start;
     found.push_back(start);
@@ -103,6 +113,7 @@ class TopologicalOrder {
     return false;
   }
 
+  // Collects in `found` the nodes from which `start` is reachable, down to position `from`.
   void reach_back(int32_t start, int32_t from, std::vector<int32_t>& found) {
     parent_[start] = start;
     found.push_back(start);
@@ -135,6 +146,8 @@ class TopologicalOrder {
     }
   }
 
+  // Returns the path from `start` to `end` that `reach` found, in reverse order, and resets the
+  // search marks of the nodes in `seen`.
   std::vector<PathStep> path(int32_t start, int32_t end, const std::vector<int32_t>& seen) {
     std::vector<PathStep> found{{end, -1}};
     for (int32_t node = end; node != start; node = parent_[node])
@@ -143,6 +156,7 @@ class TopologicalOrder {
     return found;
   }
 
+  // Returns the cause of the edge between two nodes, or -1 if the edge is permanent.
   int32_t cause(int32_t from, int32_t to) const {
     bool is_fixed = false;
     graph_.each(from,

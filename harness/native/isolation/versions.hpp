@@ -18,10 +18,14 @@ namespace harness::transactions {
 
 constexpr int32_t INITIAL = -1;        // the version before all writes
 constexpr int32_t NEVER_WRITTEN = -2;  // a version that was never written
-constexpr int32_t NOT_EXTERNAL = -3;   // the step says nothing about other transactions
-constexpr int32_t SEVERAL = -4;        // one of several versions; see `ambiguous_reads`
+// As a step's version: the step reveals nothing about the writes of other transactions.
+constexpr int32_t NOT_EXTERNAL = -3;
+constexpr int32_t SEVERAL = -4;  // one of several versions; see `ambiguous_reads`
+// As a version's position in its list: no read includes the version.
 constexpr int32_t UNSEEN = std::numeric_limits<int32_t>::max();
 
+// Anomalies that are detected without searching for a cycle. The order must match `ANOMALIES` in
+// bindings.cpp.
 enum class Anomaly : uint8_t {
   thin_air,
   duplicate_elements,
@@ -36,19 +40,22 @@ enum class Anomaly : uint8_t {
   count
 };
 
+// The versions of all keys, and the version that each step wrote or read. Every write or append
+// creates one version. The constructor computes everything, and records anomalies on the way.
 class Versions {
  public:
-  // by step: the version that it wrote or read from another transaction, or NOT_EXTERNAL
+  // By step: the version that it wrote, or read from another transaction, or else NOT_EXTERNAL.
   std::vector<int32_t> version;
-  // by key: the id of its first version; the versions of a key are contiguous
+  // By key: the id of its first version, plus an end sentinel. The versions of a key are
+  // contiguous.
   std::vector<uint32_t> first;
-  // by version
-  std::vector<int32_t> writer;    // the transaction
-  std::vector<uint8_t> last;      // whether it is its writer's final write to the key
+  // Columns indexed by version.
+  std::vector<int32_t> writer;    // the transaction that wrote the version
+  std::vector<uint8_t> last;      // whether the version is its writer's final write to the key
   std::vector<int32_t> position;  // its index in `order`, or UNSEEN if no read includes it
-  // by key: the versions of the longest list read, including aborted and never-written elements
+  // By key: the versions of the longest list read, including aborted and never-written elements.
   std::vector<std::vector<int32_t>> order;
-  // by transaction: whether it committed, or has an unknown outcome and its writes were observed
+  // By transaction: whether it committed, or has an unknown outcome and its writes were observed.
   std::vector<uint8_t> took_effect;
   // The steps that may have read one of several versions, in ascending order. Their `version` is
   // NOT_EXTERNAL.
@@ -78,8 +85,8 @@ class Versions {
     wrote_ = std::vector<int64_t>();
   }
 
-  // Returns the first transaction that read version `of` (or INITIAL) and then wrote the key, or
-  // -1.
+  // Returns the first transaction that read the version `of` (which may be INITIAL) and also wrote
+  // the key. Returns -1 if there is none.
   int32_t overwriter(int32_t key, int32_t of) const {
     return of == INITIAL ? first_overwriter_[key] : overwriter_[of];
   }
@@ -100,7 +107,8 @@ class Versions {
       if (!writes(step) && version[step] != NOT_EXTERNAL) visit(step);
   }
 
-  // Like `each_read`, for writes and appends.
+  // Calls `visit` with each step of `t` that writes or appends. Does nothing if `t` did not take
+  // effect.
   template <typename Visit>
   void each_write(int32_t t, Visit visit) const {
     if (!took_effect[t]) return;
@@ -141,6 +149,7 @@ class Versions {
       if (values.contains(steps_.value[write_step_[each]])) visit(writer[each]);
   }
 
+  // Returns the writer of each version of `key`, in ascending order.
   std::span<const int32_t> writers(int32_t key) const {
     return {writer.data() + first[key], first[key + 1] - first[key]};
   }
@@ -154,8 +163,8 @@ class Versions {
   }
 
  private:
-  // Indexes in a list: the first element that is duplicated or was never written, and the first
-  // element from an aborted transaction.
+  // The index of the first invalid element of a list (duplicated or never written), and of its
+  // first element from an aborted transaction. UNSEEN if there is no such element.
   struct BadElements {
     int32_t invalid = UNSEEN, aborted = UNSEEN;
   };
@@ -164,6 +173,7 @@ class Versions {
   std::vector<uint32_t> by_key_, first_by_key_;  // step ids sorted by key; the start of each key
   std::vector<int32_t> transaction_;             // by step
   std::vector<BadElements> bad_elements_;        // by key, for its list in `order`
+  // The results of `overwriter`: by version, and by key for the initial state.
   std::vector<int32_t> overwriter_, first_overwriter_;
   // The range of values that one key has held, and its versions of unknown outcome.
   struct KeySummary {
@@ -174,16 +184,18 @@ class Versions {
   std::optional<KeySummary> summary_;  // for the current key; computed on demand
   std::vector<int32_t> slots_;         // a hash table of the current key's versions, by value
   std::vector<uint32_t> write_step_;   // by version
-  // By key: the step that read it, and the last step that wrote it.
+  // By key, while checking a transaction: the step that read the key, and the last step that wrote
+  // it.
   std::vector<int64_t> read_, wrote_;
 
+  // Records the transactions involved in an anomaly, unless that kind of anomaly was already found.
   void report(Anomaly anomaly, std::vector<int32_t> transactions) {
     auto& known = anomalies[static_cast<size_t>(anomaly)];
     if (known.empty()) known = std::move(transactions);
   }
 
-  // Reserves the upper bound, because a growing column is copied repeatedly, while untouched pages
-  // cost no memory.
+  // Reserves the maximum capacity for each column. A growing column would be copied repeatedly,
+  // whereas untouched pages cost no memory.
   void reserve() {
     size_t capacity = steps_.what.size();
     for (auto* column : {&writer, &position}) column->reserve(capacity);
@@ -216,6 +228,7 @@ class Versions {
 
   // --- the values of one key
 
+  // Returns the index in `slots_` that holds the version with `value`, or the free index for it.
   size_t slot(Token value) const {
     size_t mask = slots_.size() - 1, at = mix(static_cast<uint64_t>(value)) & mask;
     while (slots_[at] >= 0 && steps_.value[write_step_[slots_[at]]] != value) at = (at + 1) & mask;
@@ -230,6 +243,7 @@ class Versions {
     return found;
   }
 
+  // Creates the versions of one key, and resolves the key's reads to them.
   void resolve(int32_t key) {
     auto key_steps = steps_of(key);
     size_t count = std::count_if(key_steps.begin(), key_steps.end(),
@@ -251,6 +265,7 @@ class Versions {
       if (steps_.what[step] == Step::list && steps_.value[step] < 0) check_irregular(key, step);
   }
 
+  // Creates the version for a write or an append. Throws if a list is written as a register.
   void add_write(int32_t key, uint32_t step) {
     int32_t t = transaction_[step];
     if (steps_.appended[key] && steps_.what[step] == Step::write)
@@ -265,6 +280,7 @@ class Versions {
     version[step] = new_version;
   }
 
+  // Enters a version into the hash table by its value. Throws if the value is written twice.
   void index(int32_t t, Token value, int32_t new_version) {
     bool aborted = steps_.outcome[t] == Outcome::aborted;
     size_t at = slot(value);
@@ -308,12 +324,15 @@ class Versions {
     return SEVERAL;
   }
 
+  // Returns the first transaction that appended to `key`, for an error report.
   int32_t appender(int32_t key) const {
     for (uint32_t step : steps_of(key))
       if (steps_.what[step] == Step::append) return transaction_[step];
     return 0;
   }
 
+  // Returns the version that a read of a single value saw: an id, INITIAL, NEVER_WRITTEN or
+  // SEVERAL.
   int32_t read_register(int32_t key, uint32_t step) {
     Token value = steps_.value[step];
     bool none = value == NIL || value == NOTHING;
@@ -351,6 +370,8 @@ class Versions {
     return std::min(bad.invalid, bad.aborted) >= length;
   }
 
+  // Records the position of each append in the longest list. Reports a transaction whose own
+  // appends appear in the wrong order.
   void position_appends(int32_t key) {
     for (size_t i = order[key].size(); i-- > 0;)
       if (order[key][i] != NEVER_WRITTEN) position[order[key][i]] = static_cast<int32_t>(i);
@@ -381,6 +402,8 @@ class Versions {
 
   // --- checks within one transaction
 
+  // Checks the reads of a committed transaction against each other and against its own writes, and
+  // sets the final `version` of each read.
   void check(int32_t t) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t key = steps_.key[step];
@@ -429,12 +452,16 @@ class Versions {
     return one < 0 && two < 0 && steps_.irregular[~one].elements == steps_.irregular[~two].elements;
   }
 
+  // Returns a value by which reads of one key can be compared: the length of a list (negative if it
+  // is irregular), or the token of a register's value.
   int64_t length_or_value(int64_t step) const {
     bool is_empty = steps_.what[step] == Step::read && steps_.appended[steps_.key[step]];
     if (steps_.is_outside(static_cast<uint32_t>(step))) return NIL;
     return is_empty ? 0 : steps_.value[step];
   }
 
+  // Returns the version of the last element that a list read saw, INITIAL for an empty list, or
+  // NOT_EXTERNAL if the read is anomalous.
   int32_t read_list(int32_t t, int32_t key, uint32_t step) {
     int64_t length = length_or_value(step);
     if (length < 0) return NOT_EXTERNAL;  // reported by `check_irregular`

@@ -31,8 +31,10 @@
 
 namespace harness::transactions {
 
+// The levels that `VisibilityChecker` checks. The order must match `AXIOMS` in bindings.cpp.
 enum class Level : uint8_t { monotonic_atomic_view, session_read_committed, read_atomic, causal };
 
+// Checks an isolation level by adding the write order that it implies, and searching for a cycle.
 class VisibilityChecker {
  public:
   VisibilityChecker(const Steps& steps, const Versions& versions)
@@ -60,10 +62,13 @@ class VisibilityChecker {
 
  private:
   static constexpr uint8_t SEEN = 128;  // edge kind: an append is part of a list that was read
+  // CAUSES: the edge kinds that define causal order. ALL: every edge kind in this graph.
   static constexpr uint8_t CAUSES = WR | SESSION | SEEN, ALL = CAUSES | WW | IMPLIED;
 
-  static constexpr uint32_t SCAN_LIMIT = 16;  // steps, versions or sessions
+  // Above this many steps, versions or sessions, the check switches to a method that scales better.
+  static constexpr uint32_t SCAN_LIMIT = 16;
 
+  // An implied edge between two writers, and the transaction whose read implies it.
   struct Implied {
     int32_t from, to, reader;
   };
@@ -81,7 +86,8 @@ class VisibilityChecker {
   std::vector<uint32_t> end_;             // by key: the end of its versions in `sorted_`
   std::vector<int32_t> direct_conflict_;  // (reader, writer) of a violation that needs no cycle
   std::optional<CausalSessions> sessions_;
-  std::unordered_map<int32_t, std::vector<int32_t>> by_session_;  // by key, see `by_session`
+  // caches the results of `by_session`
+  std::unordered_map<int32_t, std::vector<int32_t>> by_session_;
 
   uint8_t causes() const { return CAUSES & respected_; }
 
@@ -115,6 +121,7 @@ class VisibilityChecker {
       });
   }
 
+  // Checks a level below causal consistency, on a history in which no list element was read.
   std::vector<int32_t> check_registers(Level level) {
     RegisterWriteOrder write_order(steps_, versions_, level == Level::read_atomic);
     write_order.each([&](int32_t from, int32_t to, int32_t reader) {
@@ -125,13 +132,14 @@ class VisibilityChecker {
     if (!direct_conflict_.empty())
       return with_path(graph, direct_conflict_[1], direct_conflict_[0]);
     if (static_cast<int32_t>(graph.sorted(respected_).size()) == nodes_) return {};
+    // The readers behind the edges are needed only for a counterexample, so they are collected now.
     write_order.each(
         [&](int32_t from, int32_t to, int32_t reader) { implied_.push_back({from, to, reader}); });
     return cycle(graph);
   }
 
-  // The cost of vector clocks grows with the number of sessions, so with many sessions a guessed
-  // order is tried first.
+  // Checks causal consistency. The cost of vector clocks grows with the number of sessions, so with
+  // many sessions a guessed order is tried first.
   std::vector<int32_t> causal() {
     Digraph graph(nodes_, edges_);
     bool many_sessions = sessions_->count > static_cast<int32_t>(SCAN_LIMIT);
@@ -149,6 +157,8 @@ class VisibilityChecker {
     return cycle(graph);
   }
 
+  // Checks a level lazily: guesses an order and adds the implied edges that it violates, until
+  // there is a cycle or the order violates none.
   std::vector<int32_t> saturate(Level level) {
     while (true) {
       Digraph graph(nodes_, edges_);
@@ -243,6 +253,8 @@ class VisibilityChecker {
     return {end, versions.end()};
   }
 
+  // Returns a counterexample for a cyclic graph: the transactions on a short cycle and, for each
+  // implied edge on it, the reader and the path that made the write visible to that reader.
   std::vector<int32_t> cycle(const Digraph& graph) {
     ShortCycle search(graph, steps_.size());
     std::vector<int32_t> nodes = search.find(respected_), found;
@@ -263,6 +275,8 @@ class VisibilityChecker {
     return found;
   }
 
+  // Returns a counterexample for a direct conflict: the reader `to`, and the causal path that leads
+  // to it from the writer `from`.
   std::vector<int32_t> with_path(const Digraph& graph, int32_t from, int32_t to) {
     int64_t work = 0;
     std::vector<int32_t> found{to};
@@ -289,6 +303,8 @@ class VisibilityChecker {
 
   // --- what is visible
 
+  // Adds an implied edge for each version that is visible to a read under `level`, and that the
+  // guessed order places between the version read and the reader.
   void add_visible_versions(Level level) {
     bool atomic = level == Level::read_atomic;
     for (int32_t t = 0; t < steps_.size(); t++) {

@@ -7,10 +7,12 @@
 
 namespace harness {
 
-// Which value is removed next: FIFO, LIFO, minimum.
+// Which value a container removes next: the oldest (queue), the newest (stack) or the smallest
+// (priority queue). The values must match harness/models/base.py.
 enum Discipline : int32_t { FIRST, LAST, LEAST };
 
-// Replaces the values of one key by their ranks. Returns the number of distinct values.
+// Replaces the values of one key by their ranks, and returns the number of distinct values.
+// `present` is a scratch buffer.
 inline int32_t rank_values(std::span<ContainerOp> ops, std::vector<int32_t>& present) {
   present.clear();
   for (const ContainerOp& op : ops)

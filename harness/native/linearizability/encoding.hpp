@@ -1,5 +1,8 @@
-// Encodes columns of recorded values as input for the search: either as distinct operations, or,
-// for registers, directly as the states that each operation requires and installs.
+// Encodes columns of recorded values as input for the search.
+//
+// For registers, each row is encoded directly as the states that it requires and installs. For
+// other models, rows that differ only in time and key count as one distinct operation, so the model
+// is consulted once for all of them.
 #pragma once
 #include <optional>
 
@@ -7,12 +10,15 @@
 
 namespace harness {
 
-// By row: the function `f`, and the shape and up to three interned parts of the operation's value.
+// The recorded function and value of each operation, as columns. `f` is the id of the function. A
+// value that is a flat list of two or three elements has that length as its `shape`, and the ids of
+// its elements in `a`, `b` and `c`. Any other value has shape 0, and its id in `a`.
 struct Values {
   std::span<const int32_t> f, shape, a, b, c;
   std::span<const int64_t> ret;  // INT64_MAX for an unknown outcome
 };
 
+// The grouping of rows into distinct operations.
 struct DistinctOps {
   std::vector<int32_t> distinct_op, first_row;  // the id of each row; the first row with each id
 };
@@ -49,10 +55,12 @@ inline DistinctOps distinct(const Values& v) {
   return found;
 }
 
+// The state that each row requires and installs, encoded as in `Op`.
 struct Transitions {
   std::vector<int32_t> requires_, installs;  // by row
 };
 
+// What a function does to a register. The values must match harness/models/base.py.
 enum Role : int32_t { READ, WRITE, CAS };
 
 // Encodes register operations, whose states are the values themselves. Returns nullopt if a value
@@ -73,6 +81,7 @@ inline std::optional<Transitions> registers(const Values& v, std::span<const int
     int32_t& requires_ = transitions.requires_[i];
     int32_t& installs = transitions.installs[i];
     if (role == READ) {
+      // a read of unknown outcome returned nothing to check
       requires_ = known ? v.a[i] : ANY;
       installs = KEEP;
     } else if (role == WRITE) {
@@ -82,6 +91,7 @@ inline std::optional<Transitions> registers(const Values& v, std::span<const int
       requires_ = v.a[i];
       installs = v.b[i];
     } else {
+      // The compare-and-set saw another value and wrote nothing, so it counts as a read.
       requires_ = v.c[i] == differed ? all_but(v.a[i]) : v.c[i];
       installs = KEEP;
     }
