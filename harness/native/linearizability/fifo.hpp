@@ -7,13 +7,26 @@
 // The enqueue and the dequeue of a value bound each other's linearization point. A value that was
 // never dequeued is treated as dequeued after the end of the history. Comparing pairs of values is
 // enough to check the order, because enqueues and dequeues both form interval orders.
+//
+// Example:
+//
+//   enqueue a   |--|
+//   enqueue b         |--|
+//   dequeue b               |--|
+//   dequeue a                     |--|
+//
+// The enqueue of a returns before the enqueue of b is called, but the dequeue of a is called after
+// the dequeue of b returns. The four operations are reported as "out of order".
 #pragma once
 #include "linearizability/insertions.hpp"
 
 namespace harness {
 
+// Checks the linearizability of a FIFO queue with unique values.
 class Fifo {
  public:
+  // Checks the operations of one queue, whose value ids are below `values`.
+  //
   // The verdict is undecided in two cases:
   // - "not unique": a value is enqueued twice.
   // - "removals of unknown outcome": such dequeues might explain an apparent violation. They can
@@ -27,13 +40,16 @@ class Fifo {
     if (in_order() && empty_results_legal()) {
       verdict_.valid = 1;
     } else if (insertions_.has_unknown_removals) {
+      // A dequeue of unknown outcome may have taken any value that was never returned, so check
+      // again without those values.
       for (Lifetime& v : insertions_.lifetimes)
         if (v.remove < 0) v.insert = -1;
       if (in_order() && empty_results_legal()) {
         verdict_ = {};
         verdict_.how = "removals of unknown outcome";
       } else {
-        // Keep those dequeues in the counterexample, as they might explain a subset of it.
+        // The counterexample includes the dequeues of unknown outcome. Without them, a subset of it
+        // might look invalid although they explain it.
         for (int32_t i = 0; i < static_cast<int32_t>(ops.size()); i++)
           if (ops[i].kind == REMOVE && ops[i].ret == NEVER) verdict_.order.push_back(i);
         std::sort(verdict_.order.begin(), verdict_.order.end());
@@ -47,6 +63,7 @@ class Fifo {
   Verdict verdict_;
   Insertions insertions_;
 
+  // Records a violation with the counterexample `core`, and returns false.
   bool refute(const char* how, std::vector<int32_t> core, int32_t stuck) {
     Insertions::refute(verdict_, how, std::move(core), stuck);
     return false;
@@ -77,6 +94,7 @@ class Fifo {
   // Checks that each dequeue that found the queue empty spans an instant at which no value is
   // certainly in the queue.
   bool empty_results_legal() {
+    // An interval during which a value is certainly in the queue.
     struct Span {
       int32_t from, to;
       const Lifetime* value;
@@ -103,7 +121,8 @@ class Fifo {
       if (after == covered.begin()) continue;
       const auto& [span, first] = *std::prev(after);
       if (span.from >= op.call || span.to <= op.ret) continue;
-      std::vector<int32_t> core{i};  // plus a chain of overlapping values that covers the dequeue
+      // The counterexample is the dequeue, plus a chain of overlapping values that covers it.
+      std::vector<int32_t> core{i};
       int32_t until = op.call;
       for (size_t k = first; until < op.ret;) {
         const Span* farthest = nullptr;

@@ -7,6 +7,7 @@
 
 namespace harness {
 
+// One item for each selected row of a history, stored contiguously by key and in row order.
 template <typename Item>
 class Grouped {
  public:
@@ -22,6 +23,7 @@ class Grouped {
       : begin(keys + 1, 0) {
     auto parts = static_cast<size_t>(
         std::clamp<int64_t>(static_cast<int64_t>(n / ROWS_PER_THREAD), 1, threads));
+    // By thread and key: first the number of rows, then the index at which the next row goes.
     std::vector<std::vector<int32_t>> next(parts, std::vector<int32_t>(keys, 0));
     auto for_each_row = [&](size_t part, auto action) {
       for (size_t i = n * part / parts; i < n * (part + 1) / parts; i++)
@@ -53,6 +55,7 @@ class Grouped {
   std::unique_ptr<int32_t[]> rows_;
   std::unique_ptr<Item[]> items_;
 
+  // Calls `action(part)` for each part in its own thread, and waits for all of them.
   template <typename Act>
   static void in_parts(size_t parts, Act action) {
     ThreadGroup others;

@@ -5,8 +5,10 @@
 
 namespace harness {
 
+// What an operation does to a container. The values must match harness/models/base.py.
 enum Kind : int32_t { INSERT, REMOVE };
 
+// An operation on a queue, stack or priority queue. `call` and `ret` are ranks, as in `Op`.
 struct ContainerOp {
   int32_t call, ret, kind, value;  // value: an id from 0, or -1 if the container was empty
 };
@@ -19,10 +21,12 @@ struct Lifetime {
   int32_t out_call = NEVER, out_ret = NEVER;
 };
 
+// Computes the `Lifetime` of each value, and detects the violations that all containers share: a
+// value is removed twice, removed without having been inserted, or removed before its insertion.
 class Insertions {
  public:
-  // Returns false if `verdict` is already final: either a violation, or undecided because a value
-  // is inserted twice.
+  // Fills `lifetimes` for the value ids below `values`. Returns false if that already settles
+  // `verdict`: either as a violation, or as undecided because a value is inserted twice.
   bool match(std::span<const ContainerOp> ops, int32_t values, Verdict& verdict) {
     ops_ = ops;
     verdict_ = &verdict;
@@ -35,6 +39,8 @@ class Insertions {
   std::vector<Lifetime> lifetimes;
   bool has_unknown_removals = false;  // whether any removal has an unknown outcome
 
+  // Marks `verdict` as invalid, with the operations in `core` as the counterexample. Entries of -1
+  // and duplicates are removed.
   static void refute(Verdict& verdict, const char* how, std::vector<int32_t> core, int32_t stuck) {
     std::erase_if(core, [](int32_t i) { return i < 0; });
     std::sort(core.begin(), core.end());
@@ -54,6 +60,7 @@ class Insertions {
     return false;
   }
 
+  // Finds the insertion and the removal of each value. Returns false if either is not unique.
   bool pair_operations() {
     auto n = static_cast<int32_t>(ops_.size());
     for (int32_t i = 0; i < n; i++) {
@@ -79,11 +86,14 @@ class Insertions {
     return true;
   }
 
+  // Bounds the linearization points of each value's operations, using that the insertion precedes
+  // the removal. Returns false on a violation.
   bool tighten_bounds() {
     for (Lifetime& v : lifetimes) {
       if (v.remove >= 0 && v.insert < 0) return refute("never inserted", {v.remove}, v.remove);
       if (v.insert < 0) continue;
       const ContainerOp& in = ops_[v.insert];
+      // An insertion of unknown outcome whose value was never removed is assumed to have failed.
       if (in.ret == NEVER && v.remove < 0) {
         v.insert = -1;
         continue;
@@ -102,10 +112,10 @@ class Insertions {
   }
 };
 
-// Replaces times by dense ranks from 0, and returns the number of events.
+// Replaces the times of `ops` by dense ranks from 0, and returns the number of calls and returns.
 //
-// Slot r is the gap between events r and r + 1, so an operation can take effect in the slots [call,
-// ret).
+// Slot r is the gap between the events with ranks r and r + 1. An operation can take effect in any
+// slot from `call` to `ret - 1`.
 inline int32_t make_dense(std::vector<ContainerOp>& ops) {
   struct Event {
     int32_t rank;

@@ -1,9 +1,13 @@
 // Checks the linearizability of a history one key at a time, which is sound because linearizability
 // is a local property.
 //
-// Each key goes to the zone algorithm first, and to the search if that cannot decide it. Searches
-// run in rounds with a growing budget, so that one hard key does not hide an easy violation in
-// another. The verdicts do not depend on the number of threads.
+// Each key goes to the zone algorithm (zones.hpp) first, and to the search (search.hpp) if that
+// cannot decide it. Searches run in rounds with a growing budget, so that one hard key does not
+// hide an easy violation in another. The verdicts do not depend on the number of threads.
+//
+// Example: key A needs a billion configurations, and key B is refuted after 100,000. Round 1 gives
+// each key 20,000, and suspends both searches. Round 2 gives each 160,000 more, and refutes B. The
+// check ends there, with A undecided.
 #pragma once
 #include <atomic>
 #include <condition_variable>
@@ -28,13 +32,17 @@ struct Columns {
   int32_t states;                                // the number of states; 0 is the initial state
 };
 
+// The settings of a `KeyChecker`.
 struct Options {
+  // the configurations for all keys together, and the memory limit
   Budget budget;
-  // Whether to try the zone algorithm, and whether a valid verdict includes a linearization.
+  // `zones`: whether to try the zone algorithm. `orders`: whether a valid verdict includes a
+  // linearization.
   bool zones, orders;
   int threads;
 };
 
+// Checks the linearizability of all keys of a history, in parallel where possible.
 class KeyChecker {
  public:
   KeyChecker(const Columns& columns, ModelCallbacks* callbacks, const Options& options)
@@ -46,6 +54,7 @@ class KeyChecker {
   // Returns a verdict per key. `poll` runs only on the calling thread, and may throw to interrupt
   // the check.
   std::vector<Verdict> check(const Poll& poll) {
+    // A key that is never started, because the check was stopped first, reports a timeout.
     Verdict not_started;
     not_started.how = "time";
     verdicts_.assign(keys_, not_started);
@@ -89,13 +98,14 @@ class KeyChecker {
                            MAX_ROUND_CONFIGURATIONS = 1ll << 50;
   static constexpr size_t MIN_PARALLEL_OPS = 20'000;  // fewer operations do not justify threads
 
-  struct KeySearch {  // a search together with the data that it references
+  struct KeySearch {  // The search of one key, together with the data that the search references.
     Partition partition;
     StateMap states;
     Plan plan;
     std::unique_ptr<AnySearch> search;
     int64_t suspended_bytes = 0;  // its memory use when it was suspended
   };
+  // The state of one thread, which is reused from key to key to avoid allocations.
   struct Worker {
     Zones zones;
     std::unique_ptr<KeySearch> spare;
@@ -108,9 +118,12 @@ class KeyChecker {
   bool plain_ = false;  // no operation requires OPAQUE or all_but()
   Grouped<Op> grouped_;
   std::vector<Verdict> verdicts_;
+  // by key: its suspended search, or null
   std::vector<std::unique_ptr<KeySearch>> searches_;
   std::atomic<int64_t> suspended_bytes_ = 0;  // total of the suspended `searches_`
 
+  // `size` returns the number of operations of key `k`, and `row` the input row of its operation
+  // `i`.
   int32_t size(int32_t k) const { return grouped_.begin[k + 1] - grouped_.begin[k]; }
   int32_t row(int32_t k, int32_t i) const { return grouped_.row[grouped_.begin[k] + i]; }
 
@@ -168,6 +181,7 @@ class KeyChecker {
       p.all_buts = p.all_buts || is_all_but(op.req);
       if (single_key) continue;
       if (is_all_but(op.req)) {
+        // -3 - req is the inverse of all_but()
         op.req = all_but(states.of(-3 - op.req));
       } else if (op.req >= 0) {
         op.req = states.of(op.req);
@@ -183,7 +197,8 @@ class KeyChecker {
                                            options_.orders);
   }
 
-  // Picks the narrowest bit set that has a bit for each concurrent operation.
+  // Creates a search with the narrowest window that has a bit for each concurrent operation.
+  // Returns null if there are too many.
   std::unique_ptr<AnySearch> make_search(KeySearch& d) const {
     if (d.plan.slots <= 64) return make_sized_search<1>(d);
     if (d.plan.slots <= 128) return make_sized_search<2>(d);
@@ -192,6 +207,7 @@ class KeyChecker {
     return nullptr;
   }
 
+  // Checks key `k` from scratch: by the zone algorithm if possible, and otherwise by a new search.
   Verdict start(int32_t k, Worker& worker, Budget budget, const Poll& poll) {
     if (!worker.spare) worker.spare = std::make_unique<KeySearch>();
     KeySearch& d = *worker.spare;
@@ -250,6 +266,8 @@ class KeyChecker {
     }
   }
 
+  // Starts or resumes the check of key `k`, and stores its verdict. `first` is true in the first
+  // round.
   void decide(int32_t k, Worker& worker, Budget budget, bool first, const Poll& poll) {
     Verdict v;
     if (auto d = std::move(searches_[k])) {
@@ -272,6 +290,7 @@ class KeyChecker {
   // scheduling.
   void run_round(const std::vector<int32_t>& undecided, Budget budget, bool first,
                  const Poll& poll) {
+    // Model callbacks may call Python or update shared tables, so they run on a single thread.
     auto threads = callbacks_ ? 1 : std::min<size_t>(options_.threads, undecided.size());
     if (threads <= 1 || operations() < MIN_PARALLEL_OPS) {
       Worker worker;
@@ -282,6 +301,7 @@ class KeyChecker {
       return;
     }
     auto before = verdicts_;
+    // Indexes in `undecided`: the next key to take, and the first key known to be invalid.
     std::atomic<size_t> next = 0, refuted = undecided.size();
     std::atomic<bool> stop = false;
     std::mutex mutex;
@@ -313,6 +333,7 @@ class KeyChecker {
     ThreadGroup pool;
     for (size_t i = 0; i < threads; i++) pool.start(work);
     std::unique_lock lock(mutex);
+    // This thread only polls, because `poll` must run on the calling thread.
     while (running > 0) {
       done.wait_for(lock, std::chrono::milliseconds(50));
       lock.unlock();

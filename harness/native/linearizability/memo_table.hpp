@@ -7,6 +7,7 @@
 
 namespace harness {
 
+// Caches the results of a function of two non-negative 32-bit integers.
 template <typename T>
 class MemoTable {
  public:
@@ -35,6 +36,7 @@ class MemoTable {
   std::vector<Slot> table_;
   size_t size_ = 0;
 
+  // Returns the index that holds `key`, or the free index at which it belongs.
   size_t find(uint64_t key) const {
     size_t at = mix(key) & (table_.size() - 1);
     while (table_[at].key != key && table_[at].key != FREE) at = (at + 1) & (table_.size() - 1);

@@ -10,17 +10,23 @@
 
 namespace harness {
 
+// A set of failed configurations, keyed by window, frontier and state (see search.hpp).
+//
 // A configuration also counts how many operations of unknown outcome it has used from each class
 // (see `Plan`). Using more of them only removes options, so a configuration that has used at least
 // as many of every class as a nogood is also a nogood.
 template <int WORDS>
 class Nogoods {
  public:
+  // the window: one bit per concurrent operation
   using Mask = std::array<uint64_t, WORDS>;
+  // by class: the operations of unknown outcome used
   using Counts = std::vector<uint32_t>;
 
   explicit Nogoods(size_t classes) : classes_(classes) {}
 
+  // Returns whether a configuration is known to fail. Adds the number of compared entries to
+  // `scanned`.
   bool has(const Mask& mask, int32_t frontier, int32_t state, const Counts& used,
            int64_t& scanned) const {
     if (size_ == 0) return false;
@@ -34,6 +40,7 @@ class Nogoods {
     return false;
   }
 
+  // Records that a configuration fails, and removes the nogoods that it subsumes.
   void add(const Mask& mask, int32_t frontier, int32_t state, const Counts& used) {
     if (2 * size_ >= table_.size()) grow();
     Entry& e = table_[find(mask, frontier, state)];
@@ -71,7 +78,7 @@ class Nogoods {
                                 (counts_.capacity() + next_.capacity()) * 4);
   }
 
-  // Empties the table and keeps its memory for the next search.
+  // Empties the table. A small table keeps its memory for the next search.
   void clear(size_t classes) {
     classes_ = classes;
     if (size_ > 0) table_.assign(table_.size() > 4096 ? 0 : table_.size(), Entry{});
@@ -82,6 +89,7 @@ class Nogoods {
   }
 
  private:
+  // A hash table entry, which is free if `frontier` is -1. `first` heads its linked list of counts.
   struct Entry {
     Mask mask{};
     int32_t frontier = -1, state = 0, first = -1;
@@ -90,6 +98,7 @@ class Nogoods {
   std::vector<Entry> table_;
   std::vector<int32_t> next_;     // by node: the next node in its key's list of counts
   std::vector<uint32_t> counts_;  // by node: one count per class
+  // the head of the list of reusable nodes
   int32_t free_ = -1;
 
   const uint32_t* counts(int32_t node) const { return &counts_[node * classes_]; }
@@ -100,6 +109,7 @@ class Nogoods {
     return true;
   }
 
+  // Returns the index of the matching entry, or of the free entry at which it belongs.
   size_t find(const Mask& mask, int32_t frontier, int32_t state) const {
     uint64_t x = mix(static_cast<uint64_t>(frontier) << 32 ^ static_cast<uint32_t>(state));
     for (uint64_t word : mask) x = mix(x ^ word);

@@ -1,4 +1,4 @@
-// Tables that the search precomputes for one partition.
+// Tables that the linearizability search precomputes for the operations of one key.
 #pragma once
 #include <queue>
 
@@ -6,15 +6,18 @@
 
 namespace harness {
 
+// The operations of one key in the orders that the search needs, with their slots and classes.
+//
 // Each completed operation gets a slot: its bit in the search's window. Slots are an interval
 // colouring, so there are only as many as the peak number of concurrent operations.
 //
 // Operations with the same (req, ins) are the same distinct operation. Those of unknown outcome
 // form a class, whose members differ only in call time.
 struct Plan {
-  std::vector<int32_t> by_return, by_call;  // completed operations
+  std::vector<int32_t> by_return, by_call;  // the completed operations, in each order
   std::vector<int32_t> called;  // by index in `by_return`: the number of calls before that return
   std::vector<int32_t> slot, distinct_op;  // by operation
+  // by class: its operations, in call order
   std::vector<std::vector<int32_t>> classes;
   std::vector<int32_t> distinct_op_of_class;
   int32_t slots = 0, distinct_ops = 0;
@@ -24,6 +27,7 @@ struct Plan {
                                     slot.size() + distinct_op.size() + table_.size());
   }
 
+  // Recomputes all tables for the operations in `partition`.
   void make(const Partition& partition) {
     std::span<const Op> ops = partition.ops;
     auto n = static_cast<int32_t>(ops.size());
@@ -53,6 +57,8 @@ struct Plan {
       while (calls < by_call.size() && ops[by_call[calls]].call < ops[by_return[j]].ret) calls++;
       called[j] = static_cast<int32_t>(calls);
     }
+    // Colour the intervals greedily: each call takes the lowest free slot, and each return frees
+    // one.
     slot.resize(n);
     slots = 0;
     std::priority_queue<int32_t, std::vector<int32_t>, std::greater<>> free;
@@ -71,8 +77,10 @@ struct Plan {
   }
 
  private:
+  // the hash table of `number_distinct_ops`
   std::vector<int32_t> table_;
 
+  // Fills `distinct_op`, so that operations with the same (req, ins) have the same id.
   void number_distinct_ops(std::span<const Op> ops) {
     size_t size = 16;
     while (size < 2 * ops.size()) size *= 2;

@@ -4,14 +4,26 @@
 // higher-priority value is certainly in the queue. The removal is linearized at the earliest such
 // instant, and the insertion as late as possible. That minimizes the value's time in the queue,
 // which is optimal for all lower-priority values, so the greedy choice is exact.
+//
+// Example, where the smaller value has the higher priority:
+//
+//   insert 1   |--|
+//   insert 2         |--|
+//   remove 2               |--|
+//   remove 1                     |--|
+//
+// Value 1 is certainly in the queue from the return of its insertion to the call of its removal.
+// That covers the whole removal of 2, so the history is not linearizable.
 #pragma once
 #include "linearizability/insertions.hpp"
 
 namespace harness {
 
+// Checks the linearizability of a priority queue with unique values.
 class PriorityQueue {
  public:
-  // `values` is the number of distinct values, and value 0 has the highest priority.
+  // Checks the operations of one queue. `values` is the number of distinct values, and value 0 has
+  // the highest priority.
   //
   // The verdict is undecided with "not unique" if a value is inserted twice, and with "removals of
   // unknown outcome" if such removals might explain an apparent violation.
@@ -35,6 +47,7 @@ class PriorityQueue {
                          "a better value was inside");
       }
       removed_at_[value] = removed_at;
+      // Mark the slots in which this value is in the queue as covered.
       for (int32_t s = next_free_slot(v.in_ret); s < removed_at; s = next_free_slot(s))
         next_[s] = s + 1;
     }
@@ -54,6 +67,7 @@ class PriorityQueue {
   std::vector<int32_t> next_;  // union-find: the next slot that no higher-priority value covers
   std::vector<int32_t> removed_at_;  // by value: the slot in which it is removed
 
+  // Returns the first slot from `slot` on that no value processed so far covers.
   int32_t next_free_slot(int32_t slot) {
     slot = std::min(slot, static_cast<int32_t>(next_.size()) - 1);
     int32_t root = slot;
@@ -62,8 +76,9 @@ class PriorityQueue {
     return root;
   }
 
-  // Builds the counterexample: the higher-priority values that were in the queue, and the values
-  // that in turn delayed their removal.
+  // Returns the verdict for the removal `stuck`, which has no free slot in [from, to). The
+  // counterexample holds the higher-priority values that were in the queue, and the values that in
+  // turn delayed their removal.
   Verdict refuted(Verdict& verdict, int32_t value, int32_t stuck, int32_t from, int32_t to,
                   const char* how) {
     if (insertions_.has_unknown_removals) {

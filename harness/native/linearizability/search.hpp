@@ -50,18 +50,20 @@
 
 namespace harness {
 
-// Callbacks into the model, for opaque operations. They use global state ids.
+// Callbacks into the model, for opaque operations, whose effect only the model knows. They use
+// global state ids.
 struct ModelCallbacks {
-  // The next state, or -1 if the operation is illegal.
+  // Returns the next state, or -1 if the operation is illegal in `state`.
   std::function<int32_t(int32_t state, int32_t distinct_op)> step;
-  // Whether opaque steps can lead from `state` to `later`; optional.
+  // Optional. Returns whether opaque operations can lead from `state` to `later`.
   std::function<bool(int32_t state, int32_t later)> reaches;
-  bool recurs = true;  // whether a state can recur
+  bool recurs = true;  // whether the model can return to an earlier state
 };
 
 // Thrown by `step` when the model cannot intern any more states.
 struct OutOfStates {};
 
+// Limits on a search: the configurations that it may visit, and the memory that it may use.
 struct Budget {
   int64_t configurations, bytes;
 };
@@ -69,7 +71,7 @@ struct Budget {
 // Called periodically. Returns the reason to stop the search, or nullptr to continue.
 using Poll = std::function<const char*()>;
 
-// A `Search` of any window size.
+// The interface of `Search`, independent of the window size.
 class AnySearch {
  public:
   virtual ~AnySearch() = default;
@@ -78,7 +80,8 @@ class AnySearch {
   virtual int64_t bytes() const = 0;
 };
 
-// WORDS is the size of the window in 64-bit words.
+// A resumable depth-first search for a linearization of one key. WORDS is the size of the window in
+// 64-bit words.
 template <int WORDS>
 class Search final : public AnySearch {
  public:
@@ -125,6 +128,7 @@ class Search final : public AnySearch {
   }
 
  private:
+  // The main loop. The recursion is an explicit stack of frames, so that it can be suspended.
   Verdict search(Budget budget, const Poll& poll) {
     verdict_ = {};
     int64_t until = configurations_ + budget.configurations;
@@ -157,14 +161,20 @@ class Search final : public AnySearch {
   }
 
   using Mask = typename Nogoods<WORDS>::Mask;
-  struct TrailEntry {  // a step, and the configuration before it
+  // A linearized operation, and the configuration before it, for `undo`. `cls` is its class (-1 for
+  // a completed operation), and `reads` is the result of `linearize_reads` after it.
+  struct TrailEntry {
     Mask mask;
     int32_t state, frontier, op, cls, reads;
   };
+  // A configuration on the current path, with the range of its candidates.
   struct Frame {
-    int32_t begin, end, next;  // in `candidates_`; `begin` is EVICTED if they must be recomputed
-    bool complete;             // whether the candidates of unknown outcome have been added
+    // `begin` and `end` index `candidates_`, and `next` counts the candidates already tried.
+    // `begin` is EVICTED if the candidates must be recomputed.
+    int32_t begin, end, next;
+    bool complete;  // whether the candidates of unknown outcome have been added
   };
+  // An operation that may be linearized next.
   struct Candidate {
     // The operation, the state after it, and its class (-1 for a completed operation).
     int32_t op, to, cls;
@@ -184,25 +194,30 @@ class Search final : public AnySearch {
   static constexpr int64_t INITIAL_RESTART_INTERVAL = 8192;  // in configurations
   int64_t restart_interval_ = INITIAL_RESTART_INTERVAL, restart_at_ = INITIAL_RESTART_INTERVAL;
   int32_t restarts_ = 0;  // also selects the order of candidates
+  // `completed_` counts the completed operations, `deepest_` is the furthest frontier so far, and
+  // `called_` counts the operations in `Plan::by_call` that have entered the window.
   int32_t completed_, frontier_ = 0, state_ = 0, deepest_ = 0, called_ = 0;
-  Mask mask_{}, open_{}, reads_{};  // by slot: linearized; called but not returned; read-only
-  // By slot: its operation; by operation: the slot's previous one.
+  // Bit sets by slot: linearized (the window); called but not behind the frontier; read-only.
+  Mask mask_{}, open_{}, reads_{};
+  // By slot: the operation that occupies it. By operation: the previous occupant of its slot.
   std::vector<int32_t> op_in_slot_, previous_in_slot_;
-  // By state, counts of the operations that are not yet linearized: completed ones that require the
-  // state, ones of unknown outcome that require it, and all that install it.
+  // Counts by state of the operations that are not yet linearized: completed operations that
+  // require the state, operations of unknown outcome that require it, and all that install it.
   std::vector<int32_t> required_by_completed_, required_by_unknown_, installers_;
   typename Nogoods<WORDS>::Counts used_;  // by class: the number of operations linearized
   std::vector<TrailEntry> trail_;
   std::vector<Frame> frames_;
   std::vector<Candidate> candidates_;
   std::vector<int32_t> candidate_of_;  // by distinct operation: its index in `candidates_`
+  // the cached results of `ModelCallbacks::step`
   MemoTable<int32_t> steps_;
+  // the cached results of `ModelCallbacks::reaches`
   MemoTable<bool> reached_;
   // Non-opaque operations that install a state, in call order.
   std::vector<int32_t> explicit_writes_;
   // By state: the `explicit_writes_` from which it is reachable.
   std::unordered_map<int32_t, std::vector<int32_t>> writes_reaching_;
-  int32_t needed_ = -1;  // see next_needed()
+  int32_t needed_ = -1;  // the state that an upcoming read requires, or -1; see next_needed()
 
   static bool test(const Mask& mask, int32_t slot) { return mask[slot >> 6] >> (slot & 63) & 1; }
   static void set(Mask& mask, int32_t slot) { mask[slot >> 6] |= 1ull << (slot & 63); }
@@ -216,6 +231,7 @@ class Search final : public AnySearch {
     return verdict_;
   }
 
+  // Returns the undecided verdict, with `what` as the exhausted resource.
   Verdict give_up(const char* what) {
     verdict_.stuck = plan_.by_return[std::min(deepest_, completed_ - 1)];
     return result(-1, what);
@@ -244,8 +260,10 @@ class Search final : public AnySearch {
     collect_ = nullptr;
     return result(1, "search");
   }
+  // if set, `linearize_reads` appends to it
   std::vector<int32_t>* collect_ = nullptr;
 
+  // Extends the per-state counts, because the model's callbacks may create new states.
   void grow_state_counts() {
     auto states = static_cast<size_t>(states_.size());
     if (states <= required_by_completed_.size()) return;
@@ -254,6 +272,7 @@ class Search final : public AnySearch {
     installers_.resize(states, 0);
   }
 
+  // Adds `by` to the counts of the states that `op` requires and installs.
   void count(const Op& op, int32_t by) {
     if (op.req >= 0)
       (op.ret == NEVER ? required_by_unknown_ : required_by_completed_)[op.req] += by;
@@ -270,6 +289,7 @@ class Search final : public AnySearch {
     return -1;
   }
 
+  // Returns the state after applying `op` in `state`, or -1 if `op` is illegal there.
   int32_t step(int32_t state, const Op& op) {
     if (op.req != OPAQUE) return !op.legal(state) ? -1 : op.ins == KEEP ? state : op.ins;
     return steps_.get(state, op.ins, [this](int32_t from, int32_t distinct_op) {
@@ -282,6 +302,7 @@ class Search final : public AnySearch {
 
   // --- the window
 
+  // Gives a slot to each operation that is called before the return at index `frontier`.
   void open_up_to(int32_t frontier) {
     for (; called_ < plan_.called[frontier]; called_++) {
       int32_t i = plan_.by_call[called_], s = plan_.slot[i];
@@ -303,6 +324,7 @@ class Search final : public AnySearch {
     return true;
   }
 
+  // Undoes `step_forward`, except for `mask_`, which the caller restores.
   void step_back() {
     int32_t called = plan_.called[frontier_ - 1];
     if (frontier_ < completed_)
@@ -342,6 +364,8 @@ class Search final : public AnySearch {
     return taken;
   }
 
+  // Linearizes operation `i`, which leads to the state `to`, and then all reads that become legal.
+  // `cls` is its class, or -1 for a completed operation.
   void linearize(int32_t i, int32_t cls, int32_t to) {
     trail_.push_back({mask_, state_, frontier_, i, cls, 0});
     count(ops_[i], -1);
@@ -354,6 +378,7 @@ class Search final : public AnySearch {
     trail_.back().reads = linearize_reads();
   }
 
+  // Reverts the last `linearize`.
   void undo() {
     const TrailEntry& t = trail_.back();
     required_by_completed_[state_] += t.reads;
@@ -381,7 +406,7 @@ class Search final : public AnySearch {
       undo();
       return false;
     }
-    configurations_ += 1 + (scanned_ >> 6);  // scanned nogoods count as work
+    configurations_ += 1 + (scanned_ >> 6);  // 64 scanned nogoods count as one configuration
     scanned_ &= 63;
     if (candidates_.size() > MAX_STORED_CANDIDATES) evict_candidates();
     auto begin = static_cast<int32_t>(candidates_.size());
@@ -409,14 +434,16 @@ class Search final : public AnySearch {
   // Linearizes the next candidate of the current configuration. Returns false if none is left.
   bool next_candidate() {
     Frame& f = frames_.back();
-    if (f.begin == EVICTED) {  // the order may differ, but those already tried are nogoods
+    // The recomputed order may differ, but the candidates already tried now lead to nogoods.
+    if (f.begin == EVICTED) {
       f.next = 0;
       f.begin = static_cast<int32_t>(candidates_.size());
       find_candidates(f.begin);
       f.end = static_cast<int32_t>(candidates_.size());
       f.complete = false;
     }
-    if (f.begin + f.next == f.end && !f.complete) {  // deferred: they are many, and rarely needed
+    // Candidates of unknown outcome are added last, because they are many and rarely needed.
+    if (f.begin + f.next == f.end && !f.complete) {
       add_unknown_candidates();
       f.end = static_cast<int32_t>(candidates_.size());
       f.complete = true;
@@ -449,6 +476,7 @@ class Search final : public AnySearch {
     restarts_++;
   }
 
+  // Frees the candidates of all frames to bound memory. A frame recomputes them when it is resumed.
   void evict_candidates() {
     for (Frame& f : frames_) f.begin = EVICTED;
     candidates_.clear();
@@ -479,6 +507,7 @@ class Search final : public AnySearch {
     });
   }
 
+  // Returns whether the completed operation `i` is linearized beyond the frontier.
   bool linearized(int32_t i) const {
     return op_in_slot_[plan_.slot[i]] == i && test(mask_, plan_.slot[i]);
   }
@@ -512,6 +541,7 @@ class Search final : public AnySearch {
     return false;
   }
 
+  // Returns whether opaque operations can lead from `state` to `later`.
   bool reaches(int32_t state, int32_t later) {
     if (state == later) return true;
     return reached_.get(state, later, [this](int32_t from, int32_t to) {
@@ -521,6 +551,8 @@ class Search final : public AnySearch {
 
   bool makes_needed_unreachable(int32_t to) { return needed_ >= 0 && !reaches(to, needed_); }
 
+  // Appends the completed operations that may be linearized next to `candidates_`, from index
+  // `begin` on, in the order in which to try them.
   void find_candidates(int32_t begin) {
     if (callbacks_ && callbacks_->reaches) needed_ = next_needed();
     int32_t due = plan_.by_return[frontier_];
@@ -528,6 +560,7 @@ class Search final : public AnySearch {
       for (uint64_t bits = open_[w] & ~mask_[w] & ~reads_[w]; bits; bits &= bits - 1) {
         int32_t i = op_in_slot_[w * 64 + std::countr_zero(bits)];
         const Op& op = ops_[i];
+        // Of several identical operations, only the one that returns first is a candidate.
         int32_t& candidate = candidate_of_[plan_.distinct_op[i]];
         if (candidate >= begin && candidate < static_cast<int32_t>(candidates_.size()) &&
             plan_.distinct_op[candidates_[candidate].op] == plan_.distinct_op[i]) {
@@ -557,6 +590,7 @@ class Search final : public AnySearch {
               [&](const Candidate& a, const Candidate& b) { return rank(a) < rank(b); });
   }
 
+  // Appends the operations of unknown outcome that may be linearized next: at most one per class.
   void add_unknown_candidates() {
     if (callbacks_ && callbacks_->reaches) needed_ = next_needed();
     int32_t deadline = ops_[plan_.by_return[frontier_]].ret;

@@ -9,12 +9,23 @@
 //
 // A value whose push and pop overlap can be pushed and popped at the same instant, so it is
 // ignored.
+//
+// Example:
+//
+//   push a   |--|
+//   push b         |--|
+//   pop b                |--|
+//   pop a                      |--|
+//
+// No value is certainly on the stack during the push and the pop of a, so a can be at the bottom
+// and is eliminated. Then the same holds for b, so the history is linearizable. With the two pops
+// swapped, a would cover the push of b and b the pop of a, so neither could be eliminated.
 #pragma once
 #include "linearizability/insertions.hpp"
 
 namespace harness {
 
-// A segment tree that counts the intervals covering each slot, and yields the uncovered slots.
+// A segment tree that counts the intervals covering each time slot, and yields the uncovered slots.
 class CoverageTree {
  public:
   explicit CoverageTree(int32_t slots) {
@@ -24,6 +35,7 @@ class CoverageTree {
     add(slots, leaves_, TAKEN);
   }
 
+  // Adds `by` to the count of each slot in [from, to).
   void add(int32_t from, int32_t to, int32_t by) { add(1, 0, leaves_, from, to, by); }
 
   // Returns an uncovered slot that has not been returned before, or -1.
@@ -44,9 +56,10 @@ class CoverageTree {
   }
 
  private:
+  // a count that marks a slot as returned or as padding
   static constexpr int32_t TAKEN = 1 << 30;
   int32_t leaves_ = 1;
-  // By node: the minimum in its range; the amount added to the whole range.
+  // By node: the minimum count in its range, and the amount added to the whole range.
   std::vector<int32_t> min_, added_;
 
   void add(int32_t node, int32_t left, int32_t right, int32_t from, int32_t to, int32_t by) {
@@ -63,7 +76,8 @@ class CoverageTree {
   }
 };
 
-// A set of operations from which those in flight during a given slot can be removed.
+// A set of operations, from which those in flight during a given time slot can be taken. It is a
+// segment tree over their return times.
 class InFlightOps {
  public:
   // `ops`: (call, return) pairs, sorted by call.
@@ -93,8 +107,11 @@ class InFlightOps {
   std::vector<int32_t> latest_;  // by node: the latest return
 };
 
+// Checks the linearizability of a stack with unique values.
 class Stack {
  public:
+  // Checks the operations of one stack, whose value ids are below `values`.
+  //
   // The verdict is undecided with "not unique" if a value is pushed twice, and with "removals of
   // unknown outcome" if such removals might explain an apparent violation.
   Verdict check(std::span<const ContainerOp> ops, int32_t values) {
@@ -105,7 +122,7 @@ class Stack {
     if (!insertions_.match(ops_, values, verdict)) return verdict;
     CoverageTree cover(slots + 1);  // the extra slot is for pops after the end
     std::vector<Operation> waiting;
-    // By value: its operations that still need an uncovered slot.
+    // By value: the number of its operations that still need an uncovered slot.
     std::vector<char> left(values, 0);
     for (int32_t value = 0; value < values; value++) {
       Lifetime& v = insertions_.lifetimes[value];
@@ -126,7 +143,9 @@ class Stack {
     for (const Operation& o : waiting) intervals.push_back(o.interval);
     InFlightOps open(intervals);
     std::vector<int32_t> bottom;  // values to eliminate
-    bool first = true;            // an empty pop needs a slot that is uncovered from the start
+    // A pop that found the stack empty needs a slot that is uncovered before any value is
+    // eliminated.
+    bool first = true;
     do {
       for (int32_t value : bottom)
         cover.add(insertions_.lifetimes[value].in_ret, insertions_.lifetimes[value].out_call, -1);
@@ -147,6 +166,7 @@ class Stack {
   }
 
  private:
+  // A push or pop that still needs a time slot at which no other value is certainly on the stack.
   struct Operation {
     std::pair<int32_t, int32_t> interval;
     int32_t value;  // or -1 - i if operation i is a pop that found the stack empty
@@ -158,8 +178,11 @@ class Stack {
     return ops_[i].kind == REMOVE && ops_[i].value < 0 && ops_[i].ret != NEVER;
   }
 
+  // Marks an empty pop as legal, so that `is_empty_pop` no longer matches it.
   void mark_explained(int32_t i) { ops_[i].kind = -1; }
 
+  // Sets the verdict. The history is invalid if a value could not be eliminated (`left` is not 0),
+  // or if an empty pop remains unexplained.
   void conclude(Verdict& verdict, const std::vector<char>& left) const {
     std::vector<int32_t> core;
     for (size_t value = 0; value < left.size(); value++) {

@@ -8,9 +8,11 @@
 
 namespace harness {
 
-// Strings that are not a prefix of any required string collapse into one state, because no
-// operation can observe them or anything appended to them.
+// The model of a string that operations read, overwrite and append to. Strings that are not a
+// prefix of any required string collapse into one state, because no operation can observe them or
+// anything appended to them.
 //
+// The constructor takes:
 // - `states`: the string of each state id.
 // - `required`: the state that each distinct operation requires.
 // - `suffixes`: the string that each opaque operation appends.
@@ -43,9 +45,10 @@ class StringAppendModel {
  private:
   std::deque<std::string> states_;  // a deque, because `ids_` points into its elements
   std::unordered_map<std::string_view, int32_t> ids_;
-  std::vector<std::string_view> required_;  // sorted
+  std::vector<std::string_view> required_;  // the strings that operations require, sorted
   std::vector<std::string> suffixes_;
   std::string text_;  // a scratch buffer, reused to avoid allocations
+  // the state for all unobservable strings, or -1 if none occurred yet
   int32_t unobservable_ = -1;
 
   bool is_prefix_of_required(const std::string& text) const {
@@ -53,6 +56,7 @@ class StringAppendModel {
     return at != required_.end() && at->starts_with(text);
   }
 
+  // Returns the state after appending the suffix of `distinct_op` to `state`.
   int32_t append(int32_t state, int32_t distinct_op) {
     if (state == unobservable_) return unobservable_;
     text_.assign(states_[state]);

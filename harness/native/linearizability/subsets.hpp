@@ -6,6 +6,7 @@
 
 namespace harness {
 
+// Checks subsets of one key's operations, and shares the model's results between the checks.
 class Subsets {
  public:
   // `columns` holds one key, and is copied. `callbacks` may be null; otherwise the model must
@@ -49,7 +50,7 @@ class Subsets {
   std::vector<int32_t> distinct_op_, requires_, installs_;
   int32_t states_;
   bool has_callbacks_;
-  ModelCallbacks memoized_;  // the model's results, which most subsets need again
+  ModelCallbacks memoized_;  // the model's callbacks, cached because most subsets repeat calls
   MemoTable<int32_t> steps_;
   MemoTable<bool> reached_;
 

@@ -7,6 +7,7 @@
 
 namespace harness {
 
+// A group of threads that its destructor joins.
 class ThreadGroup {
  public:
   ThreadGroup() = default;
