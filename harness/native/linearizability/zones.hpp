@@ -12,13 +12,25 @@
 // A block's zone is the interval between f and s. It is a forward zone if f < s, and a backward
 // zone otherwise. A 2-cycle is either two overlapping forward zones, or a backward zone inside a
 // forward zone.
+//
+// Example:
+//
+//   write 1   |--|                   block 1: f is the return of the write, s the call of the read
+//   write 2         |--|             block 2: s is the call of the write, f its return
+//   read 1                |--|
+//
+// The backward zone of block 2 lies inside the forward zone of block 1. So each block must precede
+// the other, and the history is not linearizable.
 #pragma once
 #include "history.hpp"
 
 namespace harness {
 
+// Checks the linearizability of a register with unique values, by the zone algorithm.
 class Zones {
  public:
+  // Checks the operations of one key, whose state ids are below `states`.
+  //
   // The verdict is undecided with "not unique" if a state is installed twice or an operation is
   // opaque. Operations that require all_but() are ignored, so with them only an invalid verdict is
   // conclusive.
@@ -34,11 +46,14 @@ class Zones {
   }
 
  private:
+  // In place of an operation index: no operation, and the writer of the initial state.
   static constexpr int32_t NONE = -1, INIT = -2;
+  // The operations that install, replace and read one value of the register.
   struct State {
     int32_t writer, next;             // the operation that installs it; the compare-and-set from it
     int32_t first_return, last_call;  // over the reads of this state
   };
+  // A block's first return `f`, its last call `s`, and the state with which it begins.
   struct Zone {
     int32_t f, s, root;
   };
@@ -48,6 +63,7 @@ class Zones {
   std::vector<State> states_;
   std::vector<char> active_;  // by operation: whether it took effect; empty if all did
   std::vector<Zone> forward_, backward_;
+  // the work list of `activate`
   std::vector<int32_t> pending_;
 
   int32_t size() const { return static_cast<int32_t>(ops_.size()); }
@@ -59,8 +75,9 @@ class Zones {
     return verdict_;
   }
 
-  // Records a violation. The counterexample also gets the writer of every state that it observes.
-  // Without those writers it would be invalid for a different reason than the history is.
+  // Records a violation, and returns false. The counterexample `core` is extended by the writer of
+  // every state that it observes. Without those writers it would be invalid for a different reason
+  // than the history is.
   bool refute(const char* how, std::vector<int32_t> core, int32_t stuck) {
     std::vector<char> in(ops_.size(), 0);
     std::vector<int32_t> closed;
@@ -80,6 +97,7 @@ class Zones {
     return false;
   }
 
+  // Finds the operation that installs each state. Returns false if a state is installed twice.
   bool find_writers(int32_t states) {
     states_.assign(states, {NONE, NONE, NEVER, -1});
     states_[0].writer = INIT;
@@ -97,7 +115,7 @@ class Zones {
   }
 
   // Marks the operations that took effect. An operation of unknown outcome is assumed to have done
-  // so only if its state was observed.
+  // so only if its state was observed. Returns false if an observed state was never installed.
   bool activate() {
     if (active_.empty()) return true;
     pending_.clear();
@@ -119,6 +137,8 @@ class Zones {
     return true;
   }
 
+  // Links each state to the compare-and-set that replaces it, and records the times of its reads.
+  // Returns false on a violation.
   bool link_chains() {
     for (int32_t i = 0; i < size(); i++) {
       const Op& op = ops_[i];
@@ -136,6 +156,7 @@ class Zones {
     return true;
   }
 
+  // Returns whether a state begins a block: it is the initial state, or a plain write installed it.
   bool is_root(const State& v) const {
     return v.writer == INIT || (v.writer >= 0 && ops_[v.writer].req == ANY && is_active(v.writer));
   }
@@ -147,7 +168,8 @@ class Zones {
     return ops;
   }
 
-  // Ranks are distinct, so at most one operation matches.
+  // `called_at` and `returned_at` return the operation with an event at rank `time`, or -1. Ranks
+  // are distinct, so at most one operation matches.
   int32_t called_at(int32_t time) const {
     for (int32_t i = 0; i < size(); i++)
       if (ops_[i].call == time) return i;
@@ -159,11 +181,14 @@ class Zones {
     return -1;
   }
 
+  // Reports that an operation of a block returned before an earlier one in its chain was called.
   bool refute_chain(int32_t last_call, int32_t first_return) {
     int32_t early = returned_at(first_return);
     return refute("out of order in a chain", {called_at(last_call), early}, early);
   }
 
+  // Computes the zone of each block, and checks that the operations within a block respect real
+  // time. Returns false on a violation.
   bool walk_chains() {
     int32_t walked = 0, expected = 0;
     forward_.clear();
@@ -196,6 +221,8 @@ class Zones {
     return refute_cycle();
   }
 
+  // Reports the compare-and-sets that no block reaches, because they derive from each other in a
+  // cycle.
   bool refute_cycle() {
     std::vector<char> reached(states_.size(), 0);
     for (int32_t root = 0; root < static_cast<int32_t>(states_.size()); root++) {
@@ -210,6 +237,7 @@ class Zones {
     return refute("a cycle of swaps", std::move(swaps), -1);
   }
 
+  // Reports two blocks of which each must precede the other.
   bool refute_zones(const Zone& a, const Zone& b) {
     auto core = chain(a.root);
     for (int32_t i : chain(b.root)) core.push_back(i);
@@ -222,6 +250,7 @@ class Zones {
                   called_at(std::max(a.s, b.s)));
   }
 
+  // Checks that no two forward zones overlap, and that no backward zone lies inside a forward zone.
   bool compare_zones() {
     sort_by_rank(forward_, [](const Zone& zone) { return zone.f; });
     for (size_t i = 1; i < forward_.size(); i++)

@@ -12,9 +12,12 @@
 #pragma weak dlvsym
 
 typedef struct timespec Time;
+// the C library's clock_gettime
 static int (*read_clock)(clockid_t, Time*);
+// glibc's current pthread_cond_timedwait, or NULL
 static int (*wait_condition)(void*, void*, const Time*);
 
+// Looks up the C library's original clock functions.
 void start_clocks(void) {
   read_clock = find_original("clock_gettime");
 #ifdef __GLIBC__  // before 2.36, dlsym returns the obsolete symbol version
@@ -22,23 +25,27 @@ void start_clocks(void) {
 #endif
 }
 
+// Reads a clock without faults.
 static int true_clock(clockid_t id, Time* now) {
   return read_clock ? read_clock(id, now) : kernel(SYS_clock_gettime, id, now);
 }
 
 static int64_t ns_of(const Time* time) { return time->tv_sec * (int64_t)NANOS + time->tv_nsec; }
 
+// Returns `time` plus `ns`, which may be negative.
 static Time shifted(const Time* time, int64_t ns) {
   int64_t nanos = time->tv_nsec + ns % NANOS + NANOS;
   return (Time){time->tv_sec + ns / NANOS + nanos / NANOS - 1, nanos % NANOS};
 }
 
+// Returns the monotonic clock without faults, in nanoseconds.
 int64_t true_ns(void) {
   Time now;
   true_clock(CLOCK_MONOTONIC, &now);
   return ns_of(&now);
 }
 
+// Returns how far drift has moved the clocks ahead by the true monotonic time `at`.
 int64_t skew_ns(int64_t at) {
   int64_t elapsed = at - clocks->since_ns, ppm = clocks->ppm;
   return clocks->skew_ns + elapsed / MILLION * ppm + elapsed % MILLION * ppm / MILLION;
@@ -50,6 +57,7 @@ static bool is_wall(clockid_t id) {
   return id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE || id == CLOCK_TAI;
 }
 
+// Returns whether faults apply to a clock. None do until the harness first changes the clocks.
 static bool is_faulty(clockid_t id) {
   return clocks && clocks->changes &&
          (is_wall(id) || id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE ||
@@ -70,6 +78,7 @@ static int64_t ahead_ns(clockid_t id, int64_t* at) {
 // Reads a clock with its faults applied. A thread that is preempted between computing the skew and
 // reading the clock retries, because a slow monotonic clock could otherwise go backward.
 static void read_faulty(clockid_t id, Time* now) {
+  // by clock: its highest reading, to keep the clock monotonic
   static _Atomic int64_t latest[CLOCK_BOOTTIME + 1];
   int64_t at, ahead;
   do {
@@ -107,6 +116,7 @@ REPLACES(time_t, time, time_t* result) {
 
 // --- deadlines
 
+// Converts an absolute deadline on a faulty clock to the true clock, by which the kernel waits.
 static Time to_true_time(clockid_t id, const Time* deadline) {
   int64_t at;
   bool is_near = deadline->tv_sec < 1L << 40;  // later deadlines mean "never"
@@ -138,8 +148,8 @@ REPLACES(int, pthread_cond_clockwait, void* condition, void* lock, clockid_t id,
   return real(condition, lock, id, &until);
 }
 
-// A condition variable does not expose its clock, so this guesses: a deadline beyond ten years is
-// wall-clock time, since no machine has been up that long.
+// A condition variable does not expose its clock, so the clock is guessed: a deadline beyond ten
+// years is wall-clock time, since no machine has been up that long.
 REPLACES(int, pthread_cond_timedwait, void* condition, void* lock, const Time* deadline) {
   REPLACED(pthread_cond_timedwait);
   Time until = to_true_time(deadline->tv_sec > 3e8 ? CLOCK_REALTIME : CLOCK_MONOTONIC, deadline);

@@ -6,17 +6,21 @@
 #include <stdarg.h>
 
 enum { MAX_TRACKED_FDS = 1 << 16 };
+// The bits of a descriptor's state.
 enum {
   WRITABLE = 1,   // a data file that is open for writing
   SEEKABLE = 2,   // without O_APPEND, so a write may overwrite
-  ANNOUNCED = 4,  // the journal has an `O` line for it
-  STREAM = 8,     // its FILE may be positioned before the end
+  ANNOUNCED = 4,  // an `O` line in the journal says that the file's changes are tracked
+  STREAM = 8,     // the descriptor belongs to a FILE that may be positioned before the end
 };
 
-// `close` is not intercepted, so an entry may be stale. That costs one fstat.
+// The state of each descriptor. `close` is not intercepted, so an entry may be stale, which costs
+// one extra fstat.
 static _Atomic uint8_t states[MAX_TRACKED_FDS];
 static int (*real_fcntl)(int, int, ...);
 
+// Returns the state bits of a descriptor. For a descriptor beyond the table, assumes that writes
+// may overwrite.
 static int state_of(int fd) {
   return fd < 0 ? 0 : fd < MAX_TRACKED_FDS ? states[fd] : WRITABLE | SEEKABLE | STREAM;
 }
@@ -25,8 +29,8 @@ static void set_state(int fd, int state) {
   if (fd >= 0 && fd < MAX_TRACKED_FDS) states[fd] = state;
 }
 
-// Records that the library tracks changes to the file from now on. Returns whether it is a data
-// file.
+// Records in the journal that the library tracks changes to the open file from now on. Returns
+// whether it is a regular file in the data directory.
 bool announce(int fd) {
   char path[PATH_BYTES];
   struct stat file;
@@ -51,6 +55,8 @@ bool may_overwrite(int fd, int64_t offset) {
   return is_file && (offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset) < file.st_size;
 }
 
+// Notes that the FILE of a descriptor may be positioned before the end, so that buffered writes may
+// overwrite.
 void mark_positioned(int fd) {
   if (state_of(fd) & SEEKABLE) set_state(fd, state_of(fd) | STREAM);
 }
@@ -66,8 +72,8 @@ void record_truncation(int folder, const char* name, int64_t size) {
   close(fd);
 }
 
-// Call before opening a file. Records what O_TRUNC removes, and returns whether the file will be
-// created.
+// Call before opening a file. Records the bytes that O_TRUNC removes, and returns whether the file
+// will be created.
 bool before_open(int folder, const char* name, int flags) {
   if (!disk) return false;
   if ((flags & O_TMPFILE) == O_TMPFILE) return true;
@@ -79,7 +85,8 @@ bool before_open(int folder, const char* name, int flags) {
   return is_new;
 }
 
-// Call with the result of opening a file. Returns `fd`.
+// Call with the result of opening a file. Records a creation, sets the descriptor's state, and
+// returns `fd`.
 int after_open(int fd, int flags, bool is_new) {
   char path[PATH_BYTES];
   struct stat file;
@@ -112,6 +119,7 @@ void adopt_descriptors(void) {
 
 // --- opening
 
+// Implements all variants of `open`.
 int open_at(int folder, const char* name, int flags, mode_t mode) {
   bool is_new = before_open(folder, name, flags);
   return after_open(kernel(SYS_openat, folder, name, flags, mode), flags, is_new);
@@ -138,8 +146,8 @@ REPLACES(int, openat, int folder, const char* name, int flags, ...) {
 }
 ALSO(openat64, openat);
 
-// _FORTIFY_SOURCE calls these where the flags are not constant and there is no mode. The C library
-// aborts if the flags need one.
+// With _FORTIFY_SOURCE, programs call `__openat_2` or `__open_2` if the flags are not constant and
+// no mode is passed. If the flags need a mode, the original function is called, which aborts.
 REPLACES(int, __openat_2, int folder, const char* name, int flags) {
   if (!(flags & O_CREAT) && (flags & O_TMPFILE) != O_TMPFILE)
     return open_at(folder, name, flags, 0);
@@ -175,13 +183,13 @@ ALSO(mkstemp64, mkstemp);
 
 // --- duplicating
 
-// Call with the result of duplicating `fd`, which it returns.
+// Call after duplicating `fd` as `copy`. Copies the descriptor's state, and returns `copy`.
 int after_dup(int fd, int copy) {
   set_state(copy, state_of(fd));
   return copy;
 }
 
-// Call with the result of fcntl, which it returns.
+// Call after fcntl. Tracks duplication and the clearing of O_APPEND, and returns `result`.
 int after_fcntl(int fd, int command, long argument, int result) {
   if (command == F_DUPFD || command == F_DUPFD_CLOEXEC) return after_dup(fd, result);
   if (command == F_SETFL && result == 0 && !(argument & O_APPEND) && state_of(fd) & WRITABLE)

@@ -26,7 +26,7 @@ void watch_direct_calls(void) { disk->unwatched = 1; }
 // Calls that are newer than some headers. Their numbers are the same on all architectures.
 enum { IO_URING_SETUP = 425, IO_URING_ENTER = 426, CLOSE_RANGE = 436, OPENAT2 = 437 };
 
-// Declare the replacement that another file defines.
+// Declares `our_<name>`, a replacement for a C library function that another file defines.
 #define OURS(type, name, ...) type our_##name(__VA_ARGS__) __asm__(#name)
 OURS(int, renameat2, int, long, int, long, unsigned);
 OURS(int, linkat, int, long, int, long, int);
@@ -46,6 +46,7 @@ OURS(int, msync, long, size_t, int);
 // libuv, and therefore Node.js and uvloop, creates an io_uring only to batch epoll_ctl. So a ring
 // created through `syscall` counts as a bypass only if it holds another kind of request.
 enum { MAX_RINGS = 64, REQUEST_BYTES = 64, NO_OPERATION = 0, EPOLL_CTL = 29 };
+// An io_uring instance, with a read-only mapping of its submission queue entries.
 static struct Ring {
   int fd;
   size_t bytes, stride;
@@ -53,7 +54,8 @@ static struct Ring {
 } rings[MAX_RINGS];
 static _Atomic int ring_count;
 
-// `parameters`: a struct io_uring_params, as the kernel has filled it in.
+// Call after io_uring_setup. Maps the ring's submission queue entries for inspection, or records a
+// bypass if that fails. `parameters` is the struct io_uring_params that the kernel has filled in.
 static int after_ring_setup(int fd, const uint32_t* parameters) {
   enum { ENTRIES = 0, FLAGS = 2, DOUBLE_SIZE = 1 << 10, AT_REQUESTS = 0x10000000 };
   if (fd < 0) return fd;
@@ -71,7 +73,8 @@ static int after_ring_setup(int fd, const uint32_t* parameters) {
   return fd;
 }
 
-// Inspects all rings, because a ring that the kernel polls receives requests without a system call.
+// Records a bypass if any ring holds a request other than epoll_ctl. All rings are inspected,
+// because a ring that the kernel polls receives requests without a system call.
 static void inspect_rings(void) {
   for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++) {
     const volatile uint8_t* requests = disk->bypassed & 1 << ASYNCHRONOUS ? NULL : ring->requests;
@@ -80,12 +83,14 @@ static void inspect_rings(void) {
   }
 }
 
+// Returns whether `fd` is a ring whose requests the library can inspect.
 static bool is_inspected(int fd) {
   for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++)
     if (ring->requests && ring->fd == fd) return true;
   return false;
 }
 
+// Routes a call of `syscall` to the matching replacement, or straight to the kernel.
 static long dispatch(long call, long a, long b, long c, long d, long e, long f) {
   // clang-format off
   switch (call) {
@@ -137,7 +142,7 @@ static long dispatch(long call, long a, long b, long c, long d, long e, long f) 
   return kernel6(call, a, b, c, d, e, f);
 }
 
-// Allocators call this before the library is initialized.
+// Memory allocators call `syscall` before the library is initialized, when `disk` is still NULL.
 REPLACES(long, syscall, long call, ...) {
   long args[6];
   va_list more;
@@ -149,7 +154,8 @@ REPLACES(long, syscall, long call, ...) {
 
 // --- system call instructions
 
-// The kernel's interface, see seccomp_unotify(2). A compiler for musl often lacks its headers.
+// Copies of the kernel's struct sock_filter, seccomp_notif and seccomp_notif_resp, and of their
+// constants; see seccomp_unotify(2). A compiler for musl often lacks the kernel's headers.
 struct Instruction {
   uint16_t code;
   uint8_t if_true, if_false;
@@ -164,18 +170,22 @@ struct Response {
   uint64_t id, result;
   uint32_t error, flags;
 };
+// Classic BPF opcodes.
 enum { LOAD = 0x20, IF_EQUAL = 0x15, IF_ANY_BIT = 0x45, RETURN = 0x06 };
+// Offsets in struct seccomp_data, and the filter's return values.
 enum { AT_CALL = 0, AT_ARCH = 4, AT_ARGS = 16, ALLOW = 0x7fff0000, NOTIFY = 0x7fc00000 };
 enum { SET_FILTER = 1, NO_NEW_PRIVS = 38, UNSHARE = 2, CONTINUE = 1 };
 enum { FILTER_FLAGS = 1 | 4 | 8 | 16 };  // TSYNC, SPEC_ALLOW, NEW_LISTENER, TSYNC_ESRCH
+// SECCOMP_IOCTL_NOTIF_RECV and SECCOMP_IOCTL_NOTIF_SEND.
 #define RECEIVE 0xc0502100
 #define SEND 0xc0182101
 
-// `write` is absent: the C library flushes streams with it, and every reply would be filtered.
+// The system calls that the filter reports. `write` is absent: the C library flushes streams with
+// it, and every reply to a client would be filtered.
 static const struct Watched {
   int call;
   enum Bypass kind;
-  bool has_descriptor;  // as its first argument
+  bool has_descriptor;  // whether the first argument is a file descriptor
   int flags_argument;   // if not 0: the call matters only with O_DSYNC in this argument
 } WATCHED[] = {
     {SYS_fsync, DIRECT_SYNC, true, 0},        {SYS_fdatasync, DIRECT_SYNC, true, 0},
@@ -191,8 +201,8 @@ static const struct Watched {
 };
 enum { WATCHED_COUNT = sizeof WATCHED / sizeof *WATCHED };
 
-// Returns the descriptor on which notifications arrive, or -1. The filter tests the call number
-// before any argument, so the kernel can skip it for all other calls.
+// Installs the seccomp filter, and returns the descriptor on which notifications arrive, or -1. The
+// filter tests the call number before any argument, so the kernel can skip it for all other calls.
 static int install_filter(void) {
   struct Instruction code[4 + 7 * WATCHED_COUNT + 1] = {{LOAD, 0, 0, AT_ARCH},
                                                         {IF_EQUAL, 1, 0, AUDIT_ARCH},
@@ -205,6 +215,7 @@ static int install_filter(void) {
       *end++ = (struct Instruction){LOAD, 0, 0, AT_ARGS + 8 * each->flags_argument};
       *end++ = (struct Instruction){IF_ANY_BIT, 0, 3, O_DSYNC};
     }
+    // Allow the library's own calls, which carry a cookie in the sixth argument; see kernel.h.
     *end++ = (struct Instruction){LOAD, 0, 0, AT_ARGS + 8 * 5 + 4};
     *end++ = (struct Instruction){IF_EQUAL, 1, 0, COOKIE};
     *end++ = (struct Instruction){RETURN, 0, 0, NOTIFY};
@@ -216,11 +227,13 @@ static int install_filter(void) {
     struct Instruction* code;
   } program = {end - code, code};
   int listener = kernel(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
+  // Without CAP_SYS_ADMIN, the kernel accepts a filter only after no_new_privs is set.
   if (listener < 0 && errno == EACCES && kernel(SYS_prctl, NO_NEW_PRIVS, 1) == 0)
     listener = kernel(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
   return listener;
 }
 
+// Records a bypass for a reported system call, unless its descriptor is not a data file.
 static void inspect(const struct Notification* seen) {
   char link[64], path[PATH_BYTES];
   const struct Watched* watched = WATCHED;
@@ -234,10 +247,12 @@ static void inspect(const struct Notification* seen) {
   record_bypass(watched->kind);
 }
 
+// set once the thread has tried to install the filter
 static _Atomic bool is_ready;
 
-// This thread has a private descriptor table, so the server can neither close the listener nor pass
-// it to a child.
+// The thread that installs the filter, and then inspects each reported call and lets it proceed. It
+// has a private descriptor table, so the server can neither close the listener nor pass it to a
+// child.
 static void* supervise(void* unused) {
   int listener = kernel(CLOSE_RANGE, 0, ~0U, UNSHARE) == 0 ? install_filter() : -1;
   // EBUSY: the process has inherited a filter with a listener, normally that of its parent.
@@ -257,6 +272,7 @@ static void* supervise(void* unused) {
   return unused;
 }
 
+// Returns whether the process has an io_uring whose requests the library cannot inspect.
 static bool has_unknown_ring(void) {
   bool found = false;
   DIR* folder = opendir("/proc/self/fd");
@@ -269,8 +285,9 @@ static bool has_unknown_ring(void) {
   return found;
 }
 
-// Starts watching this process and its future children. This runs only in a process that calls
-// `listen`. A filter survives exec but its thread does not, so a start script must not install one.
+// Starts watching this process and its future children for direct system calls. This runs only in a
+// process that calls `listen`. A filter survives exec but its thread does not, so a start script
+// must not install one.
 void watch_direct_calls(void) {
   static _Atomic bool is_started;
   if (atomic_exchange(&is_started, true)) return;

@@ -11,6 +11,7 @@ static ssize_t (*real_writev)(int, const struct iovec*, int);
 static ssize_t (*real_read)(int, void*, size_t);
 static void* (*real_mmap)(void*, size_t, int, int, int, off_t);
 
+// Looks up the C library's original I/O functions.
 void start_files(void) {
   real_write = find_original("write");
   real_writev = find_original("writev");
@@ -18,6 +19,7 @@ void start_files(void) {
   real_mmap = find_original("mmap");
 }
 
+// Returns whether `fd` is a regular file in the data directory, and if so fills in `file`.
 bool is_data(int fd, struct stat* file) {
   char path[PATH_BYTES];
   int before = errno;
@@ -27,6 +29,8 @@ bool is_data(int fd, struct stat* file) {
   return found;
 }
 
+// Counts an injected error and sets errno. Always returns true, so that it can be used in a
+// condition.
 bool inject_error(Shared* count, int error) {
   ++*count;
   errno = error;
@@ -53,6 +57,8 @@ bool write_fails(int fd, int64_t offset, size_t length) {
   return false;
 }
 
+// Returns whether a read must fail, because it reaches the unreadable end of a data file. An
+// `offset` of -1 means the descriptor's current position.
 bool read_fails(int fd, int64_t offset, size_t length) {
   struct stat file;
   if (!disk || !disk->unreadable || !is_data(fd, &file)) return false;
@@ -97,8 +103,8 @@ REPLACES(ssize_t, pwritev2, int fd, const struct iovec* parts, int count, off_t 
 }
 ALSO(pwritev64v2, pwritev2);
 
-// Like `write_fails`, for a copy between descriptors. The length is clamped, because callers often
-// request far more than the source contains.
+// Returns whether a copy between descriptors must fail; see `write_fails`. The length is clamped,
+// because callers often request far more than the source contains.
 static bool copy_fails(int from, const off_t* from_offset, int to, const off_t* to_offset,
                        size_t length) {
   struct stat source;
@@ -116,6 +122,7 @@ REPLACES(ssize_t, sendfile, int to, int from, off_t* offset, size_t length) {
 }
 ALSO(sendfile64, sendfile);
 
+// Defines the replacement for copy_file_range or splice, which have the same signature.
 #define COPY(name)                                                                               \
   REPLACES(ssize_t, name, int from, off_t* from_offset, int to, off_t* to_offset, size_t length, \
            unsigned flags) {                                                                     \
@@ -202,6 +209,8 @@ ALSO(posix_fallocate64, posix_fallocate);
 
 // --- changes that the journal cannot track
 
+// Records a bypass for a shared, writable mapping of a data file, whose writes cannot be
+// intercepted.
 void before_mmap(int fd, int protection, int flags) {
   struct stat file;
   if (protection & PROT_WRITE && flags & MAP_SHARED && !(flags & MAP_ANONYMOUS) &&
@@ -216,8 +225,8 @@ REPLACES(void*, mmap, void* at, size_t length, int protection, int flags, int fd
 }
 ALSO(mmap64, mmap);
 
-// POSIX asynchronous I/O runs in the C library's own threads. The descriptor is the first field of
-// a request.
+// Records a bypass for a POSIX asynchronous request on a data file, because the C library executes
+// it in its own threads. The descriptor is the first field of the request. Returns `request`.
 static int* asynchronous(int* request) {
   struct stat file;
   if (request && is_data(*request, &file)) record_bypass(ASYNCHRONOUS);
@@ -238,13 +247,16 @@ ALSO(aio_fsync64, aio_fsync);
 
 // --- syncs
 
+// Delays a sync by one to two times `slow_ms`, or until the fault ends. The journal sequence number
+// `number` seeds the jitter.
 static void wait_for_the_disk(int64_t number) {
   int64_t ms = disk->slow_ms;
   int64_t until = true_ns() + ms * MILLION + ms * (number * 2654435761 % MILLION);
   while (disk->slow_ms && true_ns() < until) sleep_ns(SLOW_SYNC_POLL_NS);
 }
 
-// A sync covers the data written before it began, and counts only once it has succeeded.
+// Implements fsync and fdatasync, with their faults. A sync covers only the data written before it
+// began, and counts as durable only once it has succeeded.
 int sync_file(long call, int fd) {
   char path[PATH_BYTES];
   struct stat file;
@@ -277,7 +289,7 @@ REPLACES(int, syncfs, int fd) {
   return kernel(SYS_syncfs, fd);
 }
 
-// The mapped file is unknown, so all files count as synced.
+// The file behind the address is unknown, so msync counts as a sync of all files.
 REPLACES(int, msync, void* at, size_t length, int flags) {
   if (disk) record_all();
   return kernel(SYS_msync, at, length, flags);

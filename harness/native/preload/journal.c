@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <string.h>
 
+// the flags for opening a directory
 enum { FOLDER = O_RDONLY | O_DIRECTORY | O_CLOEXEC };
 
 // Returns `path` relative to the data directory, or NULL if it is not a data path.
@@ -22,6 +23,7 @@ const char* within_data(const char* path) {
   return is_own ? NULL : name;
 }
 
+// Writes the absolute path of an open file to `path`. Returns its length, or -1.
 static ssize_t path_of(int fd, char* path) {
   char link[32];
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
@@ -30,12 +32,14 @@ static ssize_t path_of(int fd, char* path) {
   return length;
 }
 
-// Like `within_data`, for an open file. `path` is a buffer of PATH_BYTES that receives the result.
+// Returns the path of an open file relative to the data directory, or NULL if it is not a data
+// path. The result points into `path`, a buffer of PATH_BYTES.
 const char* data_name(int fd, char* path) {
   return disk && path_of(fd, path) > 0 ? within_data(path) : NULL;
 }
 
-// Like `data_name`, for a name that need not exist.
+// Returns the path of `name` in the directory `folder`, relative to the data directory, or NULL if
+// it is not a data path. The file need not exist.
 const char* data_name_at(int folder, const char* name, char* path) {
   if (!disk) return NULL;
   int end = strlen(name);
@@ -52,8 +56,10 @@ const char* data_name_at(int folder, const char* name, char* path) {
   return within_data(path);
 }
 
+// Returns the next journal sequence number, which is unique among all processes of the machine.
 int64_t next_number(void) { return ++disk->numbered; }
 
+// Writes a space and `name` in hexadecimal, or nothing if `name` is NULL. Returns the new end.
 static char* in_hex(char* to, const char* name) {
   static const char DIGITS[] = "0123456789abcdef";
   if (name) *to++ = ' ';
@@ -64,8 +70,9 @@ static char* in_hex(char* to, const char* name) {
   return to;
 }
 
-// Appends a line to the journal. The file is reopened each time, because a server may close
-// descriptors that it does not know about.
+// Appends a line to the journal: the letter `kind`, the sequence number, `count` values, and up to
+// two names. The file is reopened each time, because a server may close descriptors that it does
+// not know about.
 void record(char kind, int64_t number, const int64_t* values, int count, const char* name,
             const char* other) {
   int before = errno;
@@ -80,6 +87,7 @@ void record(char kind, int64_t number, const int64_t* values, int count, const c
   errno = before;
 }
 
+// Appends a journal line with a file's inode, size, modification time and name.
 void record_state(char kind, const struct stat* file, const char* name) {
   int64_t modified = file->st_mtim.tv_sec * (int64_t)NANOS + file->st_mtim.tv_nsec;
   record(kind, next_number(), (int64_t[]){file->st_ino, file->st_size, modified}, 3, name, NULL);
@@ -91,24 +99,29 @@ void record_synchronous(const struct stat* file) {
   record('K', next_number(), (int64_t[]){file->st_ino}, 1, NULL, NULL);
 }
 
+// Records that a call bypassed the library. Each kind of bypass is recorded only once.
 void record_bypass(enum Bypass kind) {
   if (!(atomic_fetch_or(&disk->bypassed, 1 << kind) & 1 << kind))
     record('Z', next_number(), (int64_t[]){kind}, 1, NULL, NULL);
 }
 
+// Why the data directory is listed: all files were synced, or a journal begins, either before the
+// server starts or while it is running.
 enum Listing { SYNCED, AT_BOOT, WHILE_RUNNING };
 
+// Records that one file is durable. At the start of a journal, also records that it exists.
 static void record_file(const struct stat* file, const char* name, enum Listing listing) {
   if (listing != SYNCED) record_state('N', file, name);
   record('S', next_number(), (int64_t[]){file->st_ino, file->st_size}, 2, NULL, NULL);
   if (listing != WHILE_RUNNING) return;
-  // The server may have the file open, and the lines about that were in the previous journal.
+  // The server may have the file open, but the `O` and `K` lines for it were in the previous
+  // journal.
   record_state('O', file, name);
   if (disk->synchronous) record_synchronous(file);
 }
 
-// `path` holds the directory's name, of `length` bytes. Each entry's name is appended to it in
-// turn.
+// Calls `record_file` for all files below the open directory `fd`, and closes `fd`. `path` holds
+// the directory's name, of `length` bytes. Each entry's name is appended to it in turn.
 static void record_folder(int fd, char* path, int length, enum Listing listing) {
   DIR* folder = fdopendir(fd);
   if (!folder) disk->unrecorded++;
@@ -129,6 +142,7 @@ static void record_folder(int fd, char* path, int length, enum Listing listing) 
   if (folder) closedir(folder);
 }
 
+// Records that all files and names in the data directory are durable.
 static void record_listing(enum Listing listing) {
   char path[PATH_BYTES];
   int before = errno;
@@ -158,7 +172,8 @@ void begin_journal(bool restart) {
   record_listing(restart ? WHILE_RUNNING : AT_BOOT);
 }
 
-// Saves and records the bytes of a file that are about to be overwritten or truncated.
+// Saves and records the bytes of a file that are about to be overwritten or, with `cuts`,
+// truncated.
 void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts) {
   if (offset + length > file->st_size) length = file->st_size - offset;
   if (length <= 0) return;
@@ -193,6 +208,8 @@ void preserve_file(int folder, const char* name, int64_t number) {
     disk->unrecorded++;
 }
 
+// Removes the hard links that `preserve_file` made for sequence numbers below `before`, once those
+// removals are durable.
 void remove_preserved(int64_t before) {
   int fd = open_own("kept", O_RDONLY | O_DIRECTORY);
   DIR* folder = fd < 0 ? NULL : fdopendir(fd);

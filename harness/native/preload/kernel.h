@@ -12,6 +12,8 @@
 enum { COOKIE = 0x68726e73 };
 #define COOKIE_BITS ((long)COOKIE << 32)
 
+// Makes a system call with six arguments. Returns -1 and sets errno on failure.
+//
 // The register of the sixth argument is cleared afterwards: a later direct call with fewer
 // arguments would otherwise inherit the cookie.
 static inline long kernel6(long call, long a, long b, long c, long d, long e, long f) {
@@ -42,7 +44,8 @@ static inline long kernel6(long call, long a, long b, long c, long d, long e, lo
   return -1;
 }
 
-// Make a system call with up to five arguments. Returns -1 and sets errno on failure.
+// Makes a system call with up to five arguments, and the cookie as the sixth. Returns -1 and sets
+// errno on failure.
 #define kernel(...) KERNEL(__VA_ARGS__, 0, 0, 0, 0, 0, 0)
 #define KERNEL(call, a, b, c, d, e, ...) \
   kernel6(call, (long)(a), (long)(b), (long)(c), (long)(d), (long)(e), COOKIE_BITS)

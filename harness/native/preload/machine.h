@@ -27,15 +27,20 @@
 enum { PATH_BYTES = 4096, MILLION = 1000000, NANOS = 1000000000 };
 #define OWN ".harness"  // the library's subdirectory of the data directory
 
+// a value in a page that several processes map
 typedef _Atomic int64_t Shared;
 
+// The disk faults and counters of a machine, in a shared memory page.
 struct Disk {
-  // Faults set by the harness. `unreadable` is 0 for no fault, or 1 + the readable fraction of each
-  // file in millionths.
+  // Faults set by the harness:
+  // - `slow_ms`: the minimum delay of each sync.
+  // - `failing_sync`: the next sync of a file fails with EIO.
+  // - `full`: writes that extend a file fail with ENOSPC.
+  // - `unreadable`: 0 for no fault, or 1 + the readable fraction of each file in millionths.
   Shared slow_ms, failing_sync, full, unreadable;
   // Counters. `unrecorded` counts the lines that are missing from the journal.
   Shared syncs, failed_syncs, failed_writes, failed_reads, listens, unrecorded;
-  Shared numbered, saved;  // lines in the journal; bytes in the file `before`
+  Shared numbered, saved;  // the last journal sequence number; the bytes in the file `before`
   // - `bypassed`: a bit for each `Bypass` that occurred.
   // - `unwatched`: a server is running without the filter of direct.c.
   // - `synchronous`: a file was opened with O_DSYNC.
@@ -46,21 +51,24 @@ struct Disk {
 // journal.py.
 enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, BYPASS_KINDS };
 
+// The clock faults of a machine, in a shared memory page.
 struct Clocks {
   Shared changes;  // a sequence lock: odd during an update
-  // Both clocks were `skew_ns` ahead at true time `since_ns`, and run `ppm` fast. The wall clock is
-  // a further `jumped_ns` ahead.
+  // The monotonic and the wall clock were `skew_ns` ahead at true time `since_ns`, and run `ppm`
+  // parts per million fast. The wall clock is a further `jumped_ns` ahead.
   Shared since_ns, skew_ns, ppm, jumped_ns;
 };
 
-extern struct Disk* disk;  // both are NULL until the library is initialized
+extern struct Disk* disk;  // `disk` and `clocks` are NULL until the library is initialized
 extern struct Clocks* clocks;
 extern char data[PATH_BYTES];  // the data directory, with symlinks resolved
 
-// Defines a replacement for a C library function, regardless of how the headers declare that name.
+// Defines `our_<name>` and exports it as the C library function `name`. The separate C identifier
+// avoids conflicts with how the headers declare that name.
 #define REPLACES(type, name, ...)                                                     \
   __attribute__((visibility("default"))) type our_##name(__VA_ARGS__) __asm__(#name); \
   type our_##name(__VA_ARGS__)
+// Exports the replacement for `name` under the symbol `other` as well.
 #define ALSO(other, name)                                                                          \
   __attribute__((visibility("default"), alias(#name))) __typeof__(our_##name) our_##other __asm__( \
       #other)

@@ -14,6 +14,7 @@ static bool is_file_at(int folder, const char* name, struct stat* file) {
   return exists_at(folder, name, file) && S_ISREG(file->st_mode);
 }
 
+// Preserves a regular data file that is about to lose its name, and records the removal.
 static void record_removal(int folder, const char* name) {
   char path[PATH_BYTES];
   struct stat file;
@@ -32,6 +33,7 @@ REPLACES(int, renameat2, int from_folder, const char* from, int to_folder, const
   const char *old = data_name_at(from_folder, from, one), *new = data_name_at(to_folder, to, other);
   bool moves = old && exists_at(from_folder, from, &file);
   bool replaces = moves && exists_at(to_folder, to, &lost);
+  // Record nothing if the call is going to fail, or if both names already refer to one file.
   if (replaces ? flags & NO_REPLACE || file.st_ino == lost.st_ino : flags & EXCHANGE) moves = false;
   bool moves_file = moves && S_ISREG(file.st_mode);
   replaces = replaces && S_ISREG(lost.st_mode);
@@ -43,6 +45,7 @@ REPLACES(int, renameat2, int from_folder, const char* from, int to_folder, const
     if (replaces) preserve_file(to_folder, to, number);
     record('R', number, (int64_t[]){file.st_ino, replaces ? file.st_size : 0}, 2, old, new);
   } else if (moves_file) {
+    // the file leaves the data directory
     record_removal(from_folder, from);
   }
   errno = before;

@@ -18,6 +18,7 @@ struct Disk* disk;
 struct Clocks* clocks;
 char data[PATH_BYTES];
 
+// Prints an error, and exits the process with status 97.
 static _Noreturn void give_up(const char* what, const char* name) {
   dprintf(2, "the preloaded library of harness can't %s %s: %s\n", what, name, strerror(errno));
   _exit(97);
@@ -28,12 +29,14 @@ void* find_original(const char* name) {
   return dlsym(RTLD_NEXT, name);
 }
 
+// Opens a file in the library's own subdirectory of the data directory.
 int open_own(const char* name, int flags) {
   char path[PATH_BYTES + 64];
   snprintf(path, sizeof path, "%s/" OWN "/%s", data, name);
   return kernel(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600);
 }
 
+// Maps the file `fd` as one shared page, and closes `fd`. `name` is for error messages.
 static void* map_page(int fd, const char* name) {
   if (fd < 0 || kernel(SYS_ftruncate, fd, 4096L) != 0) give_up("make", name);
   void* page = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
@@ -49,6 +52,7 @@ int64_t parse_int(const char* text) {
   return negative ? -found : found;
 }
 
+// Sets the drift and the wall clock's offset, and retains the skew accumulated so far.
 static void set_clocks(int64_t ppm, int64_t jumped_ns) {
   clocks->changes |= 1;
   int64_t now = true_ns();
@@ -59,6 +63,7 @@ static void set_clocks(int64_t ppm, int64_t jumped_ns) {
   clocks->changes++;
 }
 
+// Executes a control command of the harness, prints the counters and clock offsets, and exits.
 static _Noreturn void run_command(const char* command) {
   const char* space = strchr(command, ' ');
   int64_t value = space ? parse_int(space + 1) : 0;
@@ -70,7 +75,7 @@ static _Noreturn void run_command(const char* command) {
   if (IS("drift")) set_clocks(value, clocks->jumped_ns);
   if (IS("jump")) set_clocks(clocks->ppm, clocks->jumped_ns + value);
   if (IS("begin")) begin_journal(true);
-  if (IS("calm")) {  // a monotonic clock cannot be set back, so its skew remains
+  if (IS("calm")) {  // Heal all faults. A monotonic clock cannot be set back, so its skew remains.
     disk->slow_ms = disk->failing_sync = disk->full = disk->unreadable = 0;
     set_clocks(0, clocks->jumped_ns);
     set_clocks(0, -clocks->skew_ns);
@@ -83,6 +88,7 @@ static _Noreturn void run_command(const char* command) {
   _exit(0);
 }
 
+// Initializes the library when it is loaded, before the program's `main`.
 __attribute__((constructor)) static void start(void) {
   int before = errno;
   start_clocks();
@@ -105,8 +111,8 @@ __attribute__((constructor)) static void start(void) {
   errno = before;
 }
 
-// Marks this process as the server, whatever started it. It also shows that the server uses the C
-// library.
+// Whichever process calls `listen` is the server, no matter what started it. The count of calls
+// also shows the harness that the server uses the C library.
 REPLACES(int, listen, int fd, int backlog) {
   if (disk) {
     disk->listens++;

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
+// Converts a mode of fopen to the flags of open.
 static int flags_of(const char* mode) {
   int flags = strchr(mode, '+') ? O_RDWR : *mode == 'r' ? O_RDONLY : O_WRONLY;
   if (*mode != 'r') flags |= O_CREAT | (*mode == 'a' ? O_APPEND : O_TRUNC);
@@ -19,11 +20,13 @@ static int descriptor_of(FILE* file) {
   return fd;
 }
 
+// Notes that a stream may be positioned before the end of its file. Returns `file`.
 static FILE* positioned(FILE* file) {
   mark_positioned(descriptor_of(file));
   return file;
 }
 
+// Call with the result of fopen. Tracks the stream's descriptor, and returns `file`.
 static FILE* after_fopen(FILE* file, int flags, bool is_new) {
   after_open(descriptor_of(file), flags, is_new);
   return flags & O_TRUNC ? file : positioned(file);
@@ -83,7 +86,8 @@ static FILE* writing(FILE* file, size_t length) {
   return file;
 }
 
-// Sets the stream's error flag. glibc and musl both use this bit of the first word of a FILE.
+// Sets the stream's error flag, and returns 0 as the number of items transferred. glibc and musl
+// both keep the flag in this bit of the first word of a FILE.
 static size_t failed(FILE* file) {
   *(int*)file |= 32;
   return 0;
@@ -128,11 +132,13 @@ static size_t formatted_length(const char* format, va_list values) {
   return length < 0 ? 0 : length;
 }
 
+// Records the bytes that formatted output to a stream is about to overwrite. Returns `file`.
 static FILE* printing(FILE* file, const char* format, va_list values) {
   return is_positioned(descriptor_of(file)) ? writing(file, formatted_length(format, values))
                                             : file;
 }
 
+// Returns whether formatted output to a descriptor must fail; see `write_fails`.
 static bool print_fails(int fd, const char* format, va_list values) {
   return disk && (disk->full || may_overwrite(fd, -1)) &&
          write_fails(fd, -1, formatted_length(format, values));
@@ -158,6 +164,7 @@ REPLACES(int, __vdprintf_chk, int fd, int level, const char* format, va_list val
   return print_fails(fd, format, values) ? -1 : real(fd, level, format, values);
 }
 
+// The body of a variadic function that forwards to `call`, with its arguments in `values`.
 #define WITH_VALUES(call)   \
   va_list values;           \
   va_start(values, format); \

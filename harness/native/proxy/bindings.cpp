@@ -1,3 +1,4 @@
+// Python bindings of the fault proxy's data path and its recorder.
 #include "proxy/bindings.hpp"
 
 #include <nanobind/stl/string.h>
@@ -43,8 +44,8 @@ void bind_proxy(nb::module_& m) {
       .def(
           "rename",
           [](Traffic& self, const nb::object& rename) {
-            // The proxy thread copies the function without the GIL, so it must not touch the Python
-            // refcount.
+            // The proxy thread copies the function without the GIL. A shared_ptr lets it do so
+            // without touching Python's reference count.
             auto shared = std::make_shared<nb::object>(rename);
             RewriteAddresses callback = [shared](const std::string& process,
                                                  const std::string& reply) {
