@@ -33,7 +33,7 @@ namespace harness {
 
 class Connection;
 
-// State shared by all connections.
+// State that all connections of the proxy share. Only the proxy thread uses it.
 struct ProxyContext {
   Poller poller;
   std::mt19937_64 rng;
@@ -43,6 +43,7 @@ struct ProxyContext {
 
 // One of a connection's two sockets.
 struct End {
+  // PENDING: not connected yet. GONE: closed by the proxy.
   enum State { PENDING, OPEN, GONE };
 
   Connection& connection;
@@ -51,12 +52,14 @@ struct End {
   bool reads = false, writes = false;  // the events that the poller waits for
 };
 
+// How the source of a pipe ended its stream, if it has.
 enum class Termination : uint8_t { NONE, CLOSED, RESET };
 
-// One direction of a connection.
+// One direction of a connection. It forwards bytes from the source socket to the sink socket, and
+// queues them while a fault blocks or delays them.
 class Pipe {
  public:
-  // Beyond this, the pipe stops reading its source, as with a full TCP window.
+  // With more queued bytes, the pipe stops reading its source, as with a full TCP window.
   static constexpr size_t MAX_HELD_BYTES = 16 << 20;
 
   End &source, &sink;
@@ -74,6 +77,7 @@ class Pipe {
   }
 
   const Flow& flow() const { return flow_; }
+  // the number of queued bytes
   size_t held() const { return held_; }
   // Returns whether nothing more can reach the sink.
   bool done() const { return closed_ || sink.state == End::GONE; }
@@ -86,6 +90,7 @@ class Pipe {
       flow_.dropped += static_cast<int64_t>(data.size());
       return;
     }
+    // Without faults, write directly, and queue only what the socket does not accept.
     if (queue_.empty() && sink.state == End::OPEN && flow_.clear() && !silent) {
       data.remove_prefix(write(data));
       if (data.empty() || sink.state != End::OPEN) return;
@@ -136,6 +141,7 @@ class Pipe {
       head_sent_ = 0;
       queue_.pop_front();
     }
+    // Reading resumes only at half the limit, so that it does not toggle with every write.
     full_ = full_ && held_ >= MAX_HELD_BYTES / 2;
   }
 
@@ -156,11 +162,13 @@ class Pipe {
   }
 
  private:
+  // A queued chunk of bytes, or a queued close or reset, with the time at which it is due.
   struct Item {
     int64_t due;
     std::string data;
     Termination termination;
   };
+  // items due this soon are sent without a timer
   static constexpr int64_t TIMER_SLACK_NS = 500'000;
   static constexpr size_t MAX_COALESCED_BYTES = 1 << 16;
 
@@ -168,12 +176,14 @@ class Pipe {
   ProxyContext& context_;
   std::deque<Item> queue_;
   size_t held_ = 0, head_sent_ = 0;  // bytes queued; bytes of the first item already sent
+  // the due time of the last item, and of the active timer or 0
   int64_t last_due_ = 0, timer_ = 0;
   bool full_ = false;       // too much is held, so the source is not being read
   bool sink_full_ = false;  // the sink's socket buffer is full
   bool discards_ = false;   // the source was killed, and its remaining bytes are dropped
   bool closed_ = false;     // the close or reset was delivered to the sink
 
+  // Queues an item, with the due time that the flow's delay and bandwidth imply.
   void put(std::string data, Termination termination) {
     last_due_ = flow_.due(monotonic_ns(), last_due_, data.size(), context_.rng);
     queue_.push_back({last_due_, std::move(data), termination});
@@ -184,10 +194,14 @@ class Pipe {
     timer_ = 0;
   }
 
+  // Sends as much of `data` as the sink accepts, and returns the number of bytes sent.
   inline size_t write(std::string_view data);
+  // Delivers the source's close or reset to the sink.
   inline void pass_end(Termination how);
 };
 
+// A client's connection through the proxy to a server, optionally with recording and address
+// rewriting.
 class Connection {
  public:
   const uint64_t number;
@@ -218,6 +232,8 @@ class Connection {
   bool is_recorded() const { return recorder_ != nullptr; }
   const Flow& upstream() const { return upstream_.flow(); }
 
+  // Takes ownership of the socket to the server, and forwards the bytes that the client has already
+  // sent.
   void connect(int dialled) {
     if (recorder_) recorder_->connected(dialled);
     open(server_, dialled);
@@ -225,23 +241,27 @@ class Connection {
     watch();
   }
 
+  // Handles a poller event: the socket `end` is readable, writable or both.
   void ready(End& end, bool reads, bool writes) {
     if (reads && end.reads) read(end);
     if (writes && end.writes && end.state == End::OPEN) into(end).continue_writing();
     watch();
   }
 
+  // Delivers the due items of both directions, after a timer has fired or a fault has changed.
   void pump() {
     upstream_.pump();
     downstream_.pump();
     watch();
   }
 
+  // Blocks or unblocks both directions of this connection, independently of their flows.
   void silence(bool silent) {
     upstream_.silent = downstream_.silent = silent;
     pump();
   }
 
+  // Drops the held bytes and all later bytes in the direction that belongs to `flow`.
   void drop(Flow& flow) {
     for (Pipe* pipe : {&upstream_, &downstream_})
       if (&pipe->flow() == &flow) pipe->drop();
@@ -280,6 +300,7 @@ class Connection {
   Pipe upstream_, downstream_;
   bool finished_ = false;
 
+  // `out_of` returns the pipe that reads from a socket, and `into` the pipe that writes to it.
   Pipe& out_of(const End& end) { return &end == &client_ ? upstream_ : downstream_; }
   Pipe& into(const End& end) { return &end == &client_ ? downstream_ : upstream_; }
 
@@ -291,6 +312,7 @@ class Connection {
     watch();
   }
 
+  // Reads one chunk from a socket, and passes it through the rewriter and the recorder to its pipe.
   void read(End& end) {
     static thread_local char buffer[READ_BYTES];
     ssize_t got = recv(end.fd, buffer, sizeof buffer, 0);
@@ -317,6 +339,7 @@ class Connection {
     out_of(end).feed(data);
   }
 
+  // Reports to the recorder which side closed: 'a' for the application, or 's' for the server.
   void record_close(const End& end) {
     if (recorder_) recorder_->closed(&end == &client_ ? 'a' : 's');
   }
@@ -339,6 +362,7 @@ class Connection {
     end.writes = writes;
   }
 
+  // Closes one socket. With `with_reset`, a linger time of zero makes the kernel send a TCP reset.
   void shut(End& end, bool with_reset) {
     if (end.state == End::OPEN) {
       watch(end, false, false);
@@ -350,6 +374,8 @@ class Connection {
     end.state = End::GONE;
   }
 
+  // Closes both sockets. Deletion is deferred, because the current batch of poller events may still
+  // refer to this connection.
   void finish(bool with_reset) {
     if (finished_) return;
     finished_ = true;

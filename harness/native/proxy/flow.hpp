@@ -11,9 +11,13 @@ namespace harness {
 
 class Pipe;
 
+// The faults and byte counters of all traffic from one process to another.
 struct Flow {
+  // whether a partition blocks the flow
   bool cut = false;
+  // 0 disables the respective fault
   double delay_s = 0, jitter_s = 0, bytes_per_s = 0;
+  // Byte counts: forwarded, ever held back by a block, delayed by shaping, and dropped.
   int64_t passed = 0, held_total = 0, delayed = 0, dropped = 0;
   std::vector<Pipe*> pipes;
 

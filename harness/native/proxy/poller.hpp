@@ -19,6 +19,7 @@
 
 namespace harness {
 
+// A socket that is ready, identified by the `owner` pointer that was passed to `Poller::watch`.
 struct Ready {
   void* owner;
   bool reads, writes;  // both are set if the connection has an error
@@ -26,6 +27,7 @@ struct Ready {
 
 #ifdef HARNESS_EPOLL
 
+// Waits for events on a set of sockets, with epoll.
 class Poller {
  public:
   Poller() : epoll_(epoll_create1(EPOLL_CLOEXEC)) {
@@ -37,7 +39,7 @@ class Poller {
   // Returns a descriptor that is readable while any socket is ready, for use in an event loop.
   int fileno() const { return epoll_; }
 
-  // `watched`: whether the socket is currently in the set.
+  // Sets the events to wait for on a socket. `watched` is whether it is currently in the set.
   void watch(int fd, void* owner, bool watched, bool reads, bool writes) {
     epoll_event event{};
     event.events = (reads ? EPOLLIN : 0u) | (writes ? EPOLLOUT : 0u);
@@ -49,6 +51,8 @@ class Poller {
       throw std::system_error(errno, std::generic_category(), "epoll_ctl");
   }
 
+  // Waits up to `timeout_ms` (-1: indefinitely), and returns the ready sockets. The result is valid
+  // until the next call.
   const std::vector<Ready>& wait(int timeout_ms) {
     epoll_event events[256];
     int count = epoll_wait(epoll_, events, 256, timeout_ms);
@@ -69,6 +73,7 @@ class Poller {
 
 #else
 
+// Waits for events on a set of sockets, with poll(2). It has no `fileno`.
 class Poller {
  public:
   void watch(int fd, void* owner, bool, bool reads, bool writes) {

@@ -25,6 +25,8 @@
 
 namespace harness {
 
+// Owns the proxy thread, its flows and its connections. Each public method runs as a task on that
+// thread, and blocks until the task is done.
 class Traffic {
  public:
   explicit Traffic(uint64_t seed) {
@@ -134,6 +136,7 @@ class Traffic {
     });
   }
 
+  // Sets the delay, jitter and bandwidth limit of a flow. Zero disables each.
   void shape(size_t flow, double delay_s, double jitter_s, double bytes_per_s) {
     run_on_thread([&] {
       Flow& shaped = *flows_.at(flow);
@@ -198,11 +201,13 @@ class Traffic {
   std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
   uint64_t accepted_ = 0;
   bool stopping_ = false;
+  // a pipe that wakes the proxy thread when a task is queued
   int wake_[2] = {-1, -1};
   std::mutex lock_;  // guards `tasks_`
   std::vector<std::function<void()>> tasks_;
   std::thread thread_;
 
+  // Returns the connection with the given id, or nullptr if it has finished.
   Connection* connection(uint64_t number) {
     auto found = connections_.find(number);
     return found == connections_.end() || found->second->is_finished() ? nullptr
@@ -223,6 +228,7 @@ class Traffic {
     return done.get();
   }
 
+  // The loop of the proxy thread.
   void run() {
     while (!stopping_) {
       for (const Ready& ready : context_.poller.wait(poll_timeout_ms())) {
@@ -239,6 +245,7 @@ class Traffic {
     }
   }
 
+  // Drains the wake-up pipe, and runs the queued tasks.
   void run_tasks() {
     char woken[64];
     while (read(wake_[0], woken, sizeof woken) > 0) continue;
@@ -257,6 +264,7 @@ class Traffic {
     return left <= 0 ? 0 : static_cast<int>(std::min<int64_t>(left / 1'000'000 + 1, 60'000));
   }
 
+  // Pumps each connection whose timer is due. Pumping removes or postpones the timer.
   void fire_timers() {
     while (!context_.timers.empty() && context_.timers.begin()->first <= monotonic_ns())
       context_.timers.begin()->second->source.connection.pump();

@@ -29,7 +29,7 @@ class AddressRewriter {
   AddressRewriter(const RewriteAddresses& rewrite, std::string process)
       : rewrite_(rewrite), process_(std::move(process)) {}
 
-  // Takes bytes that the client sent.
+  // Inspects bytes that the client sent, to learn which replies will need rewriting.
   void on_request(std::string_view chunk) {
     for (size_t at = 0; !out_of_sync_;) {
       size_t from = at;
@@ -71,15 +71,21 @@ class AddressRewriter {
   }
 
  private:
-  static constexpr size_t HEAD_BYTES = 64;  // longer than any command name
+  // the bytes retained of each request; longer than any command name
+  static constexpr size_t HEAD_BYTES = 64;
 
   const RewriteAddresses& rewrite_;
   std::string process_;
   Splitter requests_{Sender::CLIENT}, replies_{Sender::SERVER};
   std::string head_;  // the start of the current request
+  // the incomplete reply that is being buffered; the result of `on_reply`
   std::string held_, output_;
   std::deque<uint64_t> address_requests_;  // sequence numbers of requests whose replies to rewrite
   uint64_t request_count_ = 0, reply_count_ = 0;
+  // - `in_reply_`: a reply has begun and is incomplete.
+  // - `holds_`: that reply is being buffered.
+  // - `has_addresses_`: it replies to a command that returns addresses.
+  // - `out_of_sync_`: the stream is not RESP, so it is forwarded unchanged.
   bool in_reply_ = false, holds_ = false, has_addresses_ = false, out_of_sync_ = false;
   bool subscribed_ = false;  // Sentinels announce a new primary through Pub/Sub
 
@@ -93,6 +99,8 @@ class AddressRewriter {
     return held_.find("\r\n+") != std::string::npos || held_.find("\r\n-") != std::string::npos;
   }
 
+  // Starts a message with the type byte `first`, and decides whether to buffer it. A push message
+  // does not reply to any request, so it is not counted.
   void begin(char first) {
     bool pushed = first == '>';
     if (!pushed) reply_count_++;

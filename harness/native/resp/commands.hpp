@@ -121,6 +121,7 @@ inline bool is_read_only(const std::string& name) {
   return COMMANDS.count(name) > 0;
 }
 
+// Returns whether a command's arguments may include a password. `name` must be in lower case.
 inline bool may_have_secrets(const std::string& name) {
   static const std::unordered_set<std::string> COMMANDS = {"auth", "hello",   "config",
                                                            "acl",  "migrate", "sentinel"};

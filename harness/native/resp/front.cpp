@@ -1,3 +1,4 @@
+// Python bindings of the native fast path. It needs epoll, so elsewhere `_core.Front` is absent.
 #include "resp/front.hpp"
 
 namespace nb = nanobind;

@@ -2,7 +2,7 @@
 // GETs, and holds replies until the log has committed the writes that they reveal. See
 // targets/servers/fast_path.py for the design.
 //
-// All that it knows about a connection is whether it is idle, meaning that Python has no request or
+// The fast path knows only whether a connection is idle, meaning that Python has no request or
 // reply in flight for it. Requests of an idle connection may be served here. Everything else is
 // passed to Python, which decides when the connection is idle again.
 //
@@ -29,6 +29,8 @@ void bind_front(nanobind::module_& m);
 
 namespace harness {
 
+// Performs the socket I/O of a node's clients, and serves simple GETs without calling Python.
+// Python sees it as `_core.Front`.
 class FastPath {
  public:
   // `values`: the data by key, with strings as bytes. `expiring`: the keys with a TTL. `dirty`: the
@@ -36,8 +38,10 @@ class FastPath {
   FastPath(nanobind::dict values, nanobind::dict expiring, nanobind::dict dirty)
       : values_(std::move(values)), expiring_(std::move(expiring)), dirty_(std::move(dirty)) {}
 
+  // Returns a descriptor that is readable whenever `poll` has work to do.
   int fileno() const { return poller_.fileno(); }
 
+  // Registers a client's socket. `owner` is the Python object that `poll` returns with its events.
   void add(int fd, nanobind::object owner) {
     Client& client = clients_[fd];
     client.fd = fd;
@@ -45,6 +49,7 @@ class FastPath {
     watch(client);
   }
 
+  // Unregisters a socket without closing it, and discards its held reply and unsent output.
   void remove(int fd) {
     Client& client = clients_.at(fd);
     poller_.watch(fd, &client, client.watched, false, false);
@@ -52,6 +57,7 @@ class FastPath {
     clients_.erase(fd);
   }
 
+  // Pauses or resumes reading from a socket.
   void read(int fd, bool wanted) {
     Client& client = clients_.at(fd);
     client.reads = wanted;
@@ -81,6 +87,7 @@ class FastPath {
     holding_.push_back(&client);
   }
 
+  // Sends all held replies that wait for log positions up to `position`.
   void release(uint64_t position) {
     released_ = position;
     std::erase_if(holding_, [&](Client* client) {
@@ -100,6 +107,7 @@ class FastPath {
     return nanobind::make_tuple(std::exchange(client.held, {}), client.position);
   }
 
+  // Returns the number of connections with a held reply.
   size_t held() const { return holding_.size(); }
 
   size_t held_bytes(int fd) const {
@@ -155,12 +163,16 @@ class FastPath {
   static constexpr size_t READ_BYTES = 256 << 10;
   static constexpr size_t MAX_BATCH_BYTES = 16 << 10;  // for requests, and for replies
 
+  // The state of one client socket.
   struct Client {
+    // `protocol` is the RESP version while idle, and 0 while busy
     int fd = -1, protocol = 0;
     bool reads = true, watched = false;
+    // the Python transport; the reply that awaits a commit, if any
     nanobind::object owner, held;
     uint64_t position = 0;  // the log position that the held reply waits for
     int64_t last_get_ns = 0;
+    // output that the socket has not accepted yet
     std::string backlog;
     size_t sent = 0;  // bytes of `backlog` already sent
 
@@ -168,6 +180,7 @@ class FastPath {
     bool is_idle() const { return protocol != 0 && !held.is_valid() && backlog.empty(); }
   };
 
+  // Statistics since the last call of `counts`. `in` and `out` are request and reply bytes.
   struct Counts {
     size_t gets = 0, misses = 0, in = 0, out = 0;
     int64_t ns = 0;
@@ -176,9 +189,11 @@ class FastPath {
   nanobind::dict values_, expiring_, dirty_;
   Poller poller_;
   std::unordered_map<int, Client> clients_;
+  // the clients with a held reply
   std::vector<Client*> holding_;
   std::vector<char> buffer_ = std::vector<char>(READ_BYTES);
   std::string replies_;
+  // the last log position passed to `release`
   uint64_t released_ = 0;
   Counts counts_;
 
@@ -186,6 +201,7 @@ class FastPath {
     return std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count();
   }
 
+  // Passes an event to Python, and marks the connection as busy so that replies stay in order.
   static void forward(nanobind::list& events, Client& client, nanobind::handle event) {
     client.protocol = 0;
     events.append(nanobind::make_tuple(client.owner, event));
@@ -248,7 +264,8 @@ class FastPath {
     send(client, reply);
   }
 
-  // On an error the data is buffered too. The next `poll` hits the same error and reports it.
+  // Sends or buffers `data`, and returns the number of buffered bytes. On an error the data is
+  // buffered too; the next `poll` hits the same error and reports it.
   size_t send(Client& client, std::string_view data) {
     if (!client.backlog.empty()) {
       client.backlog += data;
@@ -260,11 +277,13 @@ class FastPath {
     return client.unsent_bytes();
   }
 
+  // Sends buffered output. Returns false if the connection is broken.
   bool flush(Client& client) {
     ssize_t sent =
         ::send(client.fd, client.backlog.data() + client.sent, client.unsent_bytes(), MSG_NOSIGNAL);
     if (sent < 0) return errno == EAGAIN || errno == EINTR;
     client.sent += static_cast<size_t>(sent);
+    // Compact only once half of the buffer is sent, so that the copying is linear in total.
     if (2 * client.sent >= client.backlog.size()) {
       std::string(client.backlog, std::exchange(client.sent, 0)).swap(client.backlog);
       watch(client);
@@ -272,6 +291,7 @@ class FastPath {
     return true;
   }
 
+  // Updates the events that the poller waits for on a client's socket.
   void watch(Client& client) {
     bool writes = !client.backlog.empty();
     poller_.watch(client.fd, &client, client.watched, client.reads, writes);

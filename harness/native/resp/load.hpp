@@ -29,6 +29,7 @@
 
 namespace harness {
 
+// The parameters of a load test.
 struct Load {
   std::string host;
   int port = 0;
@@ -41,6 +42,8 @@ struct Load {
   uint64_t seed = 1;
 };
 
+// The length of a `Slice`, how long to await replies after the test ends, and how often to check
+// for signals.
 constexpr int64_t SLICE_NS = 50'000'000, DRAIN_TIMEOUT_NS = 30'000'000'000,
                   SIGNAL_CHECK_NS = 100'000'000;
 
@@ -50,6 +53,7 @@ struct Slice {
   int64_t count = 0, longest_ns = 0;
 };
 
+// The results of a load test. Error replies count only in `errors`.
 struct Measured {
   double seconds = 0;
   std::vector<uint32_t> reads, writes;  // latencies in units of 100 ns
@@ -58,6 +62,7 @@ struct Measured {
   std::string first_error;
 };
 
+// Owns a socket's descriptor, and closes it on destruction.
 class Socket {
  public:
   Socket() = default;
@@ -69,6 +74,7 @@ class Socket {
   int fd = -1;
 };
 
+// Runs one load test, with all clients on the calling thread.
 class LoadRun {
  public:
   // `check_signals` is called ten times a second, and may throw.
@@ -79,6 +85,7 @@ class LoadRun {
     value_.assign(load.value_bytes, 'x');
   }
 
+  // Connects the clients, sends requests for the configured time, and awaits the last replies.
   Measured run() {
     for (int i = 0; i < load_.clients; i++) clients_.emplace_back().socket.fd = connect_client();
     began_ = now();
@@ -86,6 +93,7 @@ class LoadRun {
     measured_.slices.resize(
         std::max<size_t>(1, static_cast<size_t>(load_.seconds * 1e9) / SLICE_NS));
     if (load_.rate > 0) interval_ns_ = static_cast<int64_t>(load_.clients / load_.rate * 1e9);
+    // Stagger the clients evenly over one interval, so that requests do not arrive in bursts.
     for (size_t i = 0; i < clients_.size(); i++)
       clients_[i].due = began_ + interval_ns_ * static_cast<int64_t>(i) / load_.clients;
     polled_.resize(clients_.size());
@@ -163,6 +171,8 @@ class LoadRun {
     return more;
   }
 
+  // Waits for socket events until the time `until`. Linux has ppoll, whose timeout is finer than a
+  // millisecond.
   int wait(int64_t until) {
     const int64_t left = std::max<int64_t>(0, until - now());
 #ifdef __linux__
@@ -174,6 +184,7 @@ class LoadRun {
 #endif
   }
 
+  // Starts a client's next request: a GET or a SET of a random key.
   void send(Client& client) {
     client.reads = static_cast<int>(next_random() % 100) < load_.read_percent;
     char key[32];
@@ -213,6 +224,7 @@ class LoadRun {
     if (is_complete(client.in)) record_reply(client);
   }
 
+  // Returns whether `reply` is a whole reply to GET or SET: a single line, or a bulk string.
   static bool is_complete(const std::string& reply) {
     const size_t line = reply.find("\r\n");
     if (line == std::string::npos) return false;
@@ -221,6 +233,7 @@ class LoadRun {
     return length < 0 || reply.size() >= line + 4 + static_cast<size_t>(length);
   }
 
+  // Records the latency or the error of a complete reply, and schedules the client's next request.
   void record_reply(Client& client) {
     const int64_t at = now(), latency = at - client.due;
     if (client.in[0] == '-') {

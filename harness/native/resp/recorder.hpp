@@ -38,7 +38,7 @@
 
 namespace harness {
 
-// Returns the same clock as Python's `time.monotonic_ns()`.
+// Returns the time in nanoseconds, on the same clock as Python's `time.monotonic_ns()`.
 inline int64_t monotonic_ns() {
 #ifdef __APPLE__
   return static_cast<int64_t>(clock_gettime_nsec_np(CLOCK_UPTIME_RAW));
@@ -49,14 +49,16 @@ inline int64_t monotonic_ns() {
 #endif
 }
 
+// The kinds of frames in a recording. The values must match frames.py.
 enum class Frame : uint8_t { OPENED = 1, REQUEST, REPLY, HEARD, CLOSED, LOST, PORT };
 
-// Running totals. `writes` counts the commands that may write.
+// Running totals of a recording. `writes` counts the commands that may write.
 struct Totals {
   uint64_t connections = 0, commands = 0, writes = 0;
 };
 
-// Writes frames to the file. After an error it stops recording, and `end` returns the error.
+// Writes frames to the recording file. After an error it stops recording, and `end` returns the
+// error.
 class Recorder {
  public:
   Totals totals;
@@ -69,6 +71,7 @@ class Recorder {
   Recorder(const Recorder&) = delete;
   ~Recorder() { end(); }
 
+  // Appends a frame: a 17-byte header (kind, connection, time, size), followed by `bytes`.
   void write(Frame kind, uint32_t connection, int64_t time, std::string_view bytes) {
     char head[17];
     bool over_limit = totals.commands > max_commands_ || sizeof head + bytes.size() > bytes_left_;
@@ -117,6 +120,7 @@ class Recorder {
   uint64_t bytes_left_, max_commands_;
   std::string buffer_;
 
+  // Writes `bytes` to the file, and remembers the first error.
   void flush(std::string_view bytes) {
     while (!bytes.empty() && error_ == 0) {
       ssize_t written = ::write(fd_, bytes.data(), bytes.size());
@@ -148,13 +152,13 @@ class ConnectionRecorder {
     write(Frame::PORT, std::to_string(ntohs(local.sin_port)));
   }
 
-  // Takes bytes that the application sent.
+  // Takes bytes that the application sent, and records each request that they complete.
   void sent(std::string_view chunk) {
     now_ = monotonic_ns();
     split(requests_, chunk, [this](std::string_view request, size_t) { add_request(request); });
   }
 
-  // Takes bytes that the server sent.
+  // Takes bytes that the server sent, and records each reply that they complete.
   void replied(std::string_view chunk) {
     now_ = monotonic_ns();
     split(replies_, chunk, [this](std::string_view reply, size_t end) {
@@ -195,6 +199,7 @@ class ConnectionRecorder {
   }
 
  private:
+  // The parsing state of one direction of the connection.
   struct Side {
     Splitter splitter;
     std::string part;  // the start of an incomplete message, from earlier chunks
@@ -209,6 +214,7 @@ class ConnectionRecorder {
   int64_t now_ = 0;  // the timestamp for the frames being written
   uint32_t delivered_replies_ = 0;
   char closed_by_ = 0;
+  // After a CONFIG command, `sent_config_` causes all replies to be scanned for passwords.
   bool sent_config_ = false, abandoned_ = false;
 
   void write(Frame kind, std::string_view bytes) { recorder_.write(kind, number_, now_, bytes); }
@@ -237,6 +243,7 @@ class ConnectionRecorder {
     }
   }
 
+  // Counts and records a complete request, with any password redacted.
   void add_request(std::string_view request) {
     std::optional<std::string> name = command_name(request);
     if (!name) return;  // an empty line, which gets no reply
@@ -249,6 +256,7 @@ class ConnectionRecorder {
       sent_config_ = sent_config_ || *name == "config";
     }
     write(Frame::REQUEST, request);
+    // After SYNC or PSYNC the server sends a replication stream instead of replies.
     if (*name == "sync" || *name == "psync") abandon("it follows the server as a replica");
   }
 

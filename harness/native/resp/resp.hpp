@@ -8,6 +8,7 @@
 
 namespace harness {
 
+// Parses a buffer of RESP requests into Python tuples of bytes.
 class RequestParser {
  public:
   explicit RequestParser(std::string_view data) : data_(data) {}
@@ -31,8 +32,10 @@ class RequestParser {
   std::string_view data_;
   size_t at_ = 0;
 
+  // Consumes one command. Returns an invalid object if it is incomplete or malformed.
   nanobind::object next() {
     size_t argc = 0;
+    // Bounding the count by the remaining bytes prevents a huge allocation for a bogus header.
     if (!header('*', argc) || argc == 0 || argc > (data_.size() - at_) / MIN_ARG_BYTES) return {};
     auto command = nanobind::steal(PyTuple_New(static_cast<Py_ssize_t>(argc)));
     if (!command.is_valid()) throw nanobind::python_error();

@@ -15,8 +15,10 @@
 
 namespace harness {
 
+// Who sends a stream. Only clients may send inline commands, and only servers the other RESP types.
 enum class Sender { CLIENT, SERVER };
 
+// An incremental scanner for the message boundaries in one direction of a connection.
 class Splitter {
  public:
   enum class Result { PART, WHOLE, BROKEN };
@@ -75,11 +77,15 @@ class Splitter {
            kind == '=' || kind == '!';
   }
 
+  // Returns whether a line with this type byte is a complete value, such as a simple string or an
+  // integer.
   static bool is_plain(char kind) {
     return kind == '+' || kind == '-' || kind == ':' || kind == '_' || kind == '#' || kind == ',' ||
            kind == '(';
   }
 
+  // Starts a line whose first byte is `first`. Returns false if the sender may not use that byte
+  // here.
   bool begin(char first) {
     kind_ = first;
     size_ = 0;
@@ -89,6 +95,7 @@ class Splitter {
     if (sender_ == Sender::SERVER) return sized_ || is_plain(first);
     if (!elements_left_.empty()) return first == '$';
     if (first == '*') return true;
+    // an inline command
     sized_ = false;
     return first >= ' ' || first == '\r' || first == '\n' || first == '\t';
   }
@@ -106,6 +113,8 @@ class Splitter {
     return saw_cr_;
   }
 
+  // Handles a complete length header, by starting its string or aggregate. Returns false if it is
+  // invalid.
   bool end_size() {
     if (kind_ == '$' || kind_ == '=' || kind_ == '!') {
       if (negative_) {

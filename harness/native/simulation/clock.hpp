@@ -22,11 +22,13 @@ class Clock {
 
   explicit Clock(int64_t epoch_ns) : offset_ns(epoch_ns) {}
 
+  // Returns the reading of the monotonic clock at the true time `at`.
   int64_t count(int64_t at) const {
     int64_t elapsed = at - true_;
     return counted_ + elapsed + mul_div_floor(elapsed, drift_ppm, MILLION);
   }
 
+  // Returns the reading of the wall clock at the true time `at`.
   int64_t wall(int64_t at) const { return count(at) + offset_ns; }
 
   // Returns the first true time at which the monotonic clock reads at least `counted`.
@@ -36,6 +38,7 @@ class Clock {
     return at;
   }
 
+  // Changes the drift from the true time `at` on. The clock's reading does not jump.
   void drift(int64_t at, int64_t ppm) {
     if (ppm <= -MILLION)
       throw std::invalid_argument("a clock must advance: drift " + std::to_string(ppm) + " ppm");
@@ -44,12 +47,16 @@ class Clock {
     drift_ppm = ppm;
   }
 
+  // Moves the wall clock by `ns`, and leaves the monotonic clock unchanged.
   void jump(int64_t ns) { offset_ns += ns; }
 
  private:
+  // the true time of the last change of drift
   int64_t true_ = 0;
+  // the monotonic reading at that time
   int64_t counted_ = 0;
 
+  // Returns a * b / divisor rounded down, without overflow in the product.
   static int64_t mul_div_floor(int64_t a, int64_t b, int64_t divisor) {
     __int128 product = static_cast<__int128>(a) * b;
     __int128 quotient = product / divisor;
