@@ -1,4 +1,5 @@
-// The solver of choices agrees with trying them all, and a short cycle is one; run by test_core.py.
+// Tests `ChoiceSolver` against brute force, and the validity of the cycles that `ShortCycle` finds.
+// Run by test_core.py, with sanitizers.
 #include "isolation/choice_solver.hpp"
 #include "isolation/cycles.hpp"
 
@@ -10,6 +11,7 @@ using namespace harness;
 
 namespace {
 
+// An input for the solver: a graph with fixed edges, and binary choices of further edges.
 struct Problem {
   int32_t nodes;
   std::vector<Edge> known;
@@ -33,6 +35,7 @@ Problem random_problem(std::mt19937& random) {
   return found;
 }
 
+// Returns whether the graph is acyclic if each choice i takes the option given by bit i of `taken`.
 bool is_acyclic(const Problem& problem, unsigned taken) {
   std::vector<Edge> edges = problem.known;
   for (size_t i = 0; i < problem.choices.size(); i++)
@@ -51,7 +54,8 @@ TEST_CASE("choices are decided as by trying all") {
     TopologicalOrder order(problem.known, graph, 1, graph.sorted(1));
     ChoiceSolver choices(order);
     auto found = ChoiceSolver::Result::decided;
-    for (auto& [first, second] : problem.choices) {  // one after the other, as executions add them
+    // Add the choices one at a time between solver runs, as `ExecutionSearch` does.
+    for (auto& [first, second] : problem.choices) {
       choices.add(first, second, random() % 2);
       found = choices.decide(1'000'000'000, [] {});
       if (found == ChoiceSolver::Result::impossible) break;
@@ -62,6 +66,7 @@ TEST_CASE("choices are decided as by trying all") {
     REQUIRE((found == ChoiceSolver::Result::decided) == any);
     (any ? possible : impossible)++;
     if (!any) {
+      // The choices in the unsatisfiable core must be unsatisfiable on their own.
       Problem fewer{problem.nodes, problem.known, {}};
       auto core = choices.core().choices;
       for (size_t i = 0; i < problem.choices.size(); i++)
@@ -86,7 +91,8 @@ TEST_CASE("one of several options is taken, as by trying all") {
     ChoiceSolver choices(order);
     for (auto& [first, second] : problem.choices) choices.add(first, second, random() % 2);
     auto found = choices.decide(1'000'000'000, [] {});
-    std::vector<std::pair<size_t, size_t>> groups;  // of choices, of which one must be taken
+    // Ranges of choices, each standing for one call of `require`.
+    std::vector<std::pair<size_t, size_t>> groups;
     for (int i = random() % 4; i > 0 && found == ChoiceSolver::Result::decided; i--) {
       std::vector<Option> options;
       for (const auto& choice : random_problem(random).choices)
@@ -104,7 +110,8 @@ TEST_CASE("one of several options is taken, as by trying all") {
       bool is_valid = is_acyclic(problem, taken);
       for (auto [begin, end] : groups) {
         unsigned mask = ((1u << end) - 1) & ~((1u << begin) - 1);
-        is_valid &= (~taken & mask) != 0;  // a bit says that the option which adds nothing is taken
+        // a set bit selects the empty option, so one bit must be clear
+        is_valid &= (~taken & mask) != 0;
       }
       any |= is_valid;
     }

@@ -1,4 +1,4 @@
-// Unit tests of the search core, without Python; run by test_core.py, with sanitizers.
+// Unit tests of the linearizability checker, without Python. Run by test_core.py, with sanitizers.
 #include <doctest/doctest.h>
 
 #include <map>
@@ -13,9 +13,9 @@ using namespace harness;
 
 namespace {
 
-constexpr int64_t UNKNOWN = INT64_MAX;  // the return of an operation of unknown outcome
+constexpr int64_t UNKNOWN = INT64_MAX;  // the return time of an operation of unknown outcome
 
-// Random intervals of `n` operations; one in eight never returns.
+// Appends random call and return times for `n` operations. About one in eight never returns.
 void random_times(std::mt19937& rng, size_t n, std::vector<int64_t>& call,
                   std::vector<int64_t>& ret) {
   for (size_t i = 0; i < n; i++) {
@@ -24,13 +24,14 @@ void random_times(std::mt19937& rng, size_t n, std::vector<int64_t>& call,
   }
 }
 
+// A register history, as the columns that `KeyChecker` takes.
 struct Registers {
   std::vector<int64_t> call, ret;
   std::vector<int32_t> requires_, installs;
   int32_t states;
 };
 
-// Reads, writes and compare-and-sets of one register.
+// Returns a random history of reads, writes, and successful and failed compare-and-sets.
 Registers random_registers(std::mt19937& rng, size_t n, int32_t states) {
   Registers history{{}, {}, {}, {}, states};
   random_times(rng, n, history.call, history.ret);
@@ -54,7 +55,9 @@ Registers random_registers(std::mt19937& rng, size_t n, int32_t states) {
   return history;
 }
 
-// Whether the operations that are not in `done` can be ordered from a state; tries every order.
+// The brute-force oracle. Returns whether the operations that are not in the bit set `done` can be
+// linearized from `state`, by trying every order. `step(i, state)` applies operation i, and returns
+// whether it is legal.
 template <typename State, typename Step>
 bool any_order(const std::vector<int64_t>& call, const std::vector<int64_t>& ret, uint32_t done,
                const State& state, const Step& step) {
@@ -82,6 +85,7 @@ bool linearizable(const Registers& r) {
   });
 }
 
+// Checks a history with `KeyChecker`, and returns the verdict of each key.
 std::vector<Verdict> decide(const Registers& r, const std::vector<int32_t>& key, bool zones,
                             int threads) {
   Columns columns{r.call, r.ret, key, {}, r.requires_, r.installs, r.states};

@@ -43,7 +43,7 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ("test_core.cpp", "address,undefined", (), "*"),
         soak("test_core.cpp", "thread", (), "*several threads*"),
         ("test_choices.cpp", "address,undefined", (), "*"),
-        # As on systems without epoll.
+        # HARNESS_POLL selects the poll(2) fallback, as on systems without epoll.
         ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
         soak("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
@@ -51,8 +51,10 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_native_unit_tests_pass_with_sanitizers(
     tmp_path: Path, runner: Path, source: str, sanitizers: str, more: Sequence[str], cases: str
 ) -> None:
-    """Memory errors, undefined behaviour and data races fail the test, as wrong verdicts do.
-    ThreadSanitizer runs only the cases that start threads."""
+    """Memory errors, undefined behaviour and data races fail the test, as failed assertions do.
+
+    ThreadSanitizer runs only the cases that start threads.
+    """
     program = tmp_path / "core"
     compile_with("-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", "-I",
                  ROOT / "harness/native", *more, ROOT / "tests/native" / source, runner,
@@ -66,7 +68,10 @@ def test_native_unit_tests_pass_with_sanitizers(
 @pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_the_core_compiles_with_an_old_libcxx() -> None:
-    """Xcode 16 has the libc++ of LLVM 17 or 18, which lacks parts of C++20. Version 16 is older."""
+    """The core must build with Xcode 16, whose libc++ (LLVM 17 or 18) lacks parts of C++20.
+
+    The test uses the libc++ of LLVM 16, which is older still.
+    """
     require(shutil.which("clang++-16"), "no Clang 16: apt install clang-16 libc++-16-dev")
     includes = [
         f"-isystem{each}" for each in (nanobind.include_dir(), sysconfig.get_path("include"))

@@ -1,4 +1,5 @@
-// Unit tests of links, without Python; run by test_core.py, with sanitizers.
+// Unit tests of the fault proxy, the RESP splitter, the address rewriter and the recorder, without
+// Python. Run by test_core.py, with sanitizers.
 #include <doctest/doctest.h>
 
 #include <array>
@@ -15,13 +16,15 @@ using namespace harness;
 
 namespace {
 
+// Returns a random bulk string whose contents look like RESP syntax, to catch a scanner that fails
+// to skip them.
 std::string bulk(std::mt19937& rng, char kind = '$') {
   std::string text(rng() % 40, 'x');
   for (char& c : text) c = "\r\n*$:a"[rng() % 6];
   return kind + std::to_string(text.size()) + "\r\n" + text + "\r\n";
 }
 
-// A reply or push message of RESP3, or of RESP2.
+// Returns a random reply or push message of RESP2 or RESP3.
 std::string random_reply(std::mt19937& rng, int depth = 0) {
   static const std::array<std::string, 12> LINES = {
       "+OK\r\n", "-ERR no\r\n", ":-12\r\n", "$-1\r\n", "*-1\r\n", "_\r\n",
@@ -67,7 +70,7 @@ std::vector<std::string> split(std::mt19937& rng, Sender sender, const std::stri
   return found;
 }
 
-// A connection through a link, from `client` to `server`.
+// A connection through the proxy, with the client's and the server's socket for the test to use.
 struct Ends {
   int client, server;
 
@@ -87,6 +90,7 @@ struct Ends {
   }
 };
 
+// Sends `data` in chunks of random size, and then closes the sending side.
 void send_all(int fd, const std::string& data, std::mt19937 rng) {
   for (size_t at = 0; at < data.size();) {
     size_t some = std::min<size_t>(data.size() - at, 1 + rng() % 20'000);
@@ -206,7 +210,7 @@ TEST_CASE("only replies that may contain addresses are rewritten, each as a whol
     size_t wanted = 0;
     for (int i = 0; i < 20; i++) {
       if (rng() % 6 == 0) {
-        requests += "\r\n";  // an empty line is not replied to
+        requests += "\r\n";  // an empty line gets no reply
         continue;
       }
       bool names = rng() % 3 == 0;

@@ -19,8 +19,10 @@ namespace nb = nanobind;
 
 constexpr double MAX_TIMER_S = 1e9;              // 31 years
 constexpr uint64_t GOLDEN = 0x9E3779B97F4A7C15;  // 2**64 divided by the golden ratio
+// how often Python's garbage is collected, in simulated time
 constexpr int64_t GC_INTERVAL_NS = NANOS;
-// Livelock limits: the steps within one instant, and the time without any callback of the harness.
+// Limits that detect a livelock: the steps that may run without simulated time advancing, and the
+// simulated time that may pass without any callback of the harness.
 constexpr int64_t MAX_STEPS_PER_INSTANT = 1'000'000;
 constexpr int64_t LIVELOCK_NS = 3600 * NANOS;
 
@@ -31,23 +33,28 @@ struct Callback {
   double when = 0;  // for a timer: the deadline in seconds, on its machine's clock
   bool cancelled = false;
 
+  // Visits the Python references that this object holds, for Python's cycle collector.
   int traverse(visitproc visit, void* arg) const {
     for (const nb::object* held : {&call, &args, &context}) Py_VISIT(held->ptr());
     return 0;
   }
 
-  // Releasing a reference can run Python code that re-enters this object, so the fields are cleared
-  // first. The other `drop` methods do the same.
+  // Releases the Python references. That can run Python code that re-enters this object, so the
+  // fields are cleared first. The other `drop` methods do the same.
   void drop() { nb::object released[] = {std::move(call), std::move(args), std::move(context)}; }
 };
 
 // The CPU of a simulated process, which executes one callback at a time.
 struct Processor {
+  // keeps `clock` alive
   nb::object clock_object;
   Clock* clock;
+  // the name by which its events are ordered; see `Events`
   nb::str lane;
+  // the true time at which the CPU can run the next callback
   int64_t busy_until = 0;
   bool runs = true;  // false while the process is paused or dead
+  // whether a wake event is queued for it
   bool waking = false;
   std::deque<nb::object> inbox;    // callbacks waiting for the CPU
   std::vector<nb::object> parked;  // callbacks that became ready while it was not running
@@ -68,10 +75,11 @@ struct Processor {
   }
 };
 
-// The event queue. Simultaneous events are ordered pseudo-randomly by lane, which is the process or
-// disk that they belong to. Within a lane they keep their insertion order.
+// The simulator's event queue. Simultaneous events are ordered pseudo-randomly by lane, which is
+// the process or disk that they belong to. Within a lane they keep their insertion order.
 class Events {
  public:
+  // the true time, which no clock fault affects
   int64_t now = START_NS;
 
   // `process` is the context variable that holds the running `Processor`, or None for the harness.
@@ -81,6 +89,7 @@ class Events {
 
   // --- called by asyncio
 
+  // Returns the monotonic clock of the running process, in seconds.
   double time() { return static_cast<double>(clock_of(running()).count(now)) / NANOS; }
 
   nb::object call_soon(nb::object call, nb::args args, nb::object context) {
@@ -180,8 +189,12 @@ class Events {
   }
 
  private:
+  // - `timer`: delivers a callback, unless it was cancelled.
+  // - `wake`: the CPU of a process may have become free.
+  // - `run`, `deliver`, `call`: scheduled by `run_at`, `deliver_at` and `at`.
   enum class Kind : uint8_t { timer, wake, run, deliver, call };
 
+  // An entry of the queue. Events are ordered by `at` (a true time), `tiebreak` and `sequence`.
   struct Event {
     int64_t at;
     uint64_t tiebreak, sequence;
@@ -194,14 +207,16 @@ class Events {
   nb::object loop_, process_, clock_object_;
   Clock* clock_;
   int64_t harness_ran_at_ = START_NS;  // when a callback of the harness last ran
+  // when garbage is collected next
   int64_t collect_at_ = START_NS;
-  int64_t steps_ = 0;  // in this instant
+  int64_t steps_ = 0;  // the steps run since simulated time last advanced
   uint64_t sequence_ = 0;
   bool stopping_ = false, ended_ = false;
   std::vector<Event> heap_;
   std::deque<nb::object> ready_;
-  nb::dict orders_;  // by lane: its random number
+  nb::dict orders_;  // by lane: the seeded number that breaks ties
 
+  // The heap's comparison, which puts the earliest event on top.
   static bool later(const Event& a, const Event& b) {
     if (a.at != b.at) return a.at > b.at;
     return a.tiebreak != b.tiebreak ? a.tiebreak > b.tiebreak : a.sequence > b.sequence;
@@ -221,15 +236,18 @@ class Events {
     return found ? nb::steal(found) : nb::none();
   }
 
-  static int64_t nanos(double seconds) {  // rounded up: a timer never fires early
+  // Converts seconds to nanoseconds, rounding up so that a timer never fires early.
+  static int64_t nanos(double seconds) {
     return static_cast<int64_t>(std::ceil(std::min(seconds, MAX_TIMER_S) * NANOS));
   }
 
+  // Creates a `Callback`. As in asyncio, its context defaults to a copy of the current context.
   static nb::object make(nb::object& call, nb::args& args, nb::object& context) {
     if (context.is_none()) context = nb::steal(PyContext_CopyCurrent());
     return nb::cast(Callback{std::move(call), std::move(args), std::move(context)});
   }
 
+  // Schedules a callback for when the monotonic clock of `process` reaches `deadline`.
   nb::object timer(nb::object process, int64_t deadline, nb::object& call, nb::args& args,
                    nb::object& context) {
     nb::object callback = make(call, args, context);
@@ -240,8 +258,10 @@ class Events {
     return callback;
   }
 
+  // the lane of the harness's own timers
   nb::str no_lane_{""};
 
+  // Returns the seeded number of a lane, which is fetched from the Python loop once.
   uint64_t order(nb::handle lane) {
     if (PyObject* known = PyDict_GetItemWithError(orders_.ptr(), lane.ptr()))
       return PyLong_AsUnsignedLongLong(known);
@@ -253,11 +273,13 @@ class Events {
   void push(int64_t at, nb::handle lane, Kind kind, nb::object what, nb::object with,
             int64_t deadline = 0) {
     if (ended_) return;
+    // Hashing the time with the lane varies the order of lanes from one instant to the next.
     uint64_t tiebreak = ((static_cast<uint64_t>(at) ^ order(lane)) * GOLDEN & (~0ULL >> 2)) >> 20;
     heap_.push_back({at, tiebreak, ++sequence_, kind, deadline, std::move(what), std::move(with)});
     std::push_heap(heap_.begin(), heap_.end(), later);
   }
 
+  // Queues a wake event for the time at which the CPU becomes free.
   void wake_later(Processor& processor, nb::handle process) {
     processor.waking = true;
     push(std::max(processor.busy_until, now), processor.lane, Kind::wake, nb::borrow(process),
@@ -278,6 +300,7 @@ class Events {
   // Processes events until one of them makes a callback ready.
   void advance() {
     while (ready_.empty()) {
+      // raises Deadlock
       if (heap_.empty()) loop_.attr("_starve")();
       std::pop_heap(heap_.begin(), heap_.end(), later);
       Event event = std::move(heap_.back());
@@ -296,6 +319,7 @@ class Events {
     }
   }
 
+  // Returns whether the harness itself has a pending timer.
   bool harness_waits() const {
     return std::any_of(heap_.begin(), heap_.end(), [](const Event& event) {
       return event.kind == Kind::timer && event.with.is_none() &&
@@ -303,6 +327,8 @@ class Events {
     });
   }
 
+  // Raises Livelock after a long time without a callback of the harness, unless the harness is only
+  // sleeping.
   void check_livelock() {
     harness_ran_at_ = now;
     if (!harness_waits()) loop_.attr("_fall_silent")();
@@ -327,10 +353,12 @@ class Events {
     }
   }
 
+  // Counts a step, and raises Livelock if too many run without simulated time advancing.
   void count_step() {
     if (++steps_ > MAX_STEPS_PER_INSTANT) loop_.attr("_stand_still")();
   }
 
+  // Runs a callback in its context. If its process is paused or dead, parks the callback instead.
   void execute(nb::object& object) {
     Callback& callback = callback_of(object);
     if (callback.cancelled) return;
@@ -344,7 +372,7 @@ class Events {
       of(process).parked.push_back(object);
       return;
     }
-    // Owned copies: the callback may cancel itself.
+    // Hold references of our own, because the callback may cancel itself and so drop its fields.
     nb::object call = callback.call, args = callback.args;
     PyObject* result = PyObject_Vectorcall(call.ptr(), &PyTuple_GET_ITEM(args.ptr(), 0),
                                            PyTuple_GET_SIZE(args.ptr()), nullptr);

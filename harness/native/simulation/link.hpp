@@ -14,15 +14,21 @@ namespace harness {
 
 namespace nb = nanobind;
 
+// the latency between two ends on the same host
 constexpr int64_t LOOPBACK_NS = 20'000;
+// TCP's initial retransmission timeout
 constexpr int64_t RETRANSMIT_NS = 200'000'000;
 
+// Computes when each TCP segment on a simulated link arrives, and writes it to the trace.
 class Link {
  public:
-  nb::str source, sink;  // the names of processes, client hosts or the operator
+  nb::str source, sink;  // the names of the two ends, such as processes or client hosts
+  // whether a partition blocks the link
   bool cut = false;
+  // the probability of losing a segment, in 1024ths
   int64_t loss_per_1024 = 0;
   int64_t extra_ns = 0, jitter_ns = 0, bytes_per_s;
+  // Counters. `lost` counts the lost transmissions of segments, and the others count bytes.
   int64_t passed = 0, held_total = 0, held_now = 0, delayed = 0, dropped = 0, lost = 0;
 
   // `delays`: the simulation's `Delays`. `rng`: the link's own random stream.
@@ -48,12 +54,14 @@ class Link {
   // Samples the latency of a segment, including retransmissions if it is lost.
   int64_t latency() {
     if (local_) return LOOPBACK_NS;
+    // One sample serves twice: the low 20 bits select the latency, the high 10 whether it is slow.
     int64_t sample = random_bits(30);
     int64_t latency_ns = low_ns_ + ((high_ns_ - low_ns_) * (sample & 0xFFFFF) >> 20);
     if (sample >> 20 < slow_per_1024_) latency_ns *= 2 + random_bits(4);
     if (extra_ns || jitter_ns)
       latency_ns +=
           std::max<int64_t>(0, extra_ns + (jitter_ns * (random_bits(20) - (1 << 19)) >> 19));
+    // Each loss adds a retransmission timeout, which doubles up to a limit.
     for (int64_t wait = RETRANSMIT_NS; loss_per_1024 && random_bits(10) < loss_per_1024;
          wait = std::min(2 * wait, 8 * RETRANSMIT_NS)) {
       latency_ns += wait;
@@ -82,6 +90,7 @@ class Link {
  private:
   TraceText& trace_;  // outlives the link
   std::string line_;  // a scratch buffer, reused to avoid allocations
+  // whether the source is also the sink
   bool local_;
   nb::object getrandbits_;
   int64_t low_ns_, high_ns_, slow_per_1024_, base_bytes_per_s_;

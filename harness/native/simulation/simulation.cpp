@@ -14,7 +14,7 @@ using namespace harness;
 
 namespace {
 
-// Support for Python's cycle collector, for classes that hold Python references.
+// `traverse` and `clear` support Python's cycle collector, for classes that hold Python references.
 template <typename T>
 int traverse(PyObject* self, visitproc visit, void* arg) {
   Py_VISIT(Py_TYPE(self));

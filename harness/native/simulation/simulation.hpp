@@ -1,3 +1,4 @@
+// Python bindings of the simulator.
 #pragma once
 
 #include <nanobind/nanobind.h>

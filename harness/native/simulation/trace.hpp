@@ -15,7 +15,8 @@ namespace harness {
 
 namespace nb = nanobind;
 
-// Appends a number, zero-padded to `width`. snprintf takes several times as long.
+// Appends a number, zero-padded to `width`. It uses to_chars, because snprintf takes several times
+// as long.
 inline void append_number(std::string& text, int64_t number, size_t width = 0, int base = 10) {
   char digits[24];
   char* end = std::to_chars(digits, digits + sizeof digits, number, base).ptr;
@@ -24,6 +25,7 @@ inline void append_number(std::string& text, int64_t number, size_t width = 0, i
   text.append(digits, length);
 }
 
+// Buffers the lines of a trace, and passes them to a Python callback in chunks.
 class TraceText {
  public:
   int64_t count = 0;    // lines so far
@@ -32,6 +34,7 @@ class TraceText {
   // `write` receives the text in chunks.
   explicit TraceText(nb::object write) : write_(std::move(write)) {}
 
+  // Adds a line: the seconds since the start of the simulation, followed by `what`.
   void add(int64_t now, std::string_view what) {
     if (sealed) return;
     int64_t elapsed = now - START_NS;
