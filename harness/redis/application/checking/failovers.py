@@ -367,8 +367,7 @@ class _ShardReplay:
             if op.keys and (whole, op.call) not in self._unexplainable:
                 first_by_group.setdefault(id(groups[next(iter(op.keys))]), op)
         unexplained = list(first_by_group.values())
-        # (end time, operations) of each undone term
-        later_terms: list[tuple[int, list[AppOperation]]] = []
+        later_terms: list[tuple[int, list[AppOperation]]] = []  # (end time, operations)
         while unexplained and self._terms:
             groups = _connected_key_groups(
                 [*chain.from_iterable(members for _, members in later_terms), *operations]
