@@ -74,6 +74,11 @@ BY_DISTURBANCE: Final[Mapping[Disturbance, Promise]] = {
 
 
 def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | None:
+    """Return the guarantee that applies under a fault, or None.
+
+    A fault without an entry of its own gets the guarantee of the first thing that it disturbs, in
+    the order of `PROMISE_BY_DISTURBANCE`.
+    """
     by_kind = (promise for what, promise in BY_DISTURBANCE.items() if what in disturbs)
     return BY_FAULT.get(fault) or next(by_kind, None)
 

@@ -33,25 +33,29 @@ async def replication_info(control: ControlPath, node: str) -> dict[str, str]:
 
 
 def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | None:
-    """Return by how many bytes a replica is behind a primary, given the INFO REPLICATION of
-    both; None if the replica does not follow the primary's history."""
+    """Return a replica's lag in bytes, given its own and its primary's INFO REPLICATION.
+
+    Returns None if the replica does not follow the primary's replication history.
+    """
     if replica.get("role") != "slave" or primary.get("role") != "master":
         return None
     at = int(replica.get("slave_repl_offset", replica["master_repl_offset"]))
     history = replica["master_replid"]
     if history != primary["master_replid"] and (
         history != primary.get("master_replid2")
-        or at >= int(primary.get("second_repl_offset", -1))  # that of the next byte
+        or at >= int(primary.get("second_repl_offset", -1))  # the first byte of the new history
     ):
         return None
-    return max(0, int(primary["master_repl_offset"]) - at)  # the replica was queried later
+    # The replica may have been queried later than the primary, and so appear to be ahead.
+    return max(0, int(primary["master_repl_offset"]) - at)
 
 
-# Lineage decides which of several nodes that claim to be the primary is the newest. A promoted
-# replica gets a new replication id, and keeps that of its former primary as its second id
+# `PrimaryLineage` decides which of several nodes that claim to be the primary is the newest. A
+# promoted replica gets a new replication id, and keeps its former primary's id as its second id
 # (`master_replid`, `master_replid2`). So a primary is older than another if its id is the other's
-# second id. This fails for a replica that never received its primary's history, such as one that
-# awaits its first full sync; the code that promotes such a replica reports the promotion.
+# second id. For example, of n1 (id A) and n2 (id B, second id A), n2 is the newer. This fails for a
+# replica that never received its primary's history, such as one that awaits its first full sync;
+# the code that promotes such a replica calls `record_promotion`.
 
 POLLS_BEFORE_FAILBACK: Final = 5  # polls before clients return to a primary that they abandoned
 
@@ -81,12 +85,13 @@ class Lineage:
         self._polls_waited = 0
 
     def promoted(self, node: str) -> None:
-        """Note that an operator has promoted a node, whatever history it has."""
+        """Record that an operator has promoted `node`, superseding the history followed so far."""
         if self._id and node != self._node:
             self._superseded_ids.setdefault(self._id)
 
     def newest(self, claims: Sequence[Claim]) -> str | None:
-        """Return the primary to follow, or None if all claimants are older than the last one."""
+        """Return the primary to follow, or None if all claimants are older than the last
+        primary."""
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
                 self._superseded_ids.setdefault(claim.id)
@@ -101,6 +106,7 @@ class Lineage:
         if not fresh:
             return None
         same = [claim for claim in fresh if claim.id and claim.id == self._id]
+        # Stay with the current history if possible; otherwise prefer the most data.
         newest = same[0] if same else max(fresh, key=lambda claim: claim.offset)
         if self._id and newest.id != self._id:
             known = self._superseded_ids if newest.second_id == self._id else self._abandoned_ids

@@ -46,7 +46,8 @@ from targets.replicated.vanilla import Vanilla
 
 NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 POLL_INTERVAL_NS = 200_000_000
-READY_TIMEOUT_S = 30.0  # a Sentinel that missed a replica at first looks for more after 10 s
+# A Sentinel that missed a replica at startup discovers it with its next INFO, after 10 s.
+READY_TIMEOUT_S = 30.0
 FAILOVER_TIMEOUT_S = 15.0
 QUERY_TIMEOUT_S = 0.5
 SENTINEL_TARGET_OPTIONS: Mapping[str, str] = {
@@ -70,7 +71,10 @@ class _MonitoredServers(AttachedServers):
         self._query_sentinels = query_sentinels
 
     async def has_caught_up(self, node: str) -> bool:
-        """A replaced primary stays a primary until a Sentinel demotes it, which may take 10 s."""
+        """Return whether a node has become a replica and has caught up.
+
+        A replaced primary stays a primary until a Sentinel demotes it, which may take 10 s.
+        """
         return not await self._control.is_primary(node) and await super().has_caught_up(node)
 
     async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
@@ -115,7 +119,7 @@ class Sentinel(Vanilla):
         super().__init__(env, replace(options, options=given))
         self._name, self._running = NAME, dict[str, Address]()
         self._login = self.options.credentials  # credentials for the Sentinels
-        self._watching = False  # whether the Sentinels run
+        self._watching = False
         self._questions: dict[str, QueryCoalescer] = {}  # clients' discovery queries, by host
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
@@ -215,6 +219,8 @@ class Sentinel(Vanilla):
             host = self.env.processes[node]
         else:
             settings, host = self._settings(node), node
+            # Put `replicaof` in the file, where the server rewrites it. On the command line it
+            # would override the rewritten role at every restart.
             followed = settings.pop("replicaof", None)
             text = self._secrets().get("password.conf", b"").decode()
             text += f"replicaof {' '.join(followed)}\n" if followed else ""
@@ -286,14 +292,18 @@ class Sentinel(Vanilla):
         await super().settle(timeout_s)
 
     async def _leads_to_primary(self, balancer: str) -> bool:
-        """Return whether every probe reaches a primary: HAProxy starts with all nodes up."""
+        """Return whether the balancer routes only to a primary.
+
+        HAProxy starts with all nodes marked up, so this sends one probe per node.
+        """
         return all([await self.control.is_primary(balancer) for _ in self.env.nodes])
 
     async def _is_monitoring(self, sentinel: str) -> bool:
         return await self._query_sentinel_master(sentinel) is not None
 
     async def _is_ready(self, sentinel: str) -> bool:
-        """Return whether a Sentinel knows all others and all replicas, and finds the primary up."""
+        """Return whether a Sentinel knows its peers and all replicas, and sees the primary as
+        up."""
         await self._sentinel_poll.now()
         seen = await self._query_sentinel_master(sentinel) or {}
         return (
@@ -325,7 +335,7 @@ class Sentinel(Vanilla):
         await super().close()
 
     def _node_at(self, address: Address) -> str | None:
-        """Return the node that the Sentinels call by an address, or by a name."""
+        """Return the node that the Sentinels identify by this IP address or host name and port."""
         if not isinstance(self.env, HasMonitors):
             return super()._node_at(address)
         host, port = address
@@ -342,7 +352,7 @@ class Sentinel(Vanilla):
             return None
 
     async def _ask(self, sentinel: str, *command: Any) -> Any:
-        """Return the reply of a Sentinel. Raises `EnvironmentFailed`."""
+        """Send a command to a Sentinel and return the reply. Raises `EnvironmentFailed`."""
         connection = self._open_to_sentinel(sentinel, None)
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
@@ -356,7 +366,7 @@ class Sentinel(Vanilla):
             await connection.close()
 
     def _open_to_sentinel(self, sentinel: str, client_host: str | None) -> RedisConnection:
-        """Return a connection of a client, or of the harness itself, to a Sentinel."""
+        """Return a connection to a Sentinel from `client_host`, or from the harness if None."""
         if sentinel in self._running:
             address = self._running[sentinel]
         elif client_host is None:
@@ -390,9 +400,11 @@ class Sentinel(Vanilla):
         return apply_reports
 
     def _recency(self, report: Mapping[str, str]) -> tuple[int, bool, bool]:
-        """Return a key that orders reports from oldest to newest. The leader of a failover reports
-        the new epoch with the old address until it has reconfigured the replicas. Among otherwise
-        equal reports, the current primary wins."""
+        """Return a sort key that orders Sentinel reports from oldest to newest.
+
+        The leader of a failover reports the new epoch with the old address until it has
+        reconfigured the replicas. Among otherwise equal reports, the current primary wins.
+        """
         node = self._node_at((report["ip"], int(report["port"])))
         settled = "failover_in_progress" not in report["flags"]
         return int(report["config-epoch"]), settled, node == self._known.current.shards[0].primary
@@ -412,7 +424,8 @@ class Sentinel(Vanilla):
         return SentinelGuide(self._name, self.sentinels, open_to, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
-        return {"of_primary": not readonly}  # a Sentinel may not know yet that it was replaced
+        # Writers verify the node's role, because a Sentinel may still name a replaced primary.
+        return {"of_primary": not readonly}
 
     # --- failovers
 
@@ -447,7 +460,7 @@ class Sentinel(Vanilla):
         return await self.promote(node)
 
     async def _finish_role_change(self, node: str) -> None:
-        """Leave it to the Sentinels which role a node gets."""
+        """Send no command, because the Sentinels decide the node's role."""
         self._unconfirmed.pop(node, None)
 
     async def _demote(self, node: str) -> None:
@@ -461,11 +474,12 @@ class Sentinel(Vanilla):
 
 
 def _default(name: str) -> str:
-    """Return the default of an option, which its description ends with."""
+    """Return an option's default, which is in brackets at the end of its description."""
     return SENTINEL_TARGET_OPTIONS[name].rpartition("[")[2].rstrip("]")
 
 
 def _number(name: str, text: str) -> int:
+    """Parse a Sentinel option as a positive integer. Timeouts may have a unit, as in `2s`."""
     if name in TIMEOUT_OPTIONS and not text.isdecimal():
         text = str(round(parse_duration_s(text, f"--option {name}", bare="ms") * 1000))
     if not text.isdecimal() or not 1 <= int(text) <= 600_000:

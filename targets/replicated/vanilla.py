@@ -1,9 +1,10 @@
 """Vanilla Redis and Valkey: primaries with replicas, without Sentinel or Cluster.
 
-Servers run with their own defaults except for `SHORT_RUNS`; for example, the default 5 s delay
-before a full sync would keep a replica offline for most of a short run. --option overrides these
-settings. Persistence is off unless requested, so a killed primary restarts empty. The verdict then
-explains that the settings allow this (`volatile`), because such data loss is not a database bug.
+Servers run with their own defaults except for `SHORT_RUN_SETTINGS`; for example, the default 5 s
+delay before a full sync would keep a replica offline for most of a short run. --option overrides
+these settings. Persistence is off unless requested, so a killed primary restarts empty. The verdict
+then explains that the settings allow this (`volatile`), because such data loss is not a database
+bug.
 """
 
 from __future__ import annotations
@@ -40,11 +41,9 @@ from targets.replicated.promises import (
 )
 from targets.replicated.replication_state import replication_info
 
-# Evictions: keys that servers drop under their `maxmemory-policy`.
-
 
 class Evictions:
-    """Counts evictions since `begin`. A restarted server's counter starts from 0 again."""
+    """Counts the keys that servers evict under their `maxmemory-policy` during a run."""
 
     def __init__(self, control: ControlPath, nodes: Sequence[str]) -> None:
         self._control = control
@@ -55,10 +54,11 @@ class Evictions:
         self._before = {node: count for node in self._nodes if (count := await self._count(node))}
 
     async def found(self) -> list[Evicted]:
-        """Return the nodes that have evicted keys since."""
+        """Return an eviction event for each node that has evicted keys since `record_baseline`."""
         found = []
         for node in self._nodes:
             now, before = await self._count(node), self._before.get(node, 0)
+            # A lower count means that the server has restarted and counts from 0 again.
             keys = now - before if now >= before else now
             if keys:
                 found.append(Evicted(node=node, keys=keys, policy=await self._policy(node)))
@@ -112,7 +112,7 @@ RESERVED_OPTIONS = frozenset(
 
 
 class Vanilla(OperatorFailover):
-    """A server binary, started with settings for runs of seconds."""
+    """A target that runs a Redis or Valkey binary, with settings that suit short runs."""
 
     name = "redis"
     kind = "redis"
@@ -162,7 +162,8 @@ class Vanilla(OperatorFailover):
                 self._given[name] = shlex.split(value) or [""]
             except ValueError as e:
                 raise UsageError(f"--option {name}={value}: {e}") from e
-        self.found_settings: dict[str, dict[str, str]] = {}  # of servers that run already
+        # persistence settings of attached servers
+        self.found_settings: dict[str, dict[str, str]] = {}
         self._binaries: Binaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (later or "=" in (options.binary or "")):
@@ -171,7 +172,7 @@ class Vanilla(OperatorFailover):
             self._binaries = Binaries(
                 options.binary, later, env.nodes, lambda path: PurePath(program(self.kind, path))
             )
-            if not options.credentials.password:  # others may reach these addresses
+            if not options.credentials.password:  # other machines may reach these servers
                 generated = replace(options.credentials, password=secrets.token_hex(16))
                 self.options = replace(options, credentials=generated)
                 self.control = ControlPath(env, generated)
@@ -187,7 +188,7 @@ class Vanilla(OperatorFailover):
         self._evictions = Evictions(self.control, env.nodes)
 
     def spec(self, node: str) -> ProcessSpec:
-        """Return how to start a node now: as its shard's primary, or as a replica of that."""
+        """Return how to start a node in its current role, as primary or as replica."""
         assert self.starter is not None
         files = self._secrets()
         data = self.starter.data_dir(node)
@@ -197,7 +198,7 @@ class Vanilla(OperatorFailover):
         return ProcessSpec(name=node, node=node, argv=argv, files=files)
 
     def _binary(self, process: str) -> PurePath:
-        """Return the server's binary that a process runs."""
+        """Return the server binary that a process runs."""
         assert self._binaries is not None
         return self._binaries.of(process)
 
@@ -243,7 +244,7 @@ class Vanilla(OperatorFailover):
             version = self.env.version_at(node)
         else:
             version = self._binaries.version(node) if remote is None or remote.shared_files else ""
-        if not refuses_debug(version):  # older ones refuse the option
+        if not refuses_debug(version):  # older versions reject the directive
             return {}
         return {"enable-debug-command": ["local" if remote is None else "yes"]}
 
@@ -256,14 +257,17 @@ class Vanilla(OperatorFailover):
         return next((n for n in self.env.nodes if self._announced(n) == address), None)
 
     def _secrets(self) -> dict[str, bytes]:
-        """Return a configuration file with the password: all users can see a command line."""
+        """Return the configuration file that sets the password, by name; empty without one.
+
+        The password is not passed on the command line, which all local users can see.
+        """
         quoted = self._quoted_password()
         if not quoted:
             return {}
         return {"password.conf": f"requirepass {quoted}\nmasterauth {quoted}\n".encode()}
 
     def _quoted_password(self) -> str:
-        """Return the password as configuration files take it; nothing if there is none."""
+        """Return the password quoted and escaped for redis.conf, or "" if there is none."""
         password = self.options.credentials.password
         if not password:
             return ""
@@ -376,7 +380,9 @@ class Redis(Vanilla):
             await asyncio.sleep(POLL_S)
         self._unconfirmed.pop(old, None)
         self._record_promotion(shard, node)
-        await self.repoint(shard.nodes)  # also the old primary, over the link that faults affect
+        # Repoint the old primary too: FAILOVER connected it to the control address, which faults do
+        # not affect.
+        await self.repoint(shard.nodes)
         node_info = await replication_info(self.control, node)
         return {"old": old, "new": node, "new_offset": node_info.get("second_repl_offset"),
                 "continues": node_info.get("master_replid2")}  # fmt: skip

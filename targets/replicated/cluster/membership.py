@@ -25,7 +25,7 @@ class Membership:
     """Sends the CLUSTER commands that change the members, and updates the known topology.
 
     Attributes:
-        former_shards: For each node that has ever left, the shard that it left first.
+        former_shards: For each node that has ever been removed, the name of its original shard.
     """
 
     def __init__(
@@ -36,7 +36,11 @@ class Membership:
         view: ClusterView,
         gossip_address: Callable[[str], tuple[str, int, int]],
     ) -> None:
-        """`gossip_address`: returns the host, port and bus port that a node announces."""
+        """Create the membership manager.
+
+        Args:
+            gossip_address: Returns the host, port and bus port that a node announces.
+        """
         self.former_shards: dict[str, str] = {}
         self._env = env
         self._control = control
@@ -51,6 +55,7 @@ class Membership:
         ask, first = self._control.ask, self._env.nodes[0]
         for epoch, node in enumerate(self._env.nodes, 1):
             self._view.ids[str(await ask(node, "CLUSTER", "MYID"))] = node
+            # Distinct epochs spare the new cluster from resolving epoch collisions.
             await ask(node, "CLUSTER", "SET-CONFIG-EPOCH", epoch)
         for shard in self._known.current.shards:
             slots = [slot for low, high in shard.slots for slot in range(low, high + 1)]
@@ -64,8 +69,10 @@ class Membership:
                 await self._replicate(node, ids[shard.nodes[0]])
 
     async def _has_met_all(self, first: str) -> bool:
-        """Return whether a node knows all others, and send MEET for those that it does not know.
-        A handshake that exceeds the node timeout is dropped, so MEET must be repeated."""
+        """Send MEET for each node that `first` does not know; return whether it knew them all.
+
+        A handshake that exceeds the node timeout is dropped, so MEET must be repeated.
+        """
         reply = str(await self._control.ask(first, "CLUSTER", "NODES"))
         known = {member.id for member in members(reply) if "handshake" not in member.flags}
         missing = [node for id, node in self._view.ids.items() if id not in known]
@@ -81,6 +88,7 @@ class Membership:
         await self._control.wait(node, follows, "has not discovered its primary", READY_TIMEOUT_S)
 
     async def _follows(self, primary_id: str, node: str) -> bool:
+        """Send CLUSTER REPLICATE to a node; return whether it succeeded."""
         try:
             await self._control.ask(node, "CLUSTER", "REPLICATE", primary_id)
         except EnvironmentFailed:
@@ -91,8 +99,11 @@ class Membership:
         await self._control.ask(one, "CLUSTER", "MEET", *self._gossip_address(other))
 
     async def leave(self, node: str) -> None:
-        """Remove a stopped node. Raises `EnvironmentFailed` if it has become a primary meanwhile,
-        because its slots would have no owner."""
+        """Remove a stopped node from the cluster.
+
+        Raises `EnvironmentFailed` if the node has become a primary meanwhile, because its slots
+        would have no owner.
+        """
         shard = self._known.current.of_node(node)
         for other in () if shard is None else self._known.current.primaries:
             if other != node and await self._control.is_responsive(other):
@@ -129,7 +140,8 @@ class Membership:
             await asyncio.gather(*map(forget, self._view.ids.values()))
 
     async def join(self, node: str, shard: str | None) -> str:
-        """Add a running, empty node to a shard, or for None to a new shard. Return the shard."""
+        """Add a running, empty node to `shard`, or to a new shard if None. Return the shard's
+        name."""
         if shard is None:
             # A node that imports a slot before it knows the slot's owner never learns the owner.
             ready = self.sees_whole_cluster
@@ -176,8 +188,8 @@ class Membership:
     async def demote_empty_primaries(self) -> None:
         """Turn nodes that restarted as primaries without slots into replicas of their shard.
 
-        With replica migration disabled, they would not follow by themselves. Every slot has an
-        owner by now, so their data can be flushed.
+        With replica migration disabled, they would not become replicas by themselves. Every slot
+        has an owner by now, so their data can be flushed.
         """
         await self._view.polling.now()
         for shard in self._known.current.shards:
@@ -186,6 +198,7 @@ class Membership:
                 report = self._view.reports.get(node)
                 if primary is None or report is None or report.slots or report.id != report.primary:
                     continue
+                # A primary accepts CLUSTER REPLICATE only if it has no keys.
                 await self._control.ask(node, "FLUSHALL")
                 await self._replicate(node, primary.id)
 

@@ -36,7 +36,8 @@ class AtomicMoves:
 
     def __init__(self, control: ControlPath) -> None:
         self._control = control
-        self._imports: bool | None = None  # whether the target starts them (Redis); None: unknown
+        # True for Redis, False for Valkey, None until the first migration.
+        self._imports: bool | None = None
 
     async def begin(self, first: int, last: int, source: str, target: tuple[str, str]) -> None:
         """Start migrating slots to `target`, a (node, id) pair. Raises `EnvironmentFailed`."""
@@ -96,7 +97,7 @@ class Moves:
         Args:
             primary_of: Returns a shard's current primary, or raises `EnvironmentFailed`.
             announced: Returns the address at which other nodes reach a node.
-            kind: One of `KINDS`.
+            kind: The method: `classic`, `atomic` or `abandoned`.
         """
         self._control = control
         self._primary_of = primary_of
@@ -104,7 +105,7 @@ class Moves:
         self._credentials = credentials
         self._atomic = AtomicMoves(control) if kind == "atomic" else None
         self._abandons = kind == "abandoned"
-        self._classic: dict[str, asyncio.Task[None]] = {}  # by description
+        self._classic: dict[str, asyncio.Task[None]] = {}  # keyed by a description of the migration
         self._refused: dict[str, None] = {}  # migrations whose last attempt a node refused
 
     async def begin(self, first: int, last: int, source: str, target: str) -> None:
@@ -148,7 +149,8 @@ class Moves:
             batch = remaining if self._abandons else remaining[:batch_size]
             remaining = remaining[len(batch) :]
             while True:
-                try:  # with whatever nodes are the primaries now
+                # Look up the primaries on every attempt, because either shard may have failed over.
+                try:
                     await self._move_some(batch, await self._node(source), await self._node(target))
                     self._refused.pop(what, None)
                     break
@@ -182,8 +184,8 @@ class Moves:
     async def _check_primaries_agree(self, *both: tuple[str, str]) -> Sequence[tuple[int, int]]:
         """Check that two primaries see each other as serving; return the first one's slots.
 
-        Slots assigned to a partitioned primary that is then replaced would have no owner. Raises
-        `EnvironmentFailed`.
+        Each primary is a (node, id) pair. Slots assigned to a partitioned primary that is then
+        replaced would have no owner. Raises `EnvironmentFailed`.
         """
         slots = []
         for (node, id), (_, other) in (both, both[::-1]):
@@ -222,7 +224,7 @@ class Moves:
         ask = self._control.ask
         await self._send_setslot(
             source, [slot], "IMPORTING", owner_id
-        )  # else it refuses to send them
+        )  # otherwise the node refuses MIGRATE for a slot that it does not own
         try:
             for key in await ask(source, "CLUSTER", "GETKEYSINSLOT", slot, ALL_KEYS_COUNT):
                 try:
@@ -235,7 +237,7 @@ class Moves:
             await self._send_setslot(source, [slot], "STABLE")
 
     async def _migrate(self, slot: int, source: str, target: str) -> None:
-        """Move the keys of a slot. A copy that an interrupted attempt has left is replaced."""
+        """Migrate the keys of a slot, replacing any copies left by an interrupted attempt."""
         while keys := await self._control.ask(
             source, "CLUSTER", "GETKEYSINSLOT", slot, KEYS_AT_ONCE
         ):

@@ -24,7 +24,8 @@ POLL_INTERVAL_S = 0.5
 REPAIR_GRACE_NS = 5 * 10**9  # time that the cluster gets to find an owner by itself
 ALL_SLOT_NUMBERS = frozenset(range(SLOTS))
 Missing = dict[str | None, dict[int, int]]
-Views = Mapping[str, Sequence[Member]]  # each node's CLUSTER NODES; empty without a reply
+# each node's parsed CLUSTER NODES; empty if it did not reply
+Views = Mapping[str, Sequence[Member]]
 
 
 class SlotRepairs:
@@ -42,7 +43,13 @@ class SlotRepairs:
         topology: Callable[[], Topology],
         told: dict[str, Member],
     ) -> None:
-        """`told`: each node's last report about itself, which this object updates."""
+        """Create the repairer.
+
+        Args:
+            moves: Sends the commands that assign slots and migrate keys.
+            views: Queries CLUSTER NODES on every node.
+            told: Each node's last report about itself, which this object updates.
+        """
         self.repairs: list[SlotsRepaired] = []
         self._env = env
         self._control = control
@@ -54,7 +61,7 @@ class SlotRepairs:
         self._missing: Missing = {}
         self._self_reports = told
         self._all_replied = False  # whether all nodes replied to the last poll
-        # (slot, node that may have its keys but does not own it).
+        # Pairs of a slot and a node that may hold keys of that slot without owning it.
         self._strays: list[tuple[int, str]] = []
 
     async def watch(self) -> None:
@@ -84,6 +91,8 @@ class SlotRepairs:
         for node, due in unknown.items():
             if due:
                 await self._correct_node_view(node, due, {slot: owners[slot].id for slot in due})
+        # Assign slots only if all nodes replied to the last two polls, because an unreachable node
+        # might own them.
         if lost and answered and self._all_replied:
             await self._assign_unowned_slots(lost, {node: m.id for node, m in primaries.items()})
         while self._strays:
@@ -93,7 +102,12 @@ class SlotRepairs:
     def _slots_due_for_repair(
         self, before: Missing, who: str | None, slots: frozenset[int]
     ) -> list[int]:
-        """Note which slots are missing now; return those that have been for long enough."""
+        """Record the slots that lack an owner; return those that have outlasted the grace period.
+
+        Args:
+            before: The times recorded by the previous poll.
+            who: The node whose view lacks the owners, or None if the slots have no owner at all.
+        """
         now, known = self._env.now(), before.get(who, {})
         self._missing[who] = {slot: known.get(slot, now) for slot in sorted(slots)}
         return [s for s, since in self._missing[who].items() if now - since >= REPAIR_GRACE_NS]
@@ -128,6 +142,7 @@ class SlotRepairs:
                 None, owned_slots, owner
             )  # record first, because the repair may fail halfway
             await self._moves.assign(owner, owned_slots, ids[owner])
+            # The highest epoch makes the other nodes accept the new owner.
             await self._control.ask(owner, "CLUSTER", "BUMPEPOCH")
 
     async def _move_stray_keys(self, slot: int, node: str, primaries: Mapping[str, Member]) -> None:
@@ -159,7 +174,7 @@ def _myself_entry(view: Sequence[Member]) -> Member:
 
 
 def _slots(members: Iterable[Member]) -> frozenset[int]:
-    """Return the slots that belong to any of some members."""
+    """Return the slots that any of the members owns."""
     return frozenset(n for member in members for a, b in member.slots for n in range(a, b + 1))
 
 
