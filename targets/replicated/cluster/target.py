@@ -5,7 +5,7 @@ The harness creates the cluster, and acts as its operator where one is needed.
 - Nodes announce the addresses of the fault proxy, if there is one. With their real addresses they
   would bypass every partition.
 - Replica migration is disabled, so that nodes stay in their shard. See
-  `Membership.demote_empty_primaries` for the consequence.
+  `ClusterMembership.demote_empty_primaries` for the consequence.
 """
 
 from __future__ import annotations
@@ -165,9 +165,10 @@ class Cluster(Vanilla):
             "cluster-announce-port": [str(port)],
             "cluster-announce-bus-port": [str(announced_bus)],
         }
+        # By default the bus listens on the client port plus 10000.
         if bus != self.env.control_address(node)[1] + 10_000:
             settings["cluster-port"] = [str(bus)]
-        settings.pop("replicaof", None)  # the node knows its role by itself
+        settings.pop("replicaof", None)  # a cluster node reads its role from nodes.conf
         return settings
 
     async def start(self) -> None:
@@ -189,7 +190,7 @@ class Cluster(Vanilla):
         await self._note_settings()
 
     async def _attach(self) -> None:
-        """Find the shards of a cluster that runs already."""
+        """Discover the shards of a cluster that is already running."""
         reply = str(await self.control.ask(self.env.nodes[0], "CLUSTER", "NODES"))
         # The queried node may not know its own address.
         own_host, _ = self.env.control_address(self.env.nodes[0])
@@ -212,9 +213,10 @@ class Cluster(Vanilla):
         await self._members.leave(node)
 
     async def join(self, node: str, shard: str | None) -> str:
-        """Start a node without its data, and have it meet the others."""
+        """Start a node with an empty data directory, and add it to the cluster."""
         assert isinstance(self.env, CanWipe), "all that start clusters do"
-        if await self.env.state(node) == "dead":  # else an earlier attempt has started it
+        # if it is running, an earlier attempt has started it
+        if await self.env.state(node) == "dead":
             await self.env.wipe(node)
             await self.restart(node)
         return await self._members.join(node, shard)
@@ -229,7 +231,7 @@ class Cluster(Vanilla):
     # --- recovery
 
     async def settle(self, timeout_s: float) -> None:
-        """Wait until every node finds the cluster whole, and replicas follow their primaries."""
+        """Wait until every node sees the complete cluster and all replicas are connected."""
         await self._members.forget_removed()
         for node, home in self._members.former_shards.items():
             if (
@@ -330,7 +332,7 @@ class Cluster(Vanilla):
         return await self._fail_over(node)
 
     async def take_over(self, node: str) -> dict[str, Any]:
-        """Have a replica make itself the primary, without a vote."""
+        """Promote a replica with CLUSTER FAILOVER TAKEOVER, which skips the election."""
         return await self._fail_over(node, "TAKEOVER")
 
     async def _fail_over(self, node: str, *how: str) -> dict[str, Any]:

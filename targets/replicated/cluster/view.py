@@ -1,7 +1,7 @@
 """The topology of a cluster, derived from the nodes' replies to CLUSTER NODES.
 
-Each node is believed only about itself, because a partitioned node has stale information about the
-others. If several nodes claim a slot, the claim with the newest epoch wins.
+Each node's reply is trusted only for its own entry, because a partitioned node has stale
+information about the others. If several nodes claim a slot, the claim with the newest epoch wins.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class ClusterView:
         self.polling.invalidate()
 
     async def members_seen_by(self, node: str) -> list[Member]:
-        """Return a node's CLUSTER NODES; no members if it does not reply."""
+        """Return a node's parsed CLUSTER NODES, or an empty list if it does not reply."""
         try:
             reply = await self._control.ask(node, "CLUSTER", "NODES", timeout_s=0.5)
         except EnvironmentFailed:
@@ -98,7 +98,8 @@ def initial_topology(members: Mapping[str, Member]) -> Topology:
         member = members[node]
         return member.id != member.primary, not member.slots, member.slots
 
-    shards: dict[str, list[str]] = {}  # nodes by the id of their primary, which comes first
+    # node names by the id of their primary; the primary comes first
+    shards: dict[str, list[str]] = {}
     for node in sorted(members, key=rank):
         shards.setdefault(members[node].primary, []).append(node)
     return Topology(
@@ -125,6 +126,7 @@ def apply_reports(before: Topology, members: Mapping[str, Member]) -> Topology:
         (member.epoch, node) for node, member in members.items() if member.id == member.primary
     ]
     primaries: dict[str, str | None] = {s.name: s.primary for s in before.shards}
+    # Apply the claims from the oldest epoch to the newest, so that the newest wins.
     for _, node in sorted(claims):
         home_shard = before.of_node(node)
         if home_shard is None:
@@ -152,7 +154,11 @@ def _group_replicas_by_primary(before: Topology, members: Mapping[str, Member]) 
 
 
 def with_reassigned_nodes(before: Topology, moved: Mapping[str, str]) -> Topology:
-    """Return the topology with some nodes in other shards. `moved`: the shard, by node."""
+    """Return the topology with some nodes in other shards.
+
+    Args:
+        moved: The new shard of each reassigned node.
+    """
     shards = []
     for shard in before.shards:
         stay = [node for node in shard.nodes if node not in moved]

@@ -1,7 +1,9 @@
-"""A small model of vanilla Redis: asynchronous replication, an append-only file.
+"""A small model of vanilla Redis, with asynchronous replication and an append-only file.
 
-`node` is a server, `commands` its own commands, `replication` its stream, `persistence` its file,
-all written against `harness.host.Host`; `targets.engine` executes the other commands; `target` is
-the model as a target of the harness. It runs in the simulation, and as a real process by
-`python -m targets.replicated.redis_model`.
+`node` is the server, `commands` has the commands that it handles itself, `replication` the
+replication stream, and `persistence` the append-only file. `targets.engine` executes all other
+commands. `target` makes the model a target of the harness.
+
+The model is written against `harness.host.Host`, so it runs both in the simulation and as a real
+process (`python -m targets.replicated.redis_model`).
 """

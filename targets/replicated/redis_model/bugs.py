@@ -1,4 +1,4 @@
-"""Deliberate bugs of the model (`--bug NAME`); `targets.bugs` has how they are planted."""
+"""Deliberate bugs of the Redis model (`--bug NAME`). `targets.bugs` patches them in."""
 
 from __future__ import annotations
 

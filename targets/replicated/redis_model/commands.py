@@ -1,4 +1,4 @@
-"""The node's own commands: transactions, replication, INFO and CLIENT."""
+"""The commands that a node handles outside the engine: transactions, replication, INFO, CLIENT."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def _wait(node: Node, session: ReplicaSession, command: Command) -> None:
     except Error as e:
         session.reply(e, node.position())
         return
-    if session.diverted is not None:  # within EXEC it does not wait
+    if session.diverted is not None:  # inside EXEC, WAIT returns without blocking
         session.reply(node.primary.count_replicas_at(session.written))
         return
     reached = node.primary.wait(session, wanted, timeout_ms)
@@ -103,7 +103,7 @@ def _replicaof(node: Node, session: ReplicaSession, command: Command) -> None:
 
 
 def _follow(node: Node, host: str, port: bytes) -> Simple | Error:
-    """Begin to follow a primary, or, for `NO ONE`, become one; return the reply."""
+    """Start replicating from an address, or become a primary for `NO ONE`; return the reply."""
     if (host.upper(), port.upper()) == ("NO", b"ONE"):
         if node.link is not None:
             if node.link.state != "connected":
@@ -133,6 +133,7 @@ def _replconf(node: Node, session: ReplicaSession, command: Command) -> None:
     words = [w.lower() for w in command[1:]]
     try:
         if words[:1] == [b"ack"] and len(words) == 2:
+            # As in Redis, REPLCONF ACK has no reply.
             node.primary.acknowledged(session, integer(words[1]))
             return
         if words[:1] == [b"listening-port"] and len(words) == 2:
@@ -145,6 +146,7 @@ def _replconf(node: Node, session: ReplicaSession, command: Command) -> None:
 
 @COMMANDS.command("PSYNC", 3, "no_multi")
 def _psync(node: Node, session: ReplicaSession, command: Command) -> None:
+    # Flush first, or the new replica would receive the pending entries twice.
     node.flush()
     if node.link is not None and node.link.state != "connected":
         session.reply(Error("NOMASTERLINK Can't SYNC while not connected with my master"))
@@ -158,7 +160,7 @@ def _psync(node: Node, session: ReplicaSession, command: Command) -> None:
     session.send(first, node.position())
 
 
-# --- about the server
+# --- server information
 
 
 @COMMANDS.command("INFO", -1)

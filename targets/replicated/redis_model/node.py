@@ -33,7 +33,7 @@ READONLY = Error("READONLY You can't write against a read only replica.")
 NOREPLICAS = Error("NOREPLICAS Not enough good replicas to write.")
 _NESTED = {"MULTI": NESTED_MULTI, "WATCH": NESTED_WATCH}
 
-# The function of one of the node's own commands: it replies, or blocks the session.
+# The handler of a command that the node executes itself. It replies or blocks the session.
 Run = Callable[["Node", ReplicaSession, Command], None]
 OwnCommands = Mapping[bytes, CommandSpec[Run]]
 
@@ -41,12 +41,13 @@ OwnCommands = Mapping[bytes, CommandSpec[Run]]
 class Node:
     """A Redis server with asynchronous replication. It is the primary if `link` is None.
 
-    Positions of replies are bytes of the append-only file: with `appendfsync always` a reply waits
-    until the file is synced, otherwise all positions are 0.
+    Each reply waits for a position, which is a byte offset in the append-only file. With
+    `appendfsync always` the reply is sent once the file is synced up to that offset. Otherwise all
+    positions are 0, and replies are sent at once.
     """
 
     def __init__(self, host: Host, settings: Settings, commands: OwnCommands) -> None:
-        """`commands`: the node's own, in addition to the engine's."""
+        """Create a node. `commands` are those that the node handles itself, outside the engine."""
         self.host = host
         self.engine = PythonEngine()
         self.stream = Stream(lambda: f"{host.rng.getrandbits(160):040x}")
@@ -67,15 +68,20 @@ class Node:
             self._file = AppendOnlyFile(host, settings.appendfsync, self._synced)
         self._circumstances = Context(0, host.rng)
         self._replies_wait = settings.appendonly and settings.appendfsync == "always"
+        # propagated, but not yet sent to replicas
         self._unsent = bytearray()
+        # propagated, but not yet appended to the file
         self._unlogged = bytearray()
         self._accepted = 0
         self._waiters: list[tuple[int, int, Callable[[int], None]]] = []  # a heap, by position
         self._numbers = count()
 
     async def run(self, primary: str | None) -> None:
-        """Load the append-only file, then serve until the process ends. `primary`: the name of the
-        process to replicate from."""
+        """Load the append-only file, then serve until the process ends.
+
+        Args:
+            primary: The name of the process to replicate from, or None to start as a primary.
+        """
         if self._file is not None:
             for command in await self._file.open():
                 self._apply(command)
@@ -137,7 +143,7 @@ class Node:
         while self._waiters and self._waiters[0][0] <= position:
             heapq.heappop(self._waiters)[2](position)
 
-    # --- the stream
+    # --- the replication stream
 
     def propagate(self, entries: Sequence[Command], *, lasting: bool = True) -> None:
         """Queue entries for the replicas and, if `lasting`, for the AOF; `flush` writes them."""
@@ -162,7 +168,7 @@ class Node:
             feed.session.send(data, position)
 
     def snapshot(self) -> bytes:
-        """Return the data as commands that recreate them in an empty replica."""
+        """Return commands that recreate the dataset in an empty replica."""
         return b"".join(pack(command) for command in self.engine.rewritten())
 
     # --- as a replica
@@ -186,7 +192,7 @@ class Node:
         return outcome.writes
 
     def replace(self, payload: bytes, stream_id: str, offset: int) -> None:
-        """Replace all data by the primary's. `payload`: commands that recreate them."""
+        """Replace the dataset with the primary's, which the commands in `payload` recreate."""
         self.flush()
         changed = dict.fromkeys(self.engine.keys)
         if changed:
@@ -242,7 +248,7 @@ class Node:
         return self.denied() if spec.write else None
 
     def denied(self) -> Error | None:
-        """Return why commands that may write are refused now, or None."""
+        """Return the error with which write commands are currently rejected, or None."""
         if self.link is not None:
             return READONLY
         if self._file is not None and self._file.error is not None:
@@ -259,7 +265,7 @@ class Node:
         return None
 
     def execute(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
-        """Execute commands; their effects are propagated as one. Return the replies."""
+        """Execute commands, propagate their effects as one transaction, and return the replies."""
         context = self._circumstances
         context.time_ms = self.time_ms()
         replies: list[Any] = []
@@ -270,7 +276,8 @@ class Node:
             if own is not None:  # in a transaction
                 replies.append(session.capture_reply(own.run, self, command))
                 continue
-            context.deny = self.denied()  # REPLICAOF may be among them
+            # Check for every command, because the transaction may contain REPLICAOF.
+            context.deny = self.denied()
             outcome = self.engine.execute(command, context)
             replies.append(outcome.reply)
             effects += [e for e in outcome.effects if e[0] not in (b"MULTI", b"EXEC")]
@@ -290,6 +297,7 @@ class Node:
         elif touched:
             sometimes("WATCH ended a transaction")
             session.reply(NIL_ARRAY, self.position())
+        # The node may have been demoted, or have lost replicas, since the writes were queued.
         elif deny is not None and any(self._writes(command) for command in commands):
             session.reply(exec_abort_error(deny), self.position())
         else:

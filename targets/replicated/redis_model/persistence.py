@@ -70,23 +70,26 @@ class AppendOnlyFile:
     """
 
     def __init__(self, host: Host, policy: Policy, synced: Callable[[int], None]) -> None:
-        """`synced`: called, with `always`, with the number of bytes that are synced."""
+        """Create the file object.
+
+        Args:
+            synced: With the policy `always`, called after each fsync with the synced byte count.
+        """
         self.error: str | None = None
         self.appended = 0
         self._synced = synced
         self._host = host
         self._policy = policy
         self._unwritten = bytearray()
-        self._dirty = False  # written, not synced
-        self._safe = 0  # with `always`: bytes of `appended` that are synced
+        self._dirty = False  # whether data was written since the last fsync
+        self._safe = 0  # with `always`, how many of the appended bytes are synced
         self._syncing: asyncio.Task[None] | None = None
         self._rewriting: asyncio.Task[None] | None = None
 
     async def open(self) -> list[Command]:
-        """Return the commands in the file, without an incomplete end, which is truncated. Create
-        the file if there is none.
+        """Open or create the file, truncate an incomplete tail, and return the commands.
 
-        Exits, as Redis does, if the file is malformed elsewhere than at its end.
+        Exits, as Redis does, if the file is malformed before its tail.
         """
         disk = self._host.disk
         if NAME not in disk.names():
@@ -115,7 +118,7 @@ class AppendOnlyFile:
         return commands
 
     def rewrite(self, commands: bytes) -> None:
-        """Start to replace the file by these commands; later appends go to the new file."""
+        """Start replacing the file's contents with `commands`; later appends go to the new file."""
         self._unwritten.clear()
         before = self._rewriting
         self._rewriting = asyncio.get_running_loop().create_task(self._rewrite(commands, before))
@@ -134,6 +137,7 @@ class AppendOnlyFile:
             await disk.fsync_dir()
         if self._unwritten:
             sometimes("effects came while a file was rewritten")
+        # If a newer rewrite is waiting, the pending data belongs to its file.
         if self._rewriting is asyncio.current_task():
             self._rewriting = None
             self._write()
@@ -155,13 +159,14 @@ class AppendOnlyFile:
             try:
                 disk.append(NAME, bytes(self._unwritten))
             except OSError:
+                # Remove a partial write, so that the retry does not follow half a command.
                 disk.truncate(NAME, size)
                 raise
             self._unwritten.clear()
             self._dirty = True
 
     async def _sync(self) -> None:
-        """With `always`, sync until everything that was appended is safe."""
+        """Sync until all appended data is durable. Used with the policy `always`."""
         while self._safe < self.appended:
             if self._rewriting is not None:
                 await asyncio.wait([self._rewriting])

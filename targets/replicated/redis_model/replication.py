@@ -8,6 +8,10 @@ Offsets alone cannot detect divergence, because after a failover the old and the
 continue from the same offset. A stream therefore has a replication id, and a promoted replica
 generates a new one. The old id stays valid up to the offset of the promotion, so replicas that are
 not past that offset need no full resynchronization.
+
+For example, a replica of stream A is promoted at offset 100 and starts stream B. Another replica,
+at offset 90 of A, continues from the backlog. The old primary, at offset 120 of A, has writes that
+B lacks, and receives a full resynchronization.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ UNBLOCKED = Error(
 
 
 class ReplicaSession(Session):
-    """A connection of a client, or of a replica, whose server listens at `listening_port`."""
+    """A connection from a client or a replica. A replica reports its own `listening_port`."""
 
     def __init__(self, server: Server[Any], number: int) -> None:
         super().__init__(server, number)
@@ -56,7 +60,7 @@ class Owner(Protocol):
         ...
 
     def replace(self, payload: bytes, stream_id: str, offset: int) -> None:
-        """Replace all data by the primary's."""
+        """Replace the dataset with the primary's, after a full resynchronization."""
         ...
 
     def snapshot(self) -> bytes:
@@ -68,7 +72,7 @@ class Owner(Protocol):
         ...
 
     def flush(self) -> None:
-        """Append to the file, and send to replicas, what was propagated."""
+        """Append the propagated entries to the file, and send them to the replicas."""
         ...
 
 
@@ -86,6 +90,7 @@ class Stream:
     def add(self, data: bytes) -> None:
         self.offset += len(data)
         self._backlog_buffer += data
+        # Let the backlog grow to twice its size, so that it is trimmed rarely.
         if len(self._backlog_buffer) > 2 * BACKLOG_BYTES:
             drop = len(self._backlog_buffer) - BACKLOG_BYTES
             del self._backlog_buffer[:drop]
@@ -119,7 +124,7 @@ class ReplicaState:
         self.session = session
         self.address = address
         self.acknowledged = 0
-        self.heard = now  # last acknowledgement, by the loop's clock
+        self.heard = now  # by the event loop's clock
 
 
 class Link:
@@ -148,7 +153,7 @@ class Link:
                 await self._sync_and_stream()
             except (OSError, EOFError, TimeoutError) as e:
                 self._node.host.log(f"replication: {type(e).__name__}: {e}")
-            except Exception:  # what the primary sent can't be applied: end the process
+            except Exception:  # the primary's stream cannot be applied, so exit
                 self._node.host.log(traceback.format_exc())
                 raise SystemExit(1) from None
             self._disconnect()
@@ -181,7 +186,7 @@ class Link:
             elif rest and rest[0] != stream.id:
                 sometimes("a replica continued with a primary that was promoted")
                 stream.fork(rest[0])
-                node.primary.drop()  # its replicas have to learn the new id
+                node.primary.drop()  # this node's own replicas must reconnect to learn the new id
         node.host.log(f"role: replica of {self.address[0]}, {verdict} at {stream.offset}")
         self.state = "connected"
         self.acknowledge()
@@ -266,12 +271,14 @@ class Primary:
         feed.acknowledged = max(feed.acknowledged, offset)
         feed.heard = asyncio.get_running_loop().time()
         for number in list(self.waiting):
-            waiting = self.waiting.get(number)  # replying to one may end another
+            # replying to one client may end another client's WAIT
+            waiting = self.waiting.get(number)
             if waiting is not None:
                 self._check(waiting)
 
     def wait(self, session: ReplicaSession, wanted: int, timeout_ms: int) -> int | None:
-        """Return the reply to WAIT, or None if it is sent when replicas have acknowledged."""
+        """Return the replica count for WAIT if it suffices; otherwise start waiting and return
+        None."""
         reached = self.count_replicas_at(session.written)
         if reached >= wanted:
             return reached
@@ -280,6 +287,7 @@ class Primary:
             loop = asyncio.get_running_loop()
             timer = loop.call_later(timeout_ms / 1000, self._time_out, session.number)
         self.waiting[session.number] = PendingWait(session, wanted, session.written, timer)
+        # Request acknowledgements now, instead of waiting for the replicas' next heartbeat.
         self._node.propagate([GETACK], lasting=False)
         return None
 
@@ -305,7 +313,7 @@ class Primary:
             waiting.timer.cancel()
 
     def drop(self) -> None:
-        """Disconnect replicas and, with an error, clients in WAIT: the role or stream changes."""
+        """Disconnect the replicas and the clients in WAIT, after a change of role or stream."""
         for feed in list(self.feeds.values()):
             feed.session.transport.close()
         self.feeds.clear()

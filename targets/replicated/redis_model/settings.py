@@ -13,7 +13,7 @@ from targets.servers.options import option
 
 @dataclass(frozen=True, kw_only=True)
 class Settings:
-    """Each option has the meaning that it has in Redis."""
+    """The options of the Redis model. Each has the same meaning as in Redis."""
 
     appendonly: bool = option(False, "whether writes are saved to an append-only file")
     appendfsync: Policy = option(
@@ -32,7 +32,7 @@ class Settings:
 
     @classmethod
     def parse(cls, options: Mapping[str, str]) -> Settings:
-        """Return the settings of some options; raises ValueError that names a wrong one."""
+        """Parse options by name. Raises ValueError with the name of the invalid option."""
         parsers: dict[str, Callable[[str], Any]] = {
             "appendonly": _yes_no,
             "appendfsync": _policy,
