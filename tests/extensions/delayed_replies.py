@@ -15,12 +15,13 @@ from targets.replicated.vanilla import Redis
 
 
 class DelayedControlPath(ControlPath):
-    """A control path on which some commands time out for a while.
+    """A control path on which the replies to some commands time out for a period.
 
     Attributes:
-        begins: The command that starts the period of timeouts.
-        for_s: The length of that period.
-        late: The commands that are executed without a reply, as a node and the first arguments.
+        begins: The command that starts the period, as the node's name and the first arguments.
+        for_s: The length of the period.
+        late: The commands that are executed but whose reply times out, in the same form as
+            `begins`.
         lost: The commands that never reach their node, in the same form.
     """
 
@@ -48,19 +49,20 @@ class DelayedControlPath(ControlPath):
 
 
 class RoleIsLate(DelayedControlPath):
-    """Delays ROLE replies for less time than a promotion waits for them."""
+    """Makes ROLE time out on the promoted node, but only briefly, so the promotion succeeds."""
 
     for_s = 3.0
 
 
 class RoleIsUnknown(DelayedControlPath):
-    """Delays ROLE replies for so long that the harness undoes the promotion."""
+    """Makes ROLE time out on the promoted node for so long that the harness undoes the
+    promotion."""
 
     for_s = 6.0
 
 
 class TakenBackLate(DelayedControlPath):
-    """Also drops the commands that undo the promotion, until some time after the last fault."""
+    """Makes a promotion time out, and drops the REPLICAOF commands that undo it for 9 seconds."""
 
     lost, for_s = ("n2 REPLICAOF",), 9.0
     late = ("n2 ROLE",)
@@ -72,9 +74,8 @@ class TakenBackLate(DelayedControlPath):
 
 
 class NeverTakenBack(TakenBackLate):
-    """Always drops the commands that undo the promotion, although the node replies to all
-    others.
-    """
+    """Drops every command that undoes the promotion, although the node replies to other
+    commands."""
 
     for_s = 1e9
 
@@ -89,9 +90,7 @@ class NeverTakenBack(TakenBackLate):
 
 
 def model_with_control_path(kind: type[DelayedControlPath]) -> type[RedisModel]:
-    """Return a `redis-model` target that administers its nodes through this kind of control
-    path.
-    """
+    """Return a `redis-model` target that administers its nodes through a `kind` control path."""
 
     class Operated(RedisModel):
         def __init__(self, env: Environment, options: TargetOptions) -> None:
@@ -108,6 +107,8 @@ TargetNeverTakenBack = model_with_control_path(NeverTakenBack)
 
 
 class FailoverIsLate(DelayedControlPath):
+    """Executes FAILOVER on n1, but makes its reply time out."""
+
     begins = "n1 FAILOVER"
     late = (begins,)
 
@@ -121,6 +122,8 @@ class HandsOverUnheard(Redis):
 
 
 class SlowConnection(RedisConnection):
+    """A connection whose `open` blocks the event loop, as a busy harness process would."""
+
     async def open(self) -> None:
         time.sleep(0.005)  # noqa: ASYNC251  (this process has that much to do)
         await super().open()

@@ -1,5 +1,8 @@
-"""A workload and a target as the documents of the first release showed them: the workload notes its
-keys in `keys`, and judges a history; the target starts nodes for one operator."""
+"""A workload and a target that use the API as the first release documented it.
+
+The workload records its keys in `keys`, and its checker takes a history. The target subclasses
+`Operated`. Both must keep working.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from targets.redis_model.server import Settings, serve
 
 
 class Writes(msgspec.Struct, frozen=True):
-    """1, 2, 3, …"""
+    """Generates writes of 1, 2, 3, … to key 0."""
 
     last: int = 0
 
@@ -34,7 +37,7 @@ class Writes(msgspec.Struct, frozen=True):
 
 
 class Reads(msgspec.Struct, frozen=True):
-    """Reads of the same key."""
+    """Generates reads of key 0."""
 
     def next(self, ctx: Context, /) -> Step:
         return invocation(ctx, "read", [0, None]), self
@@ -44,7 +47,7 @@ class Reads(msgspec.Struct, frozen=True):
 
 
 class Growing:
-    """Claim: each process reads growing numbers."""
+    """Checks that the numbers that each process reads never decrease."""
 
     def check(self, history: History, /) -> Verdict:
         last: dict[Any, int] = {}
@@ -58,7 +61,7 @@ class Growing:
 
 
 class Numbers:
-    """One writer, who writes growing numbers; everybody else reads."""
+    """A workload in which one client writes increasing numbers and all other clients read."""
 
     name = "numbers"
     reads = frozenset({"read"})
@@ -92,7 +95,7 @@ class Numbers:
 
 
 class Model(Operated):
-    """The model of Redis, started by a target of one's own."""
+    """A user-defined target that runs the simulated Redis model."""
 
     name = "own-model"
     version = "1"

@@ -9,5 +9,7 @@ __all__ = ["Forgetful", "FullCache"]
 
 
 class FullCache(Forgetful):
+    """A target that drops writes and reports evictions, as a cache at its memory limit does."""
+
     async def evicted(self) -> list[Evicted]:
         return [Evicted(node="n1", keys=7, policy="allkeys-lru")]

@@ -30,15 +30,17 @@ from tests.support.scripted import fault, operation
 
 Patch = pytest.MonkeyPatch
 BugInjector = Callable[[Patch], None]
-REFUSED_EVERY = 50  # writes
+REFUSED_EVERY = 50  # one in this many executed writes gets a TRYAGAIN reply
 
 
 def the_last_one_is_served_first(patch: Patch) -> None:
+    """Wake the clients that are blocked on a key in reverse order of arrival."""
     original = Blocking.of
     patch.setattr(Blocking, "of", lambda self, key: original(self, key)[::-1])
 
 
 def waits_for_the_first_key_only(patch: Patch) -> None:
+    """Make a command that blocks on several keys wait only for the first key."""
     original = Blocking.add
 
     def add(self: Blocking, session: Connection, blocked: Blocked) -> None:
@@ -48,9 +50,7 @@ def waits_for_the_first_key_only(patch: Patch) -> None:
 
 
 def skip_wakeups_for(*names: bytes) -> BugInjector:
-    """Return a bug in which these commands do not wake the clients that are blocked on their
-    keys.
-    """
+    """Return a bug in which the named commands do not wake clients blocked on their keys."""
 
     def lie(patch: Patch) -> None:
         last = [b""]
@@ -71,6 +71,7 @@ def skip_wakeups_for(*names: bytes) -> BugInjector:
 
 
 def those_who_left_are_served(patch: Patch) -> None:
+    """Keep disconnected clients in the wait queues, so that they still consume elements."""
     original = Blocking.remove
 
     def remove(self: Blocking, session: Connection) -> Any:
@@ -111,6 +112,7 @@ def skip_logging_of(*names: bytes) -> BugInjector:
 
 
 def a_refused_move_loses_the_element(patch: Patch) -> None:
+    """Make a list move drop the source element when it fails with WRONGTYPE."""
     original = lists._move
 
     def move(call: Any, source: bytes, target: bytes, from_left: bool, to_left: bool) -> Any:
@@ -123,6 +125,7 @@ def a_refused_move_loses_the_element(patch: Patch) -> None:
 
 
 def an_aborted_transaction_is_executed(patch: Patch) -> None:
+    """Make EXEC run a transaction that should fail with EXECABORT."""
     original = Transactions.queue
 
     def queue(self: Transactions, session: Any, command: Command, error: Any) -> Any:
@@ -134,7 +137,7 @@ def an_aborted_transaction_is_executed(patch: Patch) -> None:
 
 
 def what_was_done_is_refused(patch: Patch) -> None:
-    """Some writes are executed, but their reply is TRYAGAIN."""
+    """Reply TRYAGAIN to every 50th write, although the write was executed."""
     original, count = Execution.answer, [0]
 
     def answer(self: Execution, session: Any, reply: Any, outcome: Any, after: int = 0) -> None:
@@ -146,6 +149,7 @@ def what_was_done_is_refused(patch: Patch) -> None:
 
 
 def a_renamed_key_lives_for_ever(patch: Patch) -> None:
+    """Make RENAME drop the key's TTL."""
     original = keys._renamed
 
     def renamed(call: Any, old: bytes, new: bytes, *, replace: bool) -> bool | None:
@@ -173,6 +177,7 @@ def copies_forget_times_to_live(patch: Patch) -> None:
 
 
 def wait_forgets_what_is_not_committed(patch: Patch) -> None:
+    """Make WAIT ignore the client's writes that are not yet committed."""
     original = Waits.add
 
     def add(self: Waits, session: Connection, *rest) -> None:
@@ -183,6 +188,7 @@ def wait_forgets_what_is_not_committed(patch: Patch) -> None:
 
 
 def wait_counts_the_primary(patch: Patch) -> None:
+    """Make WAIT report one replica too many."""
     original = Waits.count_replicas_at
     patch.setattr(Waits, "count_replicas_at", lambda self, position: original(self, position) + 1)
 
@@ -233,12 +239,16 @@ def touched_key(how: str) -> list[PlannedOperation]:
 
 
 def writes(*values: int) -> list[PlannedOperation]:
-    """Return consecutive writes, each in a pipeline with WAIT. An odd value waits for all replicas,
-    and `EXTRA_REPLICA_EVERY - 1` for one more than there are."""
+    """Return consecutive writes of the values, each in a pipeline with WAIT.
+
+    The value selects the WAIT argument: an odd value waits for all replicas, and the value
+    `EXTRA_REPLICA_EVERY - 1` waits for one more replica than exists.
+    """
     return [operation(0.1, 0, "write", [0, value], how=WITH_WAIT) for value in values]
 
 
 def dialogue(*steps: Step) -> list[PlannedOperation]:
+    """Return an operation that runs the steps as one multi-connection scenario."""
     return [operation(0.1, 0, "dialogue", [0, msgspec.json.decode(msgspec.json.encode(steps))])]
 
 
@@ -259,7 +269,12 @@ EXPIRY_AT_REPLICA = dialogue(
 
 
 class BugScenario(NamedTuple):
-    """A bug, and a script that triggers it with any seed and makes `claim` invalid."""
+    """A bug, and a scripted run that triggers it with any seed.
+
+    Attributes:
+        lie: The function that injects the bug.
+        claim: The property that the run must report as violated.
+    """
 
     lie: BugInjector
     workload: str
@@ -327,7 +342,8 @@ LIES: dict[str, BugScenario] = {
         faults=[fault("cut-and-kill", 0.3, 1.6, victim="primary")],
         time_limit_s=2,
     ),
-    # The bug shows if the replicas have reported the entry before the write, as after a WAIT.
+    # This bug appears only if the replicas have already acknowledged the log entry before the
+    # write, as they have after an earlier WAIT.
     "WAIT in a pipeline": BugScenario(
         wait_forgets_what_is_not_committed, "wait", "replies", writes(1, 3, 5, 9, 11, 13)
     ),

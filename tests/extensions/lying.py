@@ -21,7 +21,7 @@ FALSE_REPLIES: dict[str, Any] = {
 
 
 class FaultyNode(Node):
-    """A node that misbehaves once it has executed `CORRECT_COMMANDS` commands."""
+    """A node that executes `HONEST` requests correctly, and then misbehaves as `lie` defines."""
 
     HONEST = 0
     executed = 0
@@ -33,9 +33,11 @@ class FaultyNode(Node):
         return self.lie(session, commands)
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+        """Execute the commands with this node's defect. Subclasses override this method."""
         return super().execute(session, commands)
 
     def truth(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+        """Execute the commands correctly."""
         return super().execute(session, commands)
 
     def writes(self, command: Command) -> bool:
@@ -60,7 +62,7 @@ class StoresNothing(FaultyNode):
 
 
 class DropsWrites(StoresNothing):
-    """Stores nothing after a while."""
+    """Works correctly for 300 requests, then acknowledges writes without storing them."""
 
     HONEST = 300
 
@@ -158,7 +160,7 @@ class CutsAtNul(CutsLongValues):
 
 
 class ForgetsOldKeys(FaultyNode):
-    """Keeps the newest 300 keys."""
+    """Deletes all keys except the newest 300."""
 
     def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         replies = self.truth(session, commands)
@@ -168,7 +170,7 @@ class ForgetsOldKeys(FaultyNode):
 
 
 class DivergesAReplica(FaultyNode):
-    """A replica does not apply every fourth entry that it receives, but counts it."""
+    """As a replica, skips every fourth replicated entry but still counts it as applied."""
 
     def apply(self, entries: Sequence[Command]) -> None:
         self.executed += 1
@@ -206,6 +208,7 @@ class FaultyRedisModel(RedisModel):
 
 
 def target(kind: type[FaultyNode]) -> type[FaultyRedisModel]:
+    """Return a target class whose nodes are instances of `kind`."""
     return type(
         f"Target{kind.__name__}",
         (FaultyRedisModel,),

@@ -25,7 +25,8 @@ class LyingEngine(PythonEngine):
 
 
 class DropsWrites(LyingEngine):
-    """Deletes, in memory alone, each tenth key that is written."""
+    """After every tenth command, deletes the written keys from memory without logging the
+    deletion."""
 
     def execute(self, command: Command, context: Context) -> Outcome:
         outcome = super().execute(command, context)
@@ -68,8 +69,11 @@ class Intersects(LyingEngine):
 
 
 class Diverges(LyingEngine):
-    """Appends, on replicas, a digit to each string with a letter that is written. A changed number
-    could overflow, and a replica that cannot apply an increment stops before it is compared."""
+    """Makes replicas diverge, by appending a digit to each written string that contains a letter.
+
+    Numbers are left alone: a changed number could overflow, and a replica that cannot apply an
+    increment stops before its data is compared.
+    """
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome:
         outcome = super().apply(effects)

@@ -44,7 +44,7 @@ class LogStorage:
 
 
 class MemoryLog:
-    """A process' connection to the service."""
+    """One process' client of the shared in-memory `LogStorage`."""
 
     def __init__(self, service: LogStorage, name: str) -> None:
         self._service, self._name = service, name
@@ -118,7 +118,7 @@ class MemoryLogParts(Parts):
 
 
 class MemoryLogDB(MemoryDB):
-    """The reference on a log in memory."""
+    """The reference MemoryDB with an in-memory transaction log."""
 
     azs = ()
 

@@ -34,7 +34,7 @@ class WithTriple(Parts):
 
 
 class TripleDB(MemoryDB):
-    """The reference with one more command."""
+    """The reference MemoryDB with the additional command TRIPLE."""
 
     parts = WithTriple()
     module = "tests.extensions.own_command"

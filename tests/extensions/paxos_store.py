@@ -47,7 +47,11 @@ def execute(request: Message, state: Any) -> tuple[Any, Message]:
 
 
 class Node:
-    """A proposer and an acceptor. `quorum`: the votes needed; less than a majority is a bug."""
+    """A CASPaxos node, which is both a proposer and an acceptor.
+
+    Args:
+        quorum: The number of votes that a phase needs. Less than a majority breaks safety.
+    """
 
     def __init__(self, host: Host, nodes: Sequence[str], quorum: int) -> None:
         self._host, self._nodes, self._quorum = host, nodes, quorum
@@ -75,7 +79,7 @@ class Node:
         return self._keys.get(key, {"promised": NO_BALLOT, "accepted": NO_BALLOT, "state": None})
 
     def _vote(self, request: Message) -> Message:
-        """Handle a prepare, or an accept if the request has a state."""
+        """Handle a Paxos prepare request, or an accept request if it includes a state."""
         key, ballot = request["key"], request["ballot"]
         if ballot < self._key(key)["promised"]:
             return {}
@@ -86,6 +90,7 @@ class Node:
         return self._keys[key]
 
     async def _propose(self, request: Message) -> Message:
+        """Run both Paxos phases for a client's request, and return the reply."""
         key = request["key"]
         async with self._locks[key]:
             # The node votes first, and logs its promise, so it never reuses a ballot.
@@ -99,7 +104,8 @@ class Node:
             return reply if accepted else {"error": "outcome unknown"}
 
     async def _broadcast(self, request: Message) -> list[Message]:
-        """Return the votes of a quorum, or none."""
+        """Send a request to all nodes. Return a quorum of votes, or an empty list without a
+        quorum."""
         replies: asyncio.Queue[Message] = asyncio.Queue()
         replies.put_nowait(self._vote(request))
         for peer in self._nodes:

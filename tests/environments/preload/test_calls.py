@@ -1,5 +1,9 @@
-"""Whichever call a program uses, a power loss undoes exactly what was not synced, or reports that
-the call bypassed the library."""
+"""Tests that a simulated power loss undoes exactly the unsynced changes of a program.
+
+This must hold for every libc function that the program uses. If a call bypasses the preloaded
+library, the power loss must report the bypass instead. The program is `calls.c`, which performs the
+steps that its arguments name.
+"""
 
 from __future__ import annotations
 
@@ -60,12 +64,17 @@ def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 def cut_after(
     bench: PreloadedDisk, program: str, steps: str
 ) -> tuple[dict[str, bytes], dict[str, bytes], str]:
-    """Return the files before and after a power loss, and the reasons of a bypass."""
+    """Run the program's steps on fresh data files, then simulate a power loss.
+
+    Returns:
+        The files before the power loss, the files after it, and the reported bypass reasons.
+    """
     shutil.rmtree(bench.data)
     bench.data.mkdir()
     for name, content in BEFORE.items():
         (bench.data / name).write_bytes(content)
-        os.utime(bench.data / name, (1, 1))  # a write within the same tick would not change it
+        # Backdate the file: a write within the same clock tick would not change its mtime.
+        os.utime(bench.data / name, (1, 1))
     bench.run(program, *steps.split())
     return bench.files(), bench.cut(), "; ".join(bench.bypassed)
 
@@ -147,7 +156,8 @@ def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(
 
 def test_a_direct_sync_is_remembered_after_a_power_loss(bench: PreloadedDisk, program: str) -> None:
     cut_after(bench, program, "listen open raw-fsync")
-    bench.run(program, "open-append", "write", "raw-fsync")  # before it listens
+    # the direct sync comes before any `listen` step
+    bench.run(program, "open-append", "write", "raw-fsync")
     assert bench.cut()["a"] == b"aaaaXY"
     assert bench.bypassed
 
@@ -190,6 +200,8 @@ def test_a_file_that_the_harness_writes_is_no_bypass(bench: PreloadedDisk) -> No
 def test_without_the_filter_a_server_that_never_syncs_is_suspected(
     bench: PreloadedDisk, program: str
 ) -> None:
+    """Without a seccomp filter, direct system calls are invisible, so syncs may have been
+    missed."""
     env = Preloading()
     env.given = EnvironmentOptions(nodes=1, run_dir=bench.data)
     for steps, bypassed in (("write", (UNWATCHED,)), ("write fsync write", ())):

@@ -1,5 +1,6 @@
-"""The disk and clock faults of the preloaded library under glibc and musl, and the rejection of
-servers that do not load it.
+"""Tests the disk and clock faults of the preloaded library, under glibc and musl.
+
+Also tests that a server that does not load the library is rejected.
 """
 
 from __future__ import annotations
@@ -97,7 +98,7 @@ def test_a_sync_that_stalls_ends_with_the_fault(bench: PreloadedDisk) -> None:
 
 
 def ahead(bench: PreloadedDisk) -> tuple[float, float]:
-    """Return by how many seconds the clocks of a process are, at least."""
+    """Return lower bounds on how far a process' wall and monotonic clocks are ahead, in seconds."""
     wall, monotonic = json.loads(bench.python("print([time.time(), time.monotonic()])"))
     return wall - time.time_ns() / 1e9, monotonic - time.monotonic()
 
@@ -198,6 +199,7 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
 @pytest.mark.real
 @pytest.mark.parametrize("name", ["redis-7.0", "valkey-9.1"])
 def test_a_monotonic_clock_that_faults_can_not_reach_is_reported(tmp_path: Path, name: str) -> None:
+    """Some builds read the CPU's counter instead of the POSIX clock, which bypasses libc."""
     with redis_server(tmp_path, version=name) as port, contextlib.closing(Redis(port)) as redis:
         reads_counter = b"monotonic_clock:POSIX" not in redis.call("INFO", "server")
     ran = harness(tmp_path, "--nodes", "1", "--binary", str(server(name)), "--nemesis",
