@@ -1,4 +1,4 @@
-"""A report as plain text, made from nothing but the JSON document of `harness.report.data`."""
+"""Renders a run's report as plain text, using only the JSON document of `harness.report.data`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An environment with an option of its own: simulated nodes in racks, which the option names."""
+"""A custom environment with its own option, which assigns each simulated node to a rack."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The options of `racks`, for the entry point in `harness.options`."""
+"""Declares the option of the `racks` environment, for the entry point group `harness.options`."""
 
 from harness.inputs.env_options import Option
 

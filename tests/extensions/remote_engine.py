@@ -1,5 +1,8 @@
-"""An engine in another process, a redis-server per node that executes four commands, and the
-reference with that engine. `python -m tests.extensions.remote_engine` runs one of its nodes."""
+"""A command engine that runs in another process, and a MemoryDB target that uses it.
+
+Each node forwards a few commands to its own redis-server. `python -m
+tests.extensions.remote_engine` runs one node.
+"""
 
 from __future__ import annotations
 
@@ -25,13 +28,13 @@ SOCKET = "engine.sock"
 COMMANDS: Table[Any] = Table()
 COMMANDS.command("GET", 2, "readonly fast", ONE)(None)
 COMMANDS.command("SET", -3, "write denyoom", ONE)(None)
-for _read in ("TYPE", "PEXPIRETIME"):  # by which the harness compares nodes
+for _read in ("TYPE", "PEXPIRETIME"):  # the harness uses these commands to compare nodes
     COMMANDS.command(_read, 2, "readonly fast", ONE)(None)
 COMMANDS.command("TIME", 1, "fast", NO_KEYS)(None)
 
 
 class NoKeys:
-    """An empty view of the keyspace: to look up a key the node would have to ask redis-server."""
+    """An empty view of the keyspace. A real lookup would need a round trip to redis-server."""
 
     expiring = 0
 
@@ -102,6 +105,7 @@ class RemoteEngine:
 
 
 async def _reply(reader: asyncio.StreamReader) -> Any:
+    """Read and parse one RESP2 reply."""
     line = (await reader.readuntil(b"\r\n"))[:-2]
     if line[:1] == b"-":
         return Error(line[1:].decode())
@@ -116,7 +120,7 @@ async def _reply(reader: asyncio.StreamReader) -> Any:
 
 
 async def _connected() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Start a redis-server that ends with this process, and connect to it."""
+    """Start a redis-server that exits with this process, and connect to it."""
     options = ["--port", "0", "--unixsocket", SOCKET, "--save", "", "--appendonly", "no"]
     subprocess.Popen(  # noqa: ASYNC220  (Popen returns at once)
         [str(find_server("redis")), *options],
@@ -140,7 +144,8 @@ class WithRemoteEngine(Parts):
 
 
 class RemoteEngineDB(MemoryDB):
-    """The reference with an engine in another process, without snapshots and audit."""
+    """The reference MemoryDB with an engine in another process. It has no snapshots or log
+    audit."""
 
     promises = frozenset({"replica-prefixes"})
     parts = WithRemoteEngine()
@@ -148,7 +153,7 @@ class RemoteEngineDB(MemoryDB):
 
 
 class GetAndSet:
-    """Reads and writes of a few registers."""
+    """A workload of GET and SET on three registers."""
 
     name = "get-and-set"
     depends_on: frozenset = frozenset()

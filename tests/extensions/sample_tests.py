@@ -1,4 +1,4 @@
-"""Tests as a user of the pytest plugin writes them; `tests/test_pytest_plugin.py` runs them."""
+"""Sample tests that use the pytest plugin. `tests/test_pytest_plugin.py` runs them."""
 
 import unittest
 

@@ -1,4 +1,4 @@
-"""A search over plans: removes faults from a failing plan for as long as it still fails."""
+"""Minimizes a failing plan: removes its faults for as long as the run still fails."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def fails(spec: Spec, plan: Plan, results: Path) -> bool:
 
 
 def smaller(spec: Spec, plan: Plan, results: Path) -> Plan:
-    """Remove each fault in turn if the plan still fails without it, and return the rest."""
+    """Return the plan without the faults that are not needed to make the run fail."""
     at = 0
     while at < len(plan.faults):
         without = msgspec.structs.replace(plan, faults=plan.faults[:at] + plan.faults[at + 1 :])

@@ -11,7 +11,7 @@ from harness.nemesis import victims
 
 
 class Stuck:
-    """Pauses a node, and can't wake it up again."""
+    """Pauses a node, and then fails to resume it."""
 
     name = "stuck"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))

@@ -10,6 +10,7 @@ from targets.replicated.vanilla import Redis
 
 
 def halves(nodes: Sequence[str]) -> Sequence[Shard]:
+    """Split the slots and the nodes evenly into two shards."""
     half = len(nodes) // 2
     return (
         Shard(name="s1", slots=((0, SLOTS // 2 - 1),), nodes=nodes[:half], primary=None),

@@ -41,6 +41,8 @@ BAD = [*GOOD[:3], ("ok", 1, "read", None)]
 
 
 def refuse_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make any attempt to parse a history file fail, so that only a cache hit can succeed."""
+
     def read(*args: object) -> None:
         raise AssertionError("the history was read")
 
@@ -60,7 +62,8 @@ def test_a_second_check_does_not_read_the_history(
     assert not list(tmp_path.glob("*.partial"))
     refuse_to_read(monkeypatch)
     assert check_validity(path) is True
-    with pytest.raises(AssertionError, match="was read"):  # made with other options
+    # the cache entry was built with other options
+    with pytest.raises(AssertionError, match="was read"):
         check_validity(path, observe_differed=True)
 
 
@@ -137,6 +140,7 @@ def test_a_cache_that_can_not_be_written_is_no_error(tmp_path: Path) -> None:
 
 
 def test_files_beside_the_history_are_neither_written_nor_read(tmp_path: Path) -> None:
+    """A history may come from someone else, so a cache file next to it must not be trusted."""
     path = recorded(tmp_path / "theirs" / "history.jsonl", *BAD)
     assert check_validity(path) is False
     assert [p.name for p in path.parent.iterdir()] == ["history.jsonl"]

@@ -60,7 +60,7 @@ def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[Operat
 
 @st.composite
 def histories(draw: st.DrawFn, operations: st.SearchStrategy[OperationValues]) -> list[Op]:
-    """A history of three processes on two keys; its operations end in any way and order."""
+    """Generate a history of three processes on two keys, with random outcomes and interleaving."""
     ops: list[Op] = []
     pending: dict[int, tuple[str, Any, Any]] = {}
     written = 0
@@ -147,7 +147,7 @@ def test_an_exported_history_has_the_same_verdict(
 
 
 def parse_edn_lines(text: str) -> list[dict[str, Any]]:
-    """Return the maps in a text, with :keywords as such."""
+    """Parse one EDN map per line into Python values. Keywords become strings such as `:type`."""
     edn_format = pytest.importorskip("edn_format")
 
     def plain(form: Any) -> Any:
@@ -185,7 +185,7 @@ def test_registers_are_exported_in_knossos_format(tmp_path: Path) -> None:
         (":info", ":nemesis", ":start-partition", "done"),
         (":invoke", 1, ":cas", [7, [1, "a b"]]),
         (":ok", 1, ":cas", [7, [1, "a b"]]),
-        (":invoke", 1, ":read", [8, None]),  # it compared, and changed nothing
+        (":invoke", 1, ":read", [8, None]),  # a compare-and-set that found another value is a read
         (":ok", 1, ":read", [8, 5]),
         (":invoke", 1, ":add", [8, 4]),
         (":ok", 1, ":add", [8, 4]),

@@ -1,4 +1,4 @@
-"""Renaming, adding or dropping a field never changes a verdict silently, in any format."""
+"""Tests that renaming, adding or dropping a field of a history never changes a verdict silently."""
 
 import csv
 import io
@@ -34,7 +34,10 @@ SYNTAXES = ["csv", "jsonl", "json", "edn"]
 
 
 def operations(rng):
-    """Return operations on two registers; in half of the histories the last read is stale."""
+    """Return operations on two registers, and whether they are linearizable.
+
+    In about half of the histories, the last read is stale.
+    """
     state, found, now = {}, [], 0
     keys = ["x", "y", "x", "y", "x", *rng.choices("xy", k=rng.randrange(2, 12))]
     for i, key in enumerate(keys):
@@ -55,7 +58,10 @@ def operations(rng):
 
 
 def events(ops):
-    """Return the events of each client in turn, so that only their times give their order."""
+    """Split operations into invocation and completion events, grouped by client.
+
+    Because of the grouping, only the timestamps give the true order of the events.
+    """
     found = []
     for op in sorted(ops, key=lambda op: op["client"]):
         both = {"process": op["client"], "f": op["op"], "key": op["key"], "value": op["value"]}
@@ -80,7 +86,7 @@ def serialize_records(records, syntax, quoting=csv.QUOTE_MINIMAL):
 
 
 def outcome(path, **options):
-    """Return the verdict or `error`, and its reason."""
+    """Check a file. Return the verdict, or `error` for a usage error, and the explanation."""
     try:
         verdict = check_file(
             path, HistoryFileOptions(model="register", options=FieldOptions(**options))
@@ -91,6 +97,7 @@ def outcome(path, **options):
 
 
 def cases(shape, count):
+    """Yield a random source, a history as `events` or `operations`, and its expected verdict."""
     for seed in seeds(count):
         rng = random.Random(seed)
         ops, is_valid = operations(rng)
@@ -141,7 +148,7 @@ def test_an_added_field_keeps_the_verdict_or_is_named(path, syntax, shape):
                 assert found == "unknown", why
                 assert "zork" in why
                 assert outcome(path, fields=(("zork", "ignore"),))[0] == is_valid
-    assert seen[True] > 2 * seen[False], "noise must rarely cost a verdict"
+    assert seen[True] > 2 * seen[False], "an extra field should rarely make the verdict unknown"
 
 
 def test_a_dropped_field_is_named(path, syntax, shape):

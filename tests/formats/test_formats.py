@@ -1,4 +1,4 @@
-"""Formats of other tools: read, written, and read back; errors name the line of the file."""
+"""Tests reading and writing the history formats of other tools, and the errors for bad files."""
 
 from __future__ import annotations
 

@@ -52,7 +52,8 @@ def test_printed_history_is_checked(tmp_path: Path, form: str) -> None:
     check = ["check", "--model", "register"]
     assert run_command([*check, str(path)]) == 1
     path.write_text(text.replace(":read\t3", ":read\t2").replace(":read  3", ":read  2"))
-    assert run_command([*check, str(path)]) == (1 if form == "old log" else 0)  # nil is a value
+    # The read of nil is a violation only if nil counts as a value.
+    assert run_command([*check, str(path)]) == (1 if form == "old log" else 0)
     assert run_command([*check, "--nil-is-a-value", str(path)]) == 1
 
 

@@ -1,4 +1,7 @@
-"""The order of events: by lines unless the times contradict them, and across merged files."""
+"""Tests how the events of a history file are ordered, and how several files are merged.
+
+Events keep their line order unless their timestamps contradict it.
+"""
 
 import json
 import random
@@ -12,6 +15,7 @@ from tests.support.exploration import seeds
 
 
 def pair(process, f, value, start, end):
+    """Return the invocation and the successful completion of one operation."""
     invoked = {"type": "invoke", "process": process, "f": f, "time": start}
     return [invoked | {"value": None if f == "read" else value},
             invoked | {"type": "ok", "time": end, "value": value}]  # fmt: skip
@@ -24,6 +28,7 @@ def write(path, events):
 
 
 def check(capsys, *arguments):
+    """Run `harness check` with the register model. Return its exit code and stderr."""
     code = run_command(["check", "--model", "register", *map(str, arguments)])
     return code, capsys.readouterr().err
 

@@ -121,7 +121,7 @@ def test_transactions_have_the_verdicts_of_their_pairs(
 
 
 def with_unusual_values(op: Op) -> Op:
-    """Return an operation in which some values are odd ones."""
+    """Return a copy of the transaction with small integers replaced from `UNUSUAL_VALUES`."""
 
     def replaced(value: object) -> object:
         if isinstance(value, list):
@@ -134,7 +134,7 @@ def with_unusual_values(op: Op) -> Op:
 def test_long_transaction_is_parsed_in_linear_time(
     tmp_path: Path,
 ) -> None:
-    """Looking through all of its steps for each read would take a hundred times as long."""
+    """Scanning all of the transaction's steps for each read would take a hundred times as long."""
     steps = [["append", "y", 0]]
     for i in range(50_000):
         steps += [["append", "x", i], ["r", "y", [0]]]
