@@ -36,6 +36,7 @@ FAULTS = (
     PlannedFault(at_s=1.0, fault="kill", arguments={"victim": "primary"}, until_s=1.5),
 )  # fmt: skip
 
+# For each workload, a function that extracts the randomly chosen part of an invocation.
 DRAWN: dict[str, Callable[[Op], Any]] = {
     "register": lambda op: None,
     "wait": lambda op: op.value[0] % LIVE_KEYS,
@@ -70,12 +71,13 @@ def choices_by_client(
         if op.process == NEMESIS and op.f == "heal":
             break
         if op.type == "invoke" and isinstance(op.process, int):
-            # These take the place of another one: after what WAIT has said, or at a new primary.
+            # These operations replace a randomly chosen operation, depending on the reply of WAIT
+            # or on a new primary, so they match anything.
             is_quiet = workload == "register" and op.f == "write" and op.value[0] >= FIRST_QUIET
             if is_quiet or (workload == "wait" and op.node is not None):
                 sequences[op.process % clients].append(ANY)
                 continue
-            # Whether there is a key to remove depends on the answers.
+            # Whether there is a key to remove depends on earlier replies.
             f = "add" if op.f == "remove" else op.f
             sequences[op.process % clients].append((f, DRAWN.get(workload, str)(op)))
     return sequences
@@ -98,7 +100,7 @@ def test_client_choices_are_independent_of_other_faults_and_clients(
             shared = min(len(a), len(b))
             assert shared >= 5, (what, worker)
             assert a[:shared] == b[:shared], (what, worker)
-    assert len({str(sequence) for sequence in whole}) == CLIENTS, "each draws its own"
+    assert len({str(sequence) for sequence in whole}) == CLIENTS, "clients must choose differently"
 
 
 def test_each_command_consumes_one_random_number_regardless_of_replies(
@@ -117,7 +119,7 @@ def test_each_command_consumes_one_random_number_regardless_of_replies(
             after = ctx.rng.getstate()
             ctx.rng.setstate(state)
             numbers.setdefault(ctx.worker, []).append(ctx.rng.getrandbits(64))
-            assert ctx.rng.getstate() == after, "one number"
+            assert ctx.rng.getstate() == after, "exactly one random number must be consumed"
         return step
 
     monkeypatch.setattr(RandomCommands, "next", next)

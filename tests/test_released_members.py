@@ -1,4 +1,4 @@
-"""Members of documented classes that earlier releases had keep their behaviour."""
+"""Members of documented classes keep the behaviour that they had in earlier releases."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ STARTED: list[str] = []
 
 
 class Observed(MemoryDB):
+    """The reference, recording each process for which a `ProcessSpec` is requested."""
+
     def spec(self, process):
         assert self.starter is self.env
         STARTED.append(process)

@@ -1,4 +1,4 @@
-"""The same seed gives the same run, whatever process, Python or library runs it."""
+"""A seed gives the same simulated run in any process, Python version or RESP parser."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SCRIPT = Path(__file__).parent / "support" / "simulated_run.py"
 
 
 def spec(seed: int, **given) -> Spec:
-    """A run of two seconds with all that a seed can draw."""
+    """Return the spec of a two-second simulated run whose seed selects workload and faults."""
     given.setdefault("nemesis", "all")
     given.setdefault("workload", ["register", "wait", "replica-reads", "set", "counter"][seed % 5])
     if given["workload"] == "register":
@@ -39,7 +39,7 @@ def spec(seed: int, **given) -> Spec:
 
 
 def in_a_fresh_process(tmp_path: Path, of: Spec, *flags: str, python: str = sys.executable):
-    """Return the hashes of a run in a new process."""
+    """Execute a run in a new process with a random PYTHONHASHSEED, and return its hashes."""
     folder = tmp_path / f"run-{random.getrandbits(40)}"
     command = [python, str(SCRIPT), str(folder), msgspec.json.encode(of).decode(), *flags]
     env = {**os.environ, "PYTHONHASHSEED": str(random.randrange(2**32))}
@@ -124,7 +124,7 @@ def test_replay_proves_identity(tmp_path: Path, capsys: pytest.CaptureFixture[st
 
 
 class Planted(RedisModel):
-    """Sends one ECHO whose argument depends on the order of a set."""
+    """A nondeterministic target: it sends one ECHO whose argument depends on a set's order."""
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False):
         connection = super().open_to(node, client_host, readonly=readonly)
@@ -146,7 +146,7 @@ class Planted(RedisModel):
 def test_replay_finds_a_planted_source_of_randomness(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: tuple[str, ...]
 ) -> None:
-    """Of two runs in other processes, at least one had another order of the set."""
+    """Two runs use different hash seeds, so at least one differs from its replay in set order."""
     given = spec(7, workload="set", nemesis="none")
     planted = msgspec.structs.replace(given, target="tests.test_replays:Planted", rate=300)
     script = (
@@ -157,7 +157,7 @@ def test_replay_finds_a_planted_source_of_randomness(
         f"trace={bool(trace)})"
     )
     folder = tmp_path / "run"
-    for hashseed in ("1", "2"):  # at least one order differs from the one here
+    for hashseed in ("1", "2"):  # at least one seed orders the set differently than the replay does
         encoded = msgspec.json.encode(planted).decode()
         subprocess.run(
             [sys.executable, "-c", script, str(Path(__file__).parents[1]), encoded,
@@ -170,12 +170,12 @@ def test_replay_finds_a_planted_source_of_randomness(
     out = capsys.readouterr().out
     assert "different" in out
     assert "first difference in the trace" in out
-    parted = re.findall(r"\n  - (\d.*)\n  \+ (\d.*)\n", out)  # lines of traces
+    parted = re.findall(r"\n  - (\d.*)\n  \+ (\d.*)\n", out)  # pairs of trace lines
     assert parted
     for one, other in parted:
-        assert re.search(r" c\d>n1 #\d+ data \d+ ", one), "the ECHO of the first element of the set"
-        assert one.split()[:4] == other.split()[:4], "at the same time, on the same connection"
-        assert one.split()[5] != other.split()[5], "with other bytes"
+        assert re.search(r" c\d>n1 #\d+ data \d+ ", one), "the difference must be client data"
+        assert one.split()[:4] == other.split()[:4], "time and connection must be the same"
+        assert one.split()[5] != other.split()[5], "the bytes must differ"
 
 
 def test_the_first_difference_is_shown_with_the_ten_lines_before(tmp_path: Path) -> None:
@@ -206,7 +206,7 @@ def test_replay_notices_a_history_that_was_changed(
 
 
 class Hangs(RedisModel):
-    """Never settles after 10 s of virtual time."""
+    """A target whose `settle` hangs forever if it is called after 10 s of virtual time."""
 
     async def settle(self, timeout_s: float) -> None:
         if self.env.now() > 10**10:
@@ -263,7 +263,7 @@ def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys) -> None:
 
 
 def test_a_replay_with_changed_code_says_so(tmp_path: Path, capsys) -> None:
-    """After a change of the code, repetitions agree with each other and differ from the run."""
+    """After a code change, two replays match each other but differ from the original run."""
     run = run_by_command(tmp_path)
     hashes, test = run / "hashes.json", run / "test.json"
     hashes.write_text(hashes.read_text().replace('"trace": "', '"trace": "0'))

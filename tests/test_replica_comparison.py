@@ -40,11 +40,13 @@ def text(value: Any) -> Any:
 
 
 class Node:
-    """A fake server.
+    """A fake server, backed by the Python engine, that also acts as its own connection.
 
     Attributes:
-        refuses: The error to return for each rejected command.
-        then: Called before each scan of the keys, with the number of that scan.
+        role: The reply to ROLE.
+        refuses: Maps a command name to the error with which the server rejects that command.
+        history: The replication ID that INFO reports.
+        version_line: An additional line for INFO, such as `redis_version:6.2.5`.
     """
 
     def __init__(self, role: list[Any], *commands: str, version: Version = NEW) -> None:
@@ -53,7 +55,7 @@ class Node:
         self.refuses: dict[str, str] = {}
         self.is_open = True
         self.history = "a1"
-        self.says = ""  # of its version
+        self.says = ""
         self.now_ms = NOW_MS
         self.do(*MADE, *commands)
 
@@ -113,7 +115,8 @@ def test_an_expired_key_must_go_without_being_asked_for_at_the_primary(goes: boo
     one.now_ms += 1000
     answer, looks = other._answer, []
 
-    def later(command: Sequence[Any]) -> Any:  # its engine does not know that time has passed
+    # TIME is advanced, but the engine's clock is not, so the key does not expire
+    def later(command: Sequence[Any]) -> Any:
         if command == ("TYPE", "s"):
             looks.append(command)
             if goes and len(looks) == 3:
@@ -247,7 +250,7 @@ def test_nodes_in_the_wrong_state_are_not_compared() -> None:
     assert found.error == (
         "n2 did not catch up with n1 (replication offset 100) within 30 s: it is at offset 99"
     )
-    former = replica()  # it has not noticed yet that its primary was restarted
+    former = replica()  # this replica has not yet noticed that its primary was restarted
     former.history = "a0"
     found = compare_nodes(primary(), former, lambda: next(clock))
     assert "n2 did not catch up with n1 (replication offset 100)" in str(found.error)

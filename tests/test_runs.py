@@ -1,4 +1,4 @@
-"""Short whole runs on each server version."""
+"""Short end-to-end runs against real servers of each version."""
 
 from __future__ import annotations
 
@@ -39,6 +39,7 @@ DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 
 
 def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Run]:
+    """Execute and check a run with the given `Spec` fields. Return its results and its folder."""
     given.setdefault("seed", 1)
     spec = Spec(**given)
     made = plan_run(folder / "results", spec.directory_name)
@@ -76,7 +77,7 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     witness = results.claims["linearizable"].evidence["witnesses"][0]
     reads = [o for o in witness["operations"] if o["f"] == "read"]
-    assert len({o["node"] for o in reads}) > 1, "read on one primary, gone on the next"
+    assert len({o["node"] for o in reads}) > 1, "the counterexample must read from both primaries"
 
 
 def test_lost_writes_of_a_failover_are_counted(nothing_left: Path, redis_server: Path) -> None:

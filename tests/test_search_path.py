@@ -35,7 +35,7 @@ MODULES = {
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The present folder, with modules of the user's."""
+    """Change to a temporary directory that contains the user modules in `MODULES`."""
     for name, text in MODULES.items():
         (tmp_path / name).write_text(text)
     monkeypatch.chdir(tmp_path)
@@ -49,7 +49,11 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 def failure(*call: str) -> Exception:
-    """Return what a function of one of the modules raises."""
+    """Call a function or method of a user module, and return the exception that it raises.
+
+    Args:
+        *call: The module name, followed by the attribute names that lead to the function.
+    """
     module, *names = call
     make_user_modules_importable()
     found = __import__(module)
@@ -64,7 +68,7 @@ def test_an_error_in_the_users_code_names_file_line_and_function(folder: Path) -
     assert (
         locate_user_error(failure("spec", "Mine", "spec")) == "spec.py:3, in spec: KeyError: 'port'"
     )
-    error = failure("data", "read")  # raised by Python, called by the user
+    error = failure("data", "read")  # raised in the standard library, which the user's code called
     assert (locate_user_error(error) or "").startswith(
         "data.py:5, in read: JSONDecodeError: Expecting"
     )
@@ -103,7 +107,7 @@ class Mine(OperatorFailover):
 def test_missing_member_or_bad_return_value_is_a_user_error(
     folder: Path, right: str, wrong: str, why: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """It fails where none of his code runs."""
+    """The error is raised in harness code, but the mistake is in the user's class."""
     (folder / "mine.py").write_text(TARGET.replace(right, wrong))
     assert run_command(["run", "--target", "mine:Mine", "--time-limit", "1s"]) == 254
     error = capfd.readouterr().err
@@ -116,7 +120,7 @@ def test_harness_error_is_not_blamed_on_user_code(folder: Path) -> None:
         load("harness.models", "nowhere:Thing")
     own = caught.value.__cause__
     assert own is not None
-    # The frame of this test is the only one that is not ours.
+    # Drop this test's frame from the traceback, because it would count as user code.
     assert own.__traceback__ is not None
     assert locate_user_error(own.with_traceback(own.__traceback__.tb_next)) is None
     assert describe_exception(own) == "ModuleNotFoundError: No module named 'nowhere'"
@@ -168,7 +172,7 @@ def test_a_child_gets_the_folders_that_were_added_to_the_path(folder: Path) -> N
 
 
 def test_python_is_started_in_one_way() -> None:
-    """By `python_command`: a list with `-m` of its own would find the user's files first."""
+    """A plain `python -m` would let files in the working directory shadow harness modules."""
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
         text = path.read_text()
         if '"-m"' not in text and "'-m'" not in text:

@@ -1,4 +1,4 @@
-"""The shop in `tests/shop/`, an application as people write them, as the workload of real runs."""
+"""Real runs whose workload is the shop in `tests/shop/`, a realistic sample application."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ def run_shop(
 ) -> tuple[Results, Run]:
     """Run the shop application for the given number of seconds."""
     monkeypatch.setenv("SHOP_DAY_S", str(seconds))
-    monkeypatch.setenv("COLUMNS", "200")  # else pytest cuts the line that says what was missed
+    # Otherwise pytest truncates the summary line that describes a failure.
+    monkeypatch.setenv("COLUMNS", "200")
     spec = Spec(**{"application": TESTS, "time_limit_s": 90, **options})
     run = harness.plan_run(folder, "shop")
     return pipeline.run(spec, run, plan=plan, phases=phases), run
@@ -70,7 +71,7 @@ async def lose_all_orders(run: RunContext) -> None:
 
 
 def check_run_with_lost_orders(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
-    """Return `kept-writes` of a day whose orders are all lost after the shop has closed."""
+    """Run the shop, lose all of its orders afterwards, and return the `kept-writes` verdict."""
     phases = recording_phases(lose_all_orders)
     results, _ = run_shop(
         folder, monkeypatch, 1, application=shop, target="sentinel", plan=Plan(), phases=phases
@@ -97,7 +98,10 @@ def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkey
 
 
 def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
-    """The driver may sell twice: it sends a transaction again whose answer it did not get."""
+    """The shop itself may fail by selling an item twice.
+
+    Its client library resends a transaction when the reply is lost.
+    """
     plan = Plan(faults=(
         PlannedFault(at_s=1, fault="partition-primary", until_s=3),
         PlannedFault(at_s=2, fault="kill", arguments={"victim": "primary"}, until_s=3),

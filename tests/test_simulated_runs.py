@@ -1,4 +1,4 @@
-"""Whole simulated runs: which writes the model of Redis keeps and which it loses."""
+"""End-to-end simulated runs of `redis-model`, including the writes that it retains and loses."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     witness = results.claims["linearizable"].evidence["witnesses"][0]
     reads = [o for o in witness["operations"] if o["f"] == "read"]
-    assert len({o["node"] for o in reads}) > 1, "read on one primary, gone on the next"
+    assert len({o["node"] for o in reads}) > 1, "the counterexample must read from both primaries"
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -126,7 +126,7 @@ def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
     assert [e.what.effect["ahead_ms"] for e in ended if e.what.fault == "clock-jump"] == asked
     drifts = [e.what.effect["ahead_ms"] for e in ended if e.what.fault == "clock-drift"]
     assert drifts
-    assert all(abs(ahead) < 1000 for ahead in drifts), "no jump is taken for a drift"
+    assert all(abs(ahead) < 1000 for ahead in drifts), "a jump must not be measured as drift"
 
 
 @pytest.mark.parametrize("workload", ["set", "register"])
@@ -248,7 +248,7 @@ def test_trace_is_refused_outside_of_simulated_runs(tmp_path, capsys) -> None:
     assert "--trace requires --env simulated" in capsys.readouterr().err
 
 
-# --- what a seed draws
+# --- Settings that the seed chooses
 
 
 def randomized_spec(seed: int, **given) -> Spec:
@@ -296,7 +296,7 @@ def test_drawn_settings_are_in_the_record_and_not_in_the_command(tmp_path: Path)
 def test_drawn_faults_are_possible_on_the_number_of_nodes(seed: int, tmp_path: Path) -> None:
     plan = kinds(seed, tmp_path, time_limit_s=10.0, nodes=1)
     assert "failover" not in plan
-    assert set(plan) - {"clock-drift", "clock-jump"}, "something that any server notices"
+    assert set(plan) - {"clock-drift", "clock-jump"}, "clock faults alone would be harmless"
     spec = randomized_spec(seed, time_limit_s=10.0)
     assert spec.nodes is not None
     assert spec.nodes >= 2, "WAIT needs a replica"
@@ -351,7 +351,10 @@ def test_a_run_uses_the_drawn_settings(tmp_path: Path) -> None:
 
 
 def test_links_lead_to_the_newest_run_and_replace_nothing_else(tmp_path: Path) -> None:
-    """The folder of a replay, or one that the user has named, has no older runs beside it."""
+    """A replay's folder, or a folder that the user named, gets no `latest` link.
+
+    Such a folder is not part of a series of runs.
+    """
     (tmp_path / "latest").write_text("a file of the user's")
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=0.1)
     pipeline.execute(spec, Run(tmp_path / "mine" / "run"))

@@ -14,7 +14,10 @@ from harness.topology import Topology
 
 
 class InterleavedSlotsCluster:
-    """A cluster of which every other slot belongs to another shard. `odd`: as one node says."""
+    """A fake cluster whose slots alternate between two shards.
+
+    The node named `odd` disagrees with the other nodes about the owner of the last slot.
+    """
 
     def topology(self) -> Topology:
         return Topology(())
@@ -29,7 +32,8 @@ class InterleavedSlotsCluster:
 
 def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
     def seen(*nodes: str) -> Any:
-        clock = Mock(side_effect=range(0, 10**15, 10**11))  # so that it gives up at once
+        # each reading advances by 100 s, so the wait times out at once
+        clock = Mock(side_effect=range(0, 10**15, 10**11))
         return asyncio.run(wait_for_slot_agreement(InterleavedSlotsCluster(), nodes, [], clock))  # type: ignore[arg-type]
 
     same, other = seen("n1", "n2"), seen("n1", "odd")
@@ -47,7 +51,7 @@ def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
 
     async def slowly() -> list[str]:
         found = moves()
-        clock.return_value += 10**10  # on a busy machine
+        clock.return_value += 10**10  # the query takes 10 s, as it might on a busy machine
         return found
 
     target = Mock(spec=HarnessDrivenMigration, unfinished_moves=moves, moves_under_way=slowly,

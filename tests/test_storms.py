@@ -1,4 +1,4 @@
-"""Plans without cycles, and faults that are several in a row."""
+"""Fault storms (`--storm`: independent faults without cycles), and multi-step faults."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.exploration import seeds, soak
 from tests.support.fault_plans import plan_file
 
 SIMULATED = {"target": "memorydb", "environment": "simulated"}
-KINDS = ("kill", "pause", "partition-log")  # no cycle has the first two
+KINDS = ("kill", "pause", "partition-log")  # a cycle never combines kill and pause
 
 
 def run_and_check(folder: Path, **given) -> pipeline.CheckedRun:
@@ -70,7 +70,7 @@ def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str,
 
 
 def test_a_fault_needs_no_hash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One of the user's that is a dataclass has none."""
+    """A user-defined fault that is a dataclass is unhashable by default."""
     monkeypatch.setattr("harness.nemesis.process.Kill.__hash__", None)
     assert assemble(Spec(**SIMULATED, nemesis="kill,pause", storm=True), tmp_path).plan.faults
 
@@ -113,9 +113,12 @@ def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """The bug extends the lease by the delay of the last reply. The partition begins when a renewal
-    is sent and turns before the next one, which is due 150 ms later. So the last reply is at least
-    `deaf_ms` late, and the lease outlasts the backoff of the replicas with any jitter."""
+    """The injected bug extends the lease by the delay of the last renewal reply.
+
+    The partition begins when a renewal is sent, and reverses its direction before the next renewal,
+    which is due 150 ms later. The last reply is therefore at least `deaf_ms` late, and the lease
+    outlasts the backoff of the replicas with any jitter.
+    """
     deaf_ms, lease_ms, backoff_ms = 140, 600, 620
     planned = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
                            arguments={"victim": "primary", "deaf_ms": deaf_ms})  # fmt: skip
