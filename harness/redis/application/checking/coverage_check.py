@@ -16,11 +16,9 @@ from harness.redis.application.checking.write_coverage import UncheckedWrites, W
 from harness.violations.wording import MAX_NAME_CHARS, brief
 
 PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
-MIN_CHECKED_FRACTION: Final = (
-    # A valid verdict requires that at least this fraction of the acknowledged writes was checked or
-    # overwritten.
-    0.5
-)
+# A valid verdict requires that at least this fraction of the acknowledged writes was checked or
+# overwritten.
+MIN_CHECKED_FRACTION: Final = 0.5
 MAX_NAMED: Final = 3  # The maximum number of commands, keys or reasons that one message lists.
 
 
