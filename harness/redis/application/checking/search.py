@@ -1,10 +1,11 @@
 """Decides the replies that a replay could not explain, and finds lost acknowledged writes.
 
 A history is linearizable only if the history of each key is (Herlihy & Wing 1990). So each key is
-searched alone, or with the keys that commands connect it with. Where no order explains a reply, the
-database may have rolled back: an earlier state and the operations since then explain the reply, and
-the writes in between are lost. A loss is proved, not inferred from a nearby failover: without
-exactly these writes, a valid order exists.
+searched alone, or together with the keys that multi-key commands link it to. If no order explains a
+reply, the database may have rolled back: an earlier state plus the operations since the rollback
+explain the reply, and the writes in between are lost. A loss is proved, not inferred from a nearby
+failover: no valid order exists with the writes, and a valid order exists without exactly these
+writes.
 
 For example, `INCR x` returns 1 and then 2, and a later `GET x` returns 1. The state after the first
 INCR explains the read, so the second INCR is lost. No earlier state would explain a reply of 7, so
@@ -36,38 +37,47 @@ from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.rollback import Explains, Rollback
 
 BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
+# Histories with scripts get a smaller budget, because each step takes much longer.
 SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
+# The budget for testing one hypothesis, such as a candidate rollback point.
 SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
 # The budget of all searches together, which takes about a minute.
 MAX_CONFIGURATIONS: Final = 400_000
 # The search budget for determining which unanswered operations must have been executed.
 MAX_PROBED_CONFIGURATIONS: Final = 50_000
-# A reply that a failover leaves unexplained is searched only if its keys have at most this many
+# After a failover, an unexplained reply is searched only if its keys have at most this many
 # operations.
 MAX_OPS_AFTER_LOSS: Final = 200
-# All subsets of unanswered operations are tried, so their number must be small.
+# The maximum number of unanswered operations whose subsets are enumerated, which takes exponential
+# time.
 MAX_UNANSWERED: Final = 3
 MIN_SEGMENT_OPS: Final = 64  # The minimum number of operations that are searched together.
-MAX_DROPPED_CANDIDATES: Final = 64  # writes that are tried as the only lost one
+# The maximum number of writes that are tried as the single dropped write.
+MAX_DROPPED_CANDIDATES: Final = 64
 # In long histories, the candidates for a single lost write are limited to about this number divided
 # by the number of writes.
 DROPPED_BUDGET_OPS: Final = 20_000
-MAX_TERMS: Final = 4  # recent changes of the replying node that are tried as the failover
+# Each change of the replying node may be the failover. At most this many of the most recent changes
+# are tried.
+MAX_TERMS: Final = 4
 # How many later operations are used to test whether a key listing was correct.
 OPS_AFTER_LISTING: Final = 8
-MAX_REFUTED_GROUPS: Final = 20  # groups of keys that are searched for the proof of a loss
+# The maximum number of key groups that are searched for a proof that writes were lost.
+MAX_REFUTED_GROUPS: Final = 20
 # Guesses for the number of operations that a node has executed since it restarted.
 OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
+# Given the completed operations and an operation with an unexplained reply, yields guesses for the
+# operations that followed a rollback.
 Suffixes = Callable[[Sequence[AppOperation], AppOperation], Iterator[list[AppOperation]]]
 
 
 class SearchViolations(msgspec.Struct):
-    """The violations in a history.
+    """The violations that the searches found in a history.
 
     Attributes:
         lost: The lost acknowledged writes.
-        wrong: The replies that no loss explains.
+        wrong: The operations with a wrong reply that no lost write explains.
         stale: The stale reads that a replaced primary served.
         undecided: The keys of each search that exceeded its budget.
         searched: The number of configurations that the searches visited.
@@ -87,8 +97,12 @@ class SearchViolations(msgspec.Struct):
 def connected_key_components(
     operations: Sequence[AppOperation], suspects: Iterable[bytes], model: ServerModel
 ) -> Iterator[tuple[frozenset[bytes], list[AppOperation]]]:
-    """Yield each group of connected keys that has a suspect key, with its operations in order of
-    invocation."""
+    """Yield (keys, operations) for each group of linked keys that contains a key of `suspects`.
+
+    Keys are linked if an operation needs them to be checked together. Each group's operations are
+    restricted to its keys, and are in order of invocation.
+    """
+    # A union-find forest over the keys.
     parent: dict[bytes, bytes] = {}
 
     def root(key: bytes) -> bytes:
@@ -135,7 +149,8 @@ class Search:
         self._model = model
         # invocation indices of unexplained operations
         self._unexplained: frozenset[int] = frozenset()
-        # `_maybe_unexecuted` has a separate, smaller budget, so it leaves no search undecided.
+        # The searches of `_maybe_unexecuted` are charged to this separate, smaller budget, so that
+        # they cannot use up the main budget and leave other searches undecided.
         self._probes = SearchViolations(searched=MAX_CONFIGURATIONS - MAX_PROBED_CONFIGURATIONS)
 
     def check(
@@ -144,8 +159,13 @@ class Search:
         unexplained: Sequence[AppOperation],
         unknown: Collection[bytes],
     ) -> None:
-        """Check the operations on a database, given in order of invocation. `unexplained`: those
-        that a replay could not explain; `unknown`: the keys whose initial value is unknown."""
+        """Search each key group that has an unexplained reply, and add its violations to `found`.
+
+        Args:
+            operations: The operations on one database, in order of invocation.
+            unexplained: The operations whose replies a replay could not explain.
+            unknown: The keys whose initial value is unknown.
+        """
         self._unexplained = frozenset(op.call for op in unexplained)
         group_of: dict[bytes, frozenset[bytes]] = {}
         wrong: set[frozenset[bytes]] = set()
@@ -156,7 +176,7 @@ class Search:
             if not self._is_valid(keys, subset, unknown):
                 wrong.add(keys)
         joined: set[frozenset[bytes]] = set()
-        for suspect in unexplained:  # keys that are valid alone may be invalid together
+        for suspect in unexplained:  # Key groups that are each valid alone may be invalid together.
             groups = {group_of[key] for key in suspect.keys}
             together = frozenset().union(*groups)
             if len(groups) > 1 and not groups & wrong and together not in joined:
@@ -171,9 +191,11 @@ class Search:
         unexplained: Sequence[AppOperation],
         unknown: Collection[bytes],
     ) -> None:
-        """Check the replies that failovers leave unexplained, if their keys have few operations. A
-        reply that seems wrong counts as undecided, since more writes may be lost than were
-        found."""
+        """Check the replies that failovers leave unexplained, if their keys have few operations.
+
+        A reply that seems wrong counts as undecided, because more writes may be lost than were
+        found.
+        """
         searchable, previous_count = [], len(self.found.wrong)
         suspect_keys = {key for suspect in unexplained for key in suspect.keys}
         indices_by_key: dict[bytes, list[int]] = {key: [] for key in suspect_keys}
@@ -204,8 +226,11 @@ class Search:
         unexplained: Sequence[AppOperation],
         unknown: Collection[bytes],
     ) -> bool | None:
-        """Return whether some group of keys has no valid order; None if the searches cannot decide
-        that. The groups with the fewest operations are tried first."""
+        """Return whether some key group with an unexplained reply provably has no valid order.
+
+        Returns None if the searches exceed their budget. The groups with the fewest operations are
+        tried first.
+        """
         groups = connected_key_components(
             operations, {k for d in unexplained for k in d.keys}, self._model
         )
@@ -214,7 +239,9 @@ class Search:
             first = min(op.ret for op in unexplained if not keys.isdisjoint(op.keys))
             state = self._initial_state(keys, unknown)
             valid = self._has_order(subset, state, first)
-            if valid is True:  # later replies may contradict that order
+            # The history is valid up to the first unexplained reply, but later replies may still
+            # contradict every order.
+            if valid is True:
                 valid = self._has_order(subset, state, OPEN - 1)
             if valid is False:
                 return True
@@ -222,7 +249,8 @@ class Search:
         return found
 
     def _has_order(self, operations: Sequence[AppOperation], state: Any, until: int) -> bool | None:
-        """Return whether some order explains the replies until a position."""
+        """Return whether some order explains the replies up to history index `until`; None if
+        undecided."""
         valid: bool | None = False
         for subset in _with_unanswered([op for op in operations if op.call < until]):
             valid = _SegmentChecker(
@@ -233,13 +261,14 @@ class Search:
         return valid
 
     def _initial_state(self, keys: frozenset[bytes], unknown: Collection[bytes]) -> Any:
-        """Return the initial state of some keys."""
+        """Return the model state of `keys` before the first operation: absent or unknown."""
         keyspace = self._model.keyspace(keys.intersection(unknown))
         return self._model.state_of({key: keyspace.copy(key) for key in keys}, ((), ()))
 
     def _is_valid(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], unknown: Collection[bytes]
     ) -> bool:
+        """Check a key group, and return whether that found no violation and was decided."""
         before = self.found.count
         self._check_keys(keys, operations, self._initial_state(keys, unknown))
         return self.found.count == before
@@ -258,13 +287,18 @@ class Search:
     def _segments(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
     ) -> Iterator[tuple[list[AppOperation], Any]]:
-        """Yield segments of a history that can be checked alone, each with its initial state. A
-        segment ends at an operation that overlaps no other and determines the value of all keys,
-        but not between a WATCH and its EXEC."""
+        """Yield segments of a history that can be checked separately, each with its initial state.
+
+        A segment ends at an operation that overlaps no other and determines the value of all keys,
+        but never between a WATCH and its EXEC. Unanswered operations are carried over to the next
+        segment, because they may take effect at any later time.
+        """
         exec_at = {n: op.call for op in operations if op.f == "exec" for n in op.value[0][1]}
         unknown: list[AppOperation] = []
         segment: list[AppOperation] = []
-        last = -1  # the latest return so far, or the EXEC of a WATCH
+        # The history index of the latest reply so far, or of the EXEC that an open WATCH belongs
+        # to.
+        last = -1
         for i, op in enumerate(operations):
             segment.append(op)
             if not op.known:
@@ -285,7 +319,10 @@ class Search:
     def _maybe_unexecuted(
         self, unknown: list[AppOperation], segment: list[AppOperation], state: Any
     ) -> list[AppOperation]:
-        """Return the unanswered operations, except those that a segment must have executed."""
+        """Return the unanswered operations that may still take effect after a segment.
+
+        An operation is excluded only if the segment provably has no valid order without it.
+        """
 
         def is_valid_without(*omitted: AppOperation) -> bool | None:
             others = [op for op in segment if op not in omitted]
@@ -299,11 +336,12 @@ class Search:
 
 
 class _Loss(NamedTuple):
-    """The most recent rollback.
+    """The most recent rollback in a segment, retained so that later replies can revise it.
 
     Attributes:
-        left: The operations that did not precede it.
-        known: The number of lost writes that had been found before it.
+        rollback: The resumable search for the rollback point.
+        left: The operations that did not precede the rollback.
+        known: The number of lost writes that had been found before the rollback.
         nodes: The old primaries.
     """
 
@@ -314,8 +352,11 @@ class _Loss(NamedTuple):
 
 
 class _SegmentChecker:
-    """Checks a segment of a history from a state on. At a reply that no order explains, it searches
-    for lost writes and continues without them."""
+    """Checks one segment of a history, starting from a given model state.
+
+    At a reply that no order explains, the checker searches for lost writes and continues without
+    them.
+    """
 
     def __init__(
         self,
@@ -325,17 +366,25 @@ class _SegmentChecker:
         operations: list[AppOperation],
         explained: int,
     ) -> None:
-        """`explained`: the position until which some order explains all replies."""
+        """Prepare to check `operations`, starting from `state`.
+
+        Args:
+            model: The model of the server.
+            found: Receives the violations, and accounts for the search budget.
+            state: The model state at the start of the segment.
+            operations: The operations of the segment.
+            explained: The history index up to which some order is known to explain all replies.
+        """
         self._model = model
         self._found = found
         self._state = state
         self._operations = operations
         self._explained = explained
-        self._replaced: set[str] = set()  # The primaries that have been replaced.
-        self._loss: _Loss | None = None  # The most recent rollback.
+        self._replaced: set[str] = set()
+        self._loss: _Loss | None = None
 
     def check(self) -> bool:
-        """Check the segment; return whether it could be decided."""
+        """Check the segment; return whether it could be decided within the budget."""
         while True:
             outcome = self._search_order(self._state, self._operations, BUDGET)
             if outcome.valid is not False:
@@ -343,6 +392,7 @@ class _SegmentChecker:
             suspect = self._first_unexplained_operation()
             if suspect is None:
                 return False
+            # A stale primary served the operation, so it is a stale read or a lost write.
             if suspect.node in self._replaced:
                 self._operations.remove(suspect)
                 if suspect.is_read:
@@ -363,7 +413,11 @@ class _SegmentChecker:
                 return True
 
     def _is_listing_error(self, suspect: AppOperation) -> bool:
-        """Return whether only a listing is wrong about a key, as the next operations show."""
+        """Return whether a key listing, such as KEYS, is wrong about a key although no data was
+        lost.
+
+        That is the case if the next operations on the key are valid once the listing is ignored.
+        """
         if suspect.value[0][0] != "EXISTS" or suspect.pair.value[1][0][0] not in LISTINGS:
             return False
         later = sorted(
@@ -379,7 +433,8 @@ class _SegmentChecker:
         )
 
     def is_linearizable_until(self, until: int) -> bool | None:
-        """Return whether an order explains all replies until a position."""
+        """Return whether an order explains all replies up to history index `until`; None if
+        undecided."""
         scripted = any(op.is_scripted for op in self._operations)
         budget = SCRIPT_BUDGET if scripted else BUDGET
         return self._search_order(self._state, self._operations, budget, until).valid
@@ -387,7 +442,7 @@ class _SegmentChecker:
     def _search_order(
         self, state: Any, operations: Iterable[AppOperation], budget: Budget, until: int = OPEN - 1
     ) -> Outcome:
-        """Search for an order that explains the replies until a position."""
+        """Search for an order that explains the replies up to history index `until`."""
         left = min(budget.configurations, MAX_CONFIGURATIONS - self._found.searched)
         if left <= 0:
             return Outcome(None, "configurations")
@@ -402,7 +457,7 @@ class _SegmentChecker:
         return outcome
 
     def _first_unexplained_operation(self) -> AppOperation | None:
-        """Return the first operation whose reply no order explains; None if that takes too long."""
+        """Return the first operation whose reply no order explains; None if the budget runs out."""
         completed = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
         low = bisect_right(completed, self._explained, key=lambda op: op.ret)
         # Galloping binary search. The whole segment is known to be invalid, so its last reply is an
@@ -423,7 +478,12 @@ class _SegmentChecker:
     # --- finding lost writes
 
     def _explain_by_rollback(self, suspect: AppOperation, since: Suffixes) -> bool:
-        """Explain a reply by an earlier state and the operations of the same primary."""
+        """Try to explain a reply by a rollback to an earlier state; return whether that succeeded.
+
+        Args:
+            suspect: The operation with the unexplained reply.
+            guess_suffixes: Yields guesses for the operations that were executed after the rollback.
+        """
         completed = [op for op in self._operations if op.known and op.ret <= suspect.ret]
         unknown = [op for op in self._operations if not op.known and op.call < suspect.ret]
         in_flight = [op for op in self._operations if op.known and op.call < suspect.ret < op.ret]
@@ -467,8 +527,12 @@ class _SegmentChecker:
         return found
 
     def _explain_by_returning_primary(self, suspect: AppOperation) -> bool:
-        """Explain a reply by an old primary that is the primary again with all its data. Then the
-        other primary's writes are lost, and not its own."""
+        """Explain a reply by an old primary that became the primary again and still has all its
+        data.
+
+        The writes of the intermediate primary are then lost, instead of the writes of the old
+        primary. Returns whether this explains the reply.
+        """
         if self._loss is None or suspect.node not in self._loss.nodes:
             return False
         rollback, _, known, _ = self._loss
@@ -486,13 +550,19 @@ class _SegmentChecker:
         return True
 
     def _make_order_test(self, suspect: AppOperation) -> Explains:
-        """Return a test of whether operations can follow a state until a reply."""
+        """Return a function that tests whether operations have a valid order from a given state.
+
+        The function checks the replies up to and including the reply of `suspect`.
+        """
         return lambda state, subset: (
             self._search_order(state, subset, SHORT_BUDGET, suspect.ret).valid is True
         )
 
     def _continue_after_loss(self, suspect: AppOperation) -> None:
-        """Continue from the state to which the database rolled back, as an operation shows."""
+        """Report the writes that the latest rollback lost, and continue from the rolled-back state.
+
+        `suspect` is the operation that revealed the loss.
+        """
         assert self._loss is not None
         rollback, left, known, _ = self._loss
         revealing_reads = {each.write.call: each.shown for each in self._found.lost[known:]}
@@ -516,7 +586,11 @@ class _SegmentChecker:
     def _effective_losses(
         self, lost: Sequence[AppOperation]
     ) -> list[tuple[AppOperation, dict[bytes, KeyLoss]]]:
-        """Return the acknowledged writes, given in order, that still had an effect in the end."""
+        """Return the lost acknowledged writes that had a lasting effect, with the keys that they
+        affect.
+
+        `lost` must be in order of execution.
+        """
         assert self._loss is not None
         keyspace = self._model.keyspace()
         self._model.load(keyspace, self._loss.rollback.state, ())
@@ -577,8 +651,8 @@ def _suffixes_since_failover(
 ) -> Iterator[list[AppOperation]]:
     """Yield guesses for the operations that followed a failover.
 
-    Each guess is one node's operations since it took over from another node. The node that served
-    `at` comes first.
+    Each guess consists of one node's operations since it took over from another node. The node that
+    served `suspect` is tried first.
     """
     by_return = sorted(ended, key=lambda op: op.ret)
     begins = [i for i in range(1, len(ended)) if by_return[i].node != by_return[i - 1].node]
@@ -590,7 +664,8 @@ def _suffixes_since_failover(
 def _suffixes_since_restart(
     ended: Sequence[AppOperation], at: AppOperation
 ) -> Iterator[list[AppOperation]]:
-    """Yield ever longer suffixes of the operations, as guesses for those after a restart."""
+    """Yield guesses for the operations that followed a restart: ever longer suffixes of the
+    history."""
     by_return = sorted(ended, key=lambda op: op.ret)
     for count in OPS_SINCE_RESTART:
         if count < len(by_return):

@@ -1,14 +1,17 @@
-"""Verifies most keys of a large recording in one pass, with memory only for the live keys.
+"""Verifies most keys of a large recording in one pass, without storing their operations.
 
-Each operation gets one point in time between its request and its reply: the time that MONITOR
-showed, or else that of the reply. Any such order respects real time, whatever MONITOR said. If the
-model gives the recorded replies in this order, the operations on a key are linearizable, and the
-history does not need them.
+Memory is needed only for the live keys. Each operation is assigned one point in time between its
+request and its reply: the time that MONITOR showed, or else the time of the reply. Any such order
+respects real time, even if MONITOR's times are wrong. If the model gives the recorded replies in
+this order, the operations on a key are linearizable, and the history need not store them.
 
-This pass never reports a violation. It *rejects* a key at the first reply that differs and at the
-first operation that needs more than one execution of the model (no reply, WATCH, a script), along
-with the keys that were used together with it. The full check then gets every operation on these
-keys.
+This pass never reports a violation. It *rejects* a key at the first reply that differs from the
+model's, and at the first operation that needs more than one execution of the model (no reply,
+WATCH, a script). The keys that were used together with a rejected key are rejected too. The full
+check then gets every operation on the rejected keys.
+
+For example, if `SET a 1` and `GET a` get the expected replies, `a` is verified. If `INCR b` gets no
+reply, `b` is rejected, and so is `c` if the recording contains `MSET b 0 c 0`.
 """
 
 from __future__ import annotations
@@ -37,9 +40,8 @@ from harness.redis.application.recording.sessions import SentCommand, Session
 from harness.redis.application.recording.values import LongArgument, to_history_arg
 from harness.redis.resp import Command
 
-SORT_BATCH_SIZE: Final = (
-    256  # operations that are sorted together; few enough to stay in the CPU cache
-)
+# The number of operations that are sorted together; few enough to stay in the CPU cache.
+SORT_BATCH_SIZE: Final = 256
 # Commands that may read or change keys that they do not name.
 _ANY_KEY: Final = DATABASE_WIDE_COMMANDS | {
     b"DBSIZE",
@@ -49,8 +51,10 @@ _ANY_KEY: Final = DATABASE_WIDE_COMMANDS | {
     b"RANDOMKEY",
     b"SCAN",
 }
+# Commands that make the streaming check give up if a transaction or script executes them.
 _ANY_KEY_IF_NESTED: Final = _ANY_KEY | {b"COPY", b"FUNCTION", b"SELECT"}
-# MONITOR shows these when they begin to wait, but they take effect when they reply.
+# Blocking commands. MONITOR shows them when they begin to wait, but they take effect when they
+# reply.
 _BLOCKING: Final = frozenset(
     b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN XREAD XREADGROUP".split()
 )
@@ -61,6 +65,8 @@ class _Database:
     """The streaming check's state for one database.
 
     Attributes:
+        keyspace: The model's contents of the database.
+        direct: The model's fast path, which checks simple single-key commands on their raw bytes.
         accepted: The keys verified so far, each mapped to whether it was written.
         rejected: The keys that are left to the full check.
     """
@@ -73,6 +79,8 @@ class _Database:
 
 
 class _Databases(dict[int, _Database]):
+    """The state of each database by its number, created on first use."""
+
     def __init__(self, model: Any) -> None:
         self._model = model
 
@@ -81,15 +89,16 @@ class _Databases(dict[int, _Database]):
 
 
 class StreamingVerifier:
-    """A `StreamingCheck` with the model of a server, for databases that were empty at the start."""
+    """Implements `StreamingCheck` with a server model. The databases must be empty at the start."""
 
     def __init__(self, model: Any, ahead_ms: float) -> None:
-        """`ahead_ms`: by how much the server's wall clock is ahead of the recorder's clock."""
+        """`ahead_ms` is how far the server's wall clock is ahead of the recorder's clock."""
         self.executed_ns = 0
         self.gave_up = self.in_final_read = self.observed = False
         self._model, self._ahead_ms = model, ahead_ms
         self._databases = _Databases(model)
         self._used_together = KeyRegistry()
+        # A temporary collector, which converts one exchange at a time to an operation.
         self._scratch = OperationCollector(model)
         # Operations that await execution, as (time, database, exchange, operation). For a fast-path
         # command, the last item is only a flag that says whether it writes.
@@ -115,6 +124,7 @@ class StreamingVerifier:
             self._enqueue(session, database, exchange, writes)
             return "write" if writes else "read"
         if name in _ANY_KEY:
+            # The final read's KEYS is exempt, because it is not one of the application's commands.
             self.gave_up = self.gave_up or not self.in_final_read
         if name in _ANY_KEY or (name in KEYLESS and name not in SCRIPT_CALLS):
             return None
@@ -143,8 +153,9 @@ class StreamingVerifier:
         *,
         watched: bool = False,
     ) -> str | None:
-        """Queue the operation just parsed from an exchange and return its kind, or return None to
-        leave it to the full check.
+        """Queue the operation that was just parsed from an exchange, or reject its keys.
+
+        Returns the kind of a queued operation, or None if the operation is left to the full check.
         """
         recorded, keys = self._take_scratch()
         if not recorded:
@@ -170,7 +181,8 @@ class StreamingVerifier:
         return recorded[0].f
 
     def _take_scratch(self) -> tuple[list[RecordedOperation], set[bytes]]:
-        """Return the scratch collection's operations that may have happened, and their keys."""
+        """Reset the temporary collector; return its operations that may have happened, and their
+        keys."""
         scratch = self._scratch
         recorded = [each for each in scratch.operations if each.type != "fail"]
         keys = {scratch.keys.names[key][1] for each in recorded for key in each.keys} - {ANY}
@@ -178,6 +190,10 @@ class StreamingVerifier:
         return recorded, keys
 
     def _traced_keys(self, exchange: Exchange) -> set[bytes]:
+        """Return the keys that an exchange's scripts used.
+
+        Gives up if the traces do not show them all.
+        """
         keys: set[bytes] = set()
         self.gave_up = self.gave_up or exchange.traces is None
         for command in (command for trace in exchange.traces or () for command in trace):
@@ -190,6 +206,8 @@ class StreamingVerifier:
     def _operation(
         self, recorded: RecordedOperation, keys: Iterable[bytes], sent: Sequence[SentCommand]
     ) -> AppOperation:
+        """Convert a recorded operation to the form that the model executes, with long values in
+        full."""
         by_position = {each.at: each.words for each in sent}
         args = recorded.words
         if recorded.f == "exec":
@@ -224,7 +242,8 @@ class StreamingVerifier:
         # Never schedule an operation before its connection's previous operation, or before
         # operations already executed. Neither bound is later than the reply.
         time_ns = self._latest.get(session.number, self._executed_until)
-        if self.executed_ns > time_ns:  # max() takes several times as long
+        # This is the hot path, and max() takes several times as long as a comparison.
+        if self.executed_ns > time_ns:
             time_ns = self.executed_ns
         self._latest[session.number] = time_ns
         self._waiting.append((time_ns, database, exchange, operation))
@@ -250,10 +269,13 @@ class StreamingVerifier:
             elif not correct:
                 database.rejected.add(args[1])
             elif not self.observed:
+                # A bulk string or collection that is neither null nor empty shows stored data.
                 self.observed = reply[0] in b"$*%~" and reply[1] not in b"-0"
         del waiting[:count]
         until = self._executed_until = max(self._executed_until, time_ns)
         self._latest = {number: ns for number, ns in self._latest.items() if ns > until}
+        # Operations that remain queued are sorted again, so let the queue double before the next
+        # sort.
         self._due = 2 * len(waiting) + SORT_BATCH_SIZE
 
     def _execute_plain(self, database: _Database, exchange: Exchange) -> None:
@@ -286,6 +308,7 @@ class StreamingVerifier:
     def finish(self) -> bool:
         self.execute_until(1 << 62)
         self._finished = True
+        # Reject every key that was used together with a rejected key, directly or indirectly.
         together, databases = self._used_together, self._databases
         groups = {
             together.first(number)
@@ -312,7 +335,8 @@ class StreamingVerifier:
 
 
 def _expand_long_args(args: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
-    """Return the arguments of a command with the long ones in full."""
+    """Return a command's arguments with each `LongArgument` reference replaced by the full
+    value."""
     return tuple(
         [to_history_arg(sent[w.at][w.index]) if type(w) is LongArgument else w for w in args]
     )

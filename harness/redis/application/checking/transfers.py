@@ -1,12 +1,17 @@
-"""Follows values that MOVE, COPY with DB and SWAPDB carry between databases, and values that DUMP
-and RESTORE carry in a format that the model cannot parse.
+"""Tracks values that move between databases, or through DUMP and RESTORE.
 
-Databases are checked one after the other, and the recording has such a command as an operation of
-unknown effect in its destination. To do better, the linked databases are replayed in turns, each
-with the values that the others sent in the previous turn, until these values no longer change.
+This covers MOVE, COPY with DB and SWAPDB, and DUMP payloads in a format that the model cannot
+parse.
 
-The values come from one possible order of the source's operations, so they prove nothing against
-the server. They are used only if they explain every reply. Otherwise the destinations stay unknown.
+Databases are checked one after the other, and in its destination database such a command is
+recorded as an operation of unknown effect. To check more, the linked databases are replayed in
+rounds, each with the values that the other databases sent in the previous round, until these values
+no longer change. For example, database 1 runs `SET k 5` and `MOVE k 0`. The first round learns that
+the value 5 arrives in database 0, and the second round checks a `GET k` there.
+
+The values come from only one possible order of the source's operations, so a mismatch proves no
+violation. They are used only if they explain every reply. Otherwise the destination keys stay
+unknown.
 """
 
 from __future__ import annotations
@@ -21,24 +26,30 @@ from harness.redis.application.checking.model import ServerModel, Transfers
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 
-MAX_REPLAYED: Final = 200_000  # operations, in all turns
+# The maximum number of operations that all rounds together may replay.
+MAX_REPLAYED: Final = 200_000
 MAX_TURNS: Final = 12
 Databases = dict[str, list[AppOperation]]
 
 
 def carries_data(op: AppOperation) -> bool:
-    """Return whether an operation stores values that were written to another database."""
+    """Return whether an operation is a synthetic write of values that came from another
+    database."""
     return op.value[0][0] in ("(receive)", "(exchange)")
 
 
 def follow_transfers(databases: Databases, model: ServerModel) -> None:
-    """Replace the operations of unknown effect that transfers have left in some databases."""
+    """Give the destinations of transfers their real values, where a replay can determine them.
+
+    The operations in `databases` are modified in place.
+    """
     transfers = model.new_transfers()
     for name in [name for name in databases if name.isdigit() and name != "0"]:
         if model.is_engine and all(op.f == "other" for op in databases[name]):
             del databases[name]  # the server has only one database, so it refused these transfers
     linked = _link_commands(databases, model, transfers)
-    if model.shared:  # there are keys whose values the history lacks
+    # The database has keys whose values the history lacks, so DUMP and SWAPDB cannot be followed.
+    if model.shared:
         return
     linked |= _link_dumps(databases, model, transfers)
     swapped = _link_swaps(databases, transfers)
@@ -50,12 +61,14 @@ def follow_transfers(databases: Databases, model: ServerModel) -> None:
 
 
 def _commands(op: AppOperation, model: ServerModel) -> Iterator[tuple[Any, Any]]:
-    """Yield an answered operation's commands with their replies, None for those of scripts."""
+    """Yield (command, reply) for an answered operation. A script's commands have the reply None."""
     args, reply = op.value[:2]
     if op.f != "exec":
         pairs: Any = [(args, reply)]
     else:
-        pairs = zip(args[2], reply or [0] * len(args[2]), strict=False)  # aborted: no effect
+        # An aborted transaction has no replies. The placeholder 0 means that a command had no
+        # effect.
+        pairs = zip(args[2], reply or [0] * len(args[2]), strict=False)
     for command, result in pairs:
         trace = model.trace_of(command)
         yield from [(command, result)] if trace is None else ((each, None) for each in trace)
@@ -73,13 +86,14 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
     ]
     if not sources:
         return set()
-    # The model finds a route by the command and its times, which must therefore be unique.
+    # The model identifies a transfer by its command and times, so repeated pairs are not linked.
     repeats = Counter((args, op.value[2:]) for _, op, args, _, _ in sources)
     arrivals: dict[Hashable, list[AppOperation]] = {}
     for name, operations in databases.items():
         for op in operations:
             if op.f == "other" and op.known:
-                keys = model.keys_of(op.f, *op.value[:2])  # `op.keys` also has the watched keys
+                # Do not use `op.keys`, which also contains the watched keys.
+                keys = model.keys_of(op.f, *op.value[:2])
                 arrivals.setdefault((name, *keys, _request_identity(op)), []).append(op)
     linked: set[str] = set()
     needless: set[int] = set()
@@ -138,8 +152,10 @@ def _is_swap(op: AppOperation) -> bool:
 
 
 def _link_swaps(databases: Databases, transfers: Transfers) -> Databases:
-    """Return the swapped databases with one operation for each answered SWAPDB, whose words are
-    SWAPDB, a number that identifies it, and the two databases."""
+    """Return copies of the swapped databases, with a synthetic write for each answered SWAPDB.
+
+    A recorded SWAPDB has the form (SWAPDB, call number, first database, second database).
+    """
     swaps = {op.value[0]: op for each in databases.values() for op in each if _is_swap(op)}
     names = {name for args in swaps for name in args[2:]}
     found = {name: [op for op in databases.get(name, ()) if not _is_swap(op)] for name in names}
@@ -153,7 +169,8 @@ def _link_swaps(databases: Databases, transfers: Transfers) -> Databases:
 def _replay_until_stable(
     databases: Mapping[str, list[AppOperation]], model: ServerModel, transfers: Transfers
 ) -> bool:
-    """Fill in the transferred values; return whether they explain all replies."""
+    """Replay the databases until the transferred values are stable; return whether all replies
+    fit."""
 
     def explains(*, recording: bool) -> bool:
         transfers.recording, explained = recording, True

@@ -19,14 +19,15 @@ from harness.redis.application.checking.operations import AppOperation
 def mark_unbounded_scripts(
     operations: Sequence[AppOperation], model: ServerModel, unknown: Iterable[bytes]
 ) -> None:
-    """Turn the scripts that may have written any key into `other` operations on those keys.
+    """Turn the scripts that may have written any key into unmodelled (`other`) operations.
 
-    These are the scripts without a trace whose source does not limit their keys, from the first
-    that the model cannot follow. A script gets only the keys of the operations before, during and
-    after it, because a key stays unknown until an operation uses it.
+    This applies to scripts that have no trace and whose source does not limit their keys, starting
+    with the first such script that the model cannot follow. A script is assigned only the keys of
+    the operations just before, during and just after it. That suffices because a key stays unknown
+    until an operation uses it.
 
     Args:
-        operations: The operations on one database, in order of invocation.
+        operations: The operations on one database, in order of invocation. Modified in place.
         model: The model of the server.
         unknown: The keys that may have had a value before the first operation.
     """
@@ -45,6 +46,7 @@ def mark_unbounded_scripts(
             keys[script.call] |= op.keys
     everything = {key for op in operations for key in op.keys}
     for op in scripts:
+        # An unanswered script may run at any later time, so it may affect every key.
         op.f, op.keys = "other", frozenset(keys[op.call] if op.known else everything)
         changed = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
         op.value = (op.value[0], changed, *op.value[2:])
@@ -72,7 +74,7 @@ def _first_unbounded_script(
 
 
 def _try_unanswered(keyspace: Keyspace, op: AppOperation) -> None:
-    """Execute an operation and undo it; `keyspace.used` then has the keys that it did not name."""
+    """Execute an operation and undo it, which leaves its undeclared keys in `keyspace.used`."""
     savepoint = Savepoint(keyspace, op.keys)
     execute_and_check(keyspace, op)
     savepoint.undo_last()
@@ -83,7 +85,8 @@ class UnnamedKeyTracker:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
-        self._until = -1  # the latest completion of an operation that may create such keys
+        # The history index of the latest completion of an operation that may create unnamed keys.
+        self._until = -1
         self._scripts: set[int] = set()  # The invocation indices of the scripts in flight.
 
     @property

@@ -1,9 +1,12 @@
 """Finds the acknowledged writes whose loss the checker would not have noticed.
 
-A write is *checked* if the model followed its keys from the write until a read. It is *overwritten*
+A write is *checked* if the model tracked its keys from the write until a read. It is *overwritten*
 if a later write replaced the key regardless of its value, so that nothing was left to lose. Every
-other write is *unchecked*. That includes writes that the model understands: once a later command
-makes a key unknown, any reply fits, and the earlier writes to that key cannot be missed any more.
+other write is *unchecked*.
+
+Even a write that the model understands can be unchecked. For example, `SADD s a` is followed by a
+module command on `s` that the model does not know. The key is then unknown and any reply fits, so
+the loss of the SADD would go unnoticed.
 """
 
 from __future__ import annotations
@@ -39,9 +42,12 @@ class UncheckedWrites(msgspec.Struct, kw_only=True):
     """The unchecked writes of one command that have the same reason.
 
     Attributes:
-        reason: What made the keys unknown, usually the name of a command.
+        command: The name of the command.
+        reason: Why the writes could not be checked; usually the command that made their keys
+            unknown.
         at_risk: Whether a fault could have lost these writes.
-        keys: All keys on which they are unchecked.
+        writes: The number of writes.
+        keys: All keys on which the writes are unchecked.
     """
 
     command: str
@@ -52,10 +58,11 @@ class UncheckedWrites(msgspec.Struct, kw_only=True):
 
 
 class TrackingReplay(Replay):
-    """A replay that notes where the model loses track of keys.
+    """A replay that records when and why the model loses track of the value of each key.
 
     Attributes:
-        unknown_at: Why a key was unknown during an operation, by key and by the operation's call.
+        unknown_at: The reason why a key was unknown during an operation, by key and by the
+            operation's invocation index.
         initially_unknown: The keys that may have had a value before the first operation.
     """
 
@@ -64,6 +71,7 @@ class TrackingReplay(Replay):
         self.unknown_at: dict[bytes, dict[int, str]] = {}
         self._model, self._keyspace = model, keyspace
         self.initially_unknown = frozenset(keyspace.unknown)
+        # The keys that are still unknown because they had data before the run.
         self._existing = set(keyspace.unknown)
         # A key that receives existing data becomes unknown too, and inherits this reason.
         keyspace.reasons.update(dict.fromkeys(keyspace.unknown, EXISTING_DATA))
@@ -105,8 +113,10 @@ class TrackingReplay(Replay):
         return op.is_scripted and any(run and run[1] for _, run in self._script_runs(op))
 
     def commands_of(self, op: AppOperation) -> list[Sequence[bytes]]:
-        """Return the commands of an operation, with the known commands of each script in place of
-        its call."""
+        """Return the commands that an operation executed.
+
+        A script call is replaced by the script's own commands, if they are known.
+        """
         encoded = self._model.encoded
         if not op.is_scripted:
             return [*map(encoded, commands_in(op.value[0]))]
@@ -114,11 +124,13 @@ class TrackingReplay(Replay):
         return [each for args, run in runs for each in (run[0] if run else [encoded(args)])]
 
     def _script_runs(self, op: AppOperation) -> list[tuple[Any, Any]]:
+        """Return (command, run) for each command of an operation; see `Keyspace.script_runs`."""
         runs, times = self._keyspace.script_runs, tuple(op.value[2:])
         return [(args, runs.get((args, times))) for args in commands_in(op.value[0])]
 
     def counts_records(self) -> bool:
-        """See `Keyspace.counts_records`."""
+        """Return whether the model checks the count of idempotency records in XINFO STREAM
+        replies."""
         return self._keyspace.counts_records()
 
     def exists(self, key: bytes) -> bool:
@@ -138,12 +150,15 @@ class TrackingReplay(Replay):
                 self.unknown_at.get(key, {}).pop(op.call, None)
 
     def listing_covers(self, key: bytes) -> bool:
-        """Return whether a final KEYS would have contradicted a key that was not read itself."""
+        """Return whether a final `KEYS *` suffices to check a key that was not read directly."""
         return not self._model.clustered or not self._keyspace.lifetime(key)
 
     def _reason(self, op: AppOperation, key: bytes) -> str | None:
-        """Return why a key is unknown; None if only this replay gave up on it, since the search
-        then checks its operations."""
+        """Return why a key is unknown after an operation.
+
+        Returns None if the key is unknown only because this replay could not explain a reply. The
+        full search checks the key's operations in that case.
+        """
         reasons, model = self._keyspace.reasons, self._model
         if key in self._existing:
             return reasons.get(key, EXISTING_DATA)
@@ -156,13 +171,14 @@ class TrackingReplay(Replay):
 
 
 class WriteCoverage:
-    """Counts the acknowledged writes of a history, one database after the other.
+    """Counts the checked and unchecked acknowledged writes of a history, database by database.
 
     Attributes:
         written_keys: The number of keys with acknowledged writes.
         untraced_calls: The number of answered script calls whose commands were not observed.
         unchecked_keys: The number of keys with unchecked writes, by reason.
-        unchecked_replies: The commands of which some reply was not compared with the model's.
+        unchecked_replies: The names of the commands with a reply that was not compared with the
+            model's reply.
     """
 
     def __init__(self, model: ServerModel, windows: Sequence[RiskWindow]) -> None:
@@ -173,7 +189,8 @@ class WriteCoverage:
         self._last_risk = max((window.visible_at for window in windows), default=0)
         # For each write, the time from which a read would reveal its loss; None if not at risk.
         self._visible_at: dict[Hashable, int | None] = {}
-        self._unchecked: dict[Hashable, tuple[str, str, set[bytes]]] = {}  # command, reason, keys
+        # (command name, reason, keys) of each unchecked write, by the write's identity.
+        self._unchecked: dict[Hashable, tuple[str, str, set[bytes]]] = {}
         # The command identity of each unchecked write, by invocation index.
         self._identities: dict[int, Hashable] = {}
 
@@ -186,8 +203,10 @@ class WriteCoverage:
         return sum(time is not None for time in self._visible_at.values())
 
     def unchecked(self, lost: Iterable[LostWrite] = ()) -> list[UncheckedWrites]:
-        """Return the unchecked writes: those at risk first, then the most frequent commands. A
-        write that was found `lost` on a key is checked on that key."""
+        """Return the unchecked writes in groups: groups at risk first, and then the largest groups.
+
+        A write that is reported in `lost` counts as checked on the keys on which it was lost.
+        """
         lost_keys: dict[Hashable, set[bytes]] = {}
         for each in lost:
             lost_keys.setdefault(self._identities.get(each.write.call), set()).update(each.keys)
@@ -206,7 +225,7 @@ class WriteCoverage:
         return sorted(found, key=lambda each: (not each.at_risk, -each.writes, each.command))
 
     def add(self, operations: Sequence[AppOperation], replay: TrackingReplay) -> None:
-        """Count the operations on one database after they were replayed."""
+        """Add the writes of one database, using the finished replay of its operations."""
         answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
         writes = dict(_with_command_identities(op for op in answered if self._is_write(op)))
         visible_at = {op: self._loss_visible_at(op) for op in writes}
@@ -255,8 +274,10 @@ class WriteCoverage:
         )
 
     def _is_write(self, op: AppOperation) -> bool:
-        """Return whether an operation is an acknowledged write. A transaction or a traced script
-        may have only reads."""
+        """Return whether an operation is an acknowledged write.
+
+        A transaction or traced script that executed only reads is not a write.
+        """
         if not _is_acknowledged_write(op):
             return False
         if op.f not in ("exec", "script"):
@@ -274,13 +295,17 @@ class WriteCoverage:
     def _mark_unchecked(
         self, write: AppOperation, identity: Hashable, reason: str, keys: Iterable[bytes]
     ) -> None:
-        """Count a write as unchecked on some keys. It keeps its first reason."""
+        """Count a write as unchecked on `keys`.
+
+        If it is marked several times, the first reason wins.
+        """
         self._identities[write.call] = identity
         first = command_name(write.pair), reason, set[bytes]()
         self._unchecked.setdefault(identity, first)[2].update(keys)
 
     def _loss_visible_at(self, write: AppOperation) -> int | None:
-        """Return from when a read shows whether a write survived; None if it was not at risk."""
+        """Return the time in ns from which a read would reveal a write's loss; None if it is not at
+        risk."""
         done = write.pair.done
         assert done is not None, "it was acknowledged"
         # Data from another database is at risk whenever the writes that produced it were.
@@ -296,6 +321,8 @@ class WriteCoverage:
     def _hidden_losses(
         self, writes: Iterable[AppOperation], replay: TrackingReplay
     ) -> Mapping[AppOperation, frozenset[bytes]]:
+        """Return the at-risk writes whose loss a partly interpreted script may hide, with their
+        keys."""
         order = replay.order() if self._windows else []
         partial = set(filter(replay.is_partial, order))
         at_risk = {
@@ -314,8 +341,10 @@ class WriteCoverage:
         unread: Mapping[AppOperation, Mapping[bytes, str]],
         replay: TrackingReplay,
     ) -> Iterator[tuple[AppOperation, frozenset[bytes], str]]:
-        """Yield the writes at risk whose data moved to an unchecked key before a read checked it,
-        each with its own key and the reason."""
+        """Yield the at-risk writes whose data moved to an unchecked key before a read checked it.
+
+        Each result is (write, the key that it wrote, reason).
+        """
         if not self._windows or not (unread or replay.unknown_at):
             return
         order = replay.order()
@@ -348,15 +377,18 @@ class WriteCoverage:
         unknown_at: Mapping[int, str],
         read_at: int,
     ) -> Iterator[tuple[AppOperation, str]]:
-        """Yield the unchecked writes to a key, the last one first, each with the reason.
+        """Yield the unchecked writes to a key, newest first, each with the reason.
 
         Args:
             key: The key.
-            history: The answered operations on it, in the order of their replies.
-            unknown_at: Why it was unknown during operations, by call.
-            read_at: When a listing showed it after these operations, in ns; else -1.
+            history: The answered operations on the key, in the order of their replies.
+            unknown_at: The reason why the key was unknown during an operation, by invocation index.
+            read_at: The time in ns of a key listing that checked the key after these operations, or
+                -1.
         """
-        cause = None  # Why the model next loses track of the key's value.
+        # Walking backwards: the reason why the model loses track of the key after the current
+        # operation.
+        cause = None
         for op in reversed(history):
             if op.call in unknown_at:
                 cause, read_at = unknown_at[op.call], -1
@@ -369,6 +401,7 @@ class WriteCoverage:
             if read_at < (self._loss_visible_at(op) or 0) or (cause and _may_only_set_ttl(op)):
                 yield op, cause or NO_FINAL_READ
             if overwrites(self._model, op, key):
+                # The earlier writes were overwritten, so their loss would not matter.
                 return
 
 
@@ -415,8 +448,11 @@ def _is_undelivered_write(op: AppOperation) -> bool:
 def _with_command_identities(
     writes: Iterable[AppOperation],
 ) -> Iterator[tuple[AppOperation, Hashable]]:
-    """Yield each write with a value that identifies its command. A command that involves several
-    databases, or all keys, is recorded as several operations."""
+    """Yield each write with an identity that is equal for all operations of the same command.
+
+    A command that involves several databases, or all keys, is recorded as several operations, but
+    must be counted once.
+    """
     seen = Counter[Hashable]()
     for op in writes:
         if op.whole or op.f == "other":
@@ -431,7 +467,7 @@ def _with_command_identities(
 def _since_last_flush(
     answered: Iterable[AppOperation], keys: Container[bytes]
 ) -> dict[bytes, list[AppOperation]]:
-    """Return by key the operations that no flush has overwritten."""
+    """Return, for each of `keys`, its operations since the last FLUSHALL or FLUSHDB."""
     found: dict[bytes, list[AppOperation]] = {}
     for op in answered:
         if op.whole:
