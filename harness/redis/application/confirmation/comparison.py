@@ -1,7 +1,8 @@
 """Compares the replies of a fault-free server with the model and with the recording.
 
 The model executes the same operations as the server, at the times of the replay. It accepts every
-reply that the clock, randomness or iteration order allow, so these never count as a difference.
+reply that the clock, randomness or iteration order allow, so such variations never count as a
+difference. There are three outcomes:
 
 - The model rejects the server's reply, which equals the recorded reply: a model defect.
 - The model accepts the server's reply and rejects the recorded reply: the violation is confirmed.
@@ -25,28 +26,30 @@ from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.recording.values import commands_in
 
-# Commands that may set expiry times which the model does not report: those of hash fields, and
-# those already past.
+# Commands and options that may set an expiry time which `Keyspace.until` does not report: the
+# expiry time of a hash field, or a time in the past.
 _HIDDEN_EXPIRY: Final = frozenset(
     {"EXPIREAT", "PEXPIREAT", "EXAT", "PXAT", "ABSTTL", "HEXPIRE", "HPEXPIRE", "HEXPIREAT",
      "HPEXPIREAT", "HSETEX", "HGETEX"}
 )  # fmt: skip
-_RETURNS_TIME: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")  # ends of command names
+# The name suffixes of the commands whose replies contain times.
+_RETURNS_TIME: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")
 
 
 def without_traces(scripts: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the scripts of a recording for the model of a replay.
+    """Return a recording's script sources and call records without the traces of the calls.
 
-    A trace is what a script executed in the recorded run. After a lost write it contradicts the
-    fault-free data of the replay, even if the script's reply is the same, and the loss would look
-    like a model defect.
+    A trace lists the commands that a script executed in the recorded run. After a lost write, the
+    trace contradicts the data of the fault-free server even if the script's reply is the same, so
+    the loss would look like a model defect.
     """
     calls = {name: decoded_call(text) for name, text in scripts.items() if name.startswith("#")}
     return {**scripts, **{n: encoded_call(ScriptCall(library=c.library)) for n, c in calls.items()}}
 
 
 class ReplayComparison:
-    """The replay of one database's operations."""
+    """Replays one database's operations on a fault-free server and in the model, and compares
+    them."""
 
     def __init__(
         self, model: ServerModel, server: FreshServer, operations: Sequence[AppOperation]
@@ -56,12 +59,21 @@ class ReplayComparison:
         self._keys = {key for op in operations for key in op.keys}
         called = [op.value[2] for op in operations]
         self._duration_ms = max(called, default=0) - min(called, default=0)
-        self._diverged: set[bytes] = set()  # keys whose replay differs from the recorded run
+        # The keys whose value in the replay may differ from their value in the recorded run.
+        self._diverged: set[bytes] = set()
         # Keys that may have expired in the recorded run but not in the replay, or vice versa.
         self._expiring: set[bytes] = set()
 
     def replies(self, counterexamples: Container[int]) -> Iterator[ReplayedReply]:
-        """Replay; yield the counterexamples' replies and the model defects. Raises OSError."""
+        """Replay the operations; yield the outcome of each counterexample and of each model defect.
+
+        Args:
+            counterexamples: The invocation indexes of the operations whose replies the model
+                rejected.
+
+        Raises:
+            OSError: The connection failed, or the time budget was used up.
+        """
         self._server.begin(self._operations)
         for op in self._operations:
             if op.f == "exec" and op.known and op.value[1] is None:
@@ -86,7 +98,13 @@ class ReplayComparison:
     def _compare(
         self, op: AppOperation, replayed: AppOperation, *, is_counterexample: bool
     ) -> Outcome:
-        """Execute an operation in the model, and return what the server's reply shows."""
+        """Execute a replayed operation in the model, and classify the fault-free server's reply.
+
+        Args:
+            op: The operation with its recorded reply.
+            replayed: The same operation with the fault-free server's reply.
+            is_counterexample: Whether the checker rejected the recorded reply.
+        """
         comparable = op.known and self._diverged.isdisjoint(op.keys)
         reproduced = op.value[1] == replayed.value[1]
         contradicted = (
@@ -102,7 +120,8 @@ class ReplayComparison:
         return "model-defect" if comparable and reproduced else "inconclusive"
 
     def _would_accept(self, replayed: AppOperation, reply: Any) -> bool:
-        """Return whether the model would accept another reply, without changing its state."""
+        """Return whether the model would accept `reply` for an operation, without changing its
+        state."""
         savepoint = Savepoint(self._keyspace, replayed.keys)
         args, _, *times = replayed.value
         accepted = try_execute(self._keyspace, replace(replayed, value=(args, reply, *times)))
@@ -110,7 +129,8 @@ class ReplayComparison:
         return accepted
 
     def _depends_on_clock(self, op: AppOperation, reply: Any) -> bool:
-        """Return whether a reply may differ from the recorded one because the replay is faster."""
+        """Return whether a reply may differ from the recorded reply merely because the timing
+        differs."""
         if not self._expiring.isdisjoint(op.keys) or not self._server.is_deterministic(op):
             return True
         if not any(each[0].upper().endswith(_RETURNS_TIME) for each in commands_in(op.value[0])):
@@ -119,7 +139,7 @@ class ReplayComparison:
         return not any(type(each) is int and each < 0 for each in (reply, op.value[1]))
 
     def _track_write(self, op: AppOperation, replayed: AppOperation) -> None:
-        """Note which keys can no longer be compared with the recording after a write."""
+        """Update the sets of keys that cannot be compared with the recording, after a write."""
         args, reply, called_ms, _ = replayed.value
         differs = op.known and reply != op.value[1]
         if op.whole:
@@ -132,6 +152,8 @@ class ReplayComparison:
             else:  # the write replaced its keys, so they match the recording again
                 self._diverged -= op.keys
         arguments = {str(arg).upper() for each in commands_in(args) for arg in each}
+        # A key that expires within the duration of the recorded operations may have expired during
+        # the recorded run, although it survives the faster replay.
         horizon_ms = called_ms + self._duration_ms
         if (
             not _HIDDEN_EXPIRY.isdisjoint(arguments)

@@ -1,4 +1,4 @@
-"""Selects the operations to replay for some counterexamples, and puts them in the model's order."""
+"""Selects the operations that a confirmation replay needs, and sorts them in execution order."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from harness.redis.application.checking.operations import AppOperation, by_datab
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.search import SearchViolations
 
-MAX_COUNTEREXAMPLES: Final = 100  # per replay
-MAX_OPERATIONS: Final = 20_000  # per replay
+# The maximum number of counterexamples that one confirmation replay tests.
+MAX_COUNTEREXAMPLES: Final = 100
+# The maximum number of operations that one confirmation replay sends.
+MAX_OPERATIONS: Final = 20_000
 
 
 def counterexamples(found: SearchViolations) -> dict[int, AppOperation]:
-    """Return the earliest operations whose replies the model rejected, by index."""
+    """Return the earliest operations whose replies the model rejected, by invocation index."""
     rejected = [*found.wrong, *found.stale, *(lost.shown for lost in found.lost)]
     by_index = {op.call: op for op in sorted(rejected, key=lambda op: op.ret)}
     return dict(list(by_index.items())[:MAX_COUNTEREXAMPLES])
@@ -29,8 +31,8 @@ def operations_to_replay(
 ) -> Iterable[list[AppOperation]]:
     """Yield, for each database, the operations on the keys of its counterexamples.
 
-    Operations after a counterexample are included, so that one replay finds every place where the
-    model is wrong about these keys.
+    Operations after a counterexample are included, so that one replay finds every reply on these
+    keys that the model gets wrong.
     """
     budget = MAX_OPERATIONS
     for database, operations in by_database(recorded.primary_pairs, model).items():
@@ -46,7 +48,10 @@ def operations_to_replay(
 def _operations_affecting(
     operations: Sequence[AppOperation], keys: set[bytes]
 ) -> list[AppOperation]:
-    """Return the operations on some keys, and on all keys from which data can flow into them."""
+    """Return the operations on `keys`, and on all keys from which data can flow into them.
+
+    `keys` is extended in place with those source keys.
+    """
     writes: dict[bytes, list[AppOperation]] = {}
     for op in operations:
         for key in op.keys if len(op.keys) > 1 and not op.is_read and op.f != "other" else ():
@@ -66,7 +71,7 @@ def _operations_affecting(
 
 
 class _ExecutionOrderReplay(Replay):
-    """Collects the order in which the checker's first pass executes operations."""
+    """A replay in the model that records the order in which it executes the operations."""
 
     def __init__(self, model: ServerModel) -> None:
         super().__init__(model, model.keyspace())

@@ -24,7 +24,10 @@ from harness.redis.resp import Command, decode, pack, read_reply
 
 REPLY_TIMEOUT_S: Final = 5.0
 _NEVER_SENT: Final = KEYLESS | DATABASE_WIDE_COMMANDS | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
+# Denies the administrative commands and MIGRATE, so that a replayed script cannot call them.
 _RESTRICT: Final = (b"ACL", b"SETUSER", b"default", b"-@admin", b"-migrate")
+# A script whose source or arguments contain one of these strings may behave differently in a
+# replay.
 _NONDETERMINISTIC: Final = ("time", "ttl", "rand", "spop", "scan", "xadd", "xclaim", "xautoclaim")
 
 
@@ -37,6 +40,8 @@ def _is_script_call(args: Sequence[Any]) -> bool:
 
 
 class _Connection:
+    """A blocking RESP2 connection that sends commands as a pipeline and decodes the replies."""
+
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(REPLY_TIMEOUT_S)
         with connection:  # the socket stays open until the stream is closed
@@ -52,7 +57,9 @@ class _Connection:
 
 
 class FreshServer:
-    """A server that was started for the replay. Its methods raise OSError.
+    """A client of the fault-free server that was started for a confirmation replay.
+
+    Its methods raise OSError if the connection fails.
 
     Attributes:
         sent: The number of operations that were sent.
@@ -65,7 +72,14 @@ class FreshServer:
         traffic: TrafficSeen,
         deadline: float,
     ) -> None:
-        """`deadline`: in `time.monotonic()`; later operations raise TimeoutError."""
+        """Connect to the server.
+
+        Args:
+            connect: Opens a new connection to the server.
+            model: The model of the server.
+            traffic: The summary of the recording, which has the source of the scripts.
+            deadline: The `time.monotonic()` value after which `send` raises TimeoutError.
+        """
         self.sent = 0
         self._connect, self._model, self._traffic = connect, model, traffic
         self._deadline = deadline
@@ -82,11 +96,12 @@ class FreshServer:
         self._open.close()
 
     def begin(self, operations: Sequence[AppOperation]) -> None:
-        """Empty the server, and prepare to send some operations."""
+        """Restrict and empty the server, and prepare to send `operations`."""
         restricted, migrate, _ = self._main.send(
             _RESTRICT, (b"COMMAND", b"INFO", b"MIGRATE"), (b"FLUSHALL",)
         )
-        # The restriction also denies ACL, so it succeeds only the first time.
+        # Scripts may run only if the ACL is in place or the server has no MIGRATE. The restriction
+        # also denies the ACL command, so it succeeds only the first time.
         self._runs_scripts = self._runs_scripts or restricted == b"OK" or migrate == [None]
         self._exec_of = {
             number: op.call
@@ -96,7 +111,8 @@ class FreshServer:
         }
 
     def can_send(self, op: AppOperation) -> bool:
-        """Return whether an operation may be replayed; if so, load the library that it calls."""
+        """Return whether an operation can be replayed safely; if so, load the library that it
+        calls."""
         args = op.value[0]
         if op.f == "other":
             return False
@@ -109,7 +125,7 @@ class FreshServer:
         return all(map(self._load_library, functions))
 
     def is_deterministic(self, op: AppOperation) -> bool:
-        """Return whether an operation has no script whose effects may differ in a replay."""
+        """Return False if an operation has a script whose effects may differ in a replay."""
         calls = [each for each in commands_in(op.value[0]) if _is_script_call(each)]
         texts = [" ".join([self._script_source(each) or "", *map(str, each[2:])]) for each in calls]
         return not any(word in text.lower() for text in texts for word in _NONDETERMINISTIC)
@@ -135,7 +151,9 @@ class FreshServer:
             watcher.close()
         if op.f != "exec":
             reply = reply[0] if type(reply) is list else queued[0]
-        elif type(reply) is dict:  # EXECABORT
+        elif type(reply) is dict:
+            # EXECABORT: the server rejected a queued command, which counts as an aborted
+            # transaction.
             reply = None
         return self._model.reply_to(op.f, args, reply)
 
@@ -145,7 +163,10 @@ class FreshServer:
         return connection
 
     def _watch(self, args: Sequence[Any]) -> None:
-        """Watch keys on the connection that will send the transaction, if that succeeded."""
+        """Send a WATCH on the connection that will send its transaction.
+
+        The WATCH is skipped unless the transaction succeeded in the recording.
+        """
         index = self._exec_of.get(args[1])
         if index is not None:
             if index not in self._watchers:
@@ -153,6 +174,7 @@ class FreshServer:
             self._watchers[index].send((b"WATCH", *map(_arg_bytes, args[2:])))
 
     def _is_safe(self, args: Sequence[Any]) -> bool:
+        """Return whether a command affects only keys in the replay's own database."""
         command = tuple(map(_arg_bytes, args))
         if _is_script_call(args):
             return self._runs_scripts and self._script_source(args) is not None
@@ -168,8 +190,8 @@ class FreshServer:
         return scripts.get(decoded_call(scripts.get(f"#{call_number(args)}", "")).library or "")
 
     def _load_library(self, args: Sequence[Any]) -> bool:
-        """Load the library of a function call, unless it is the last one that was loaded; return
-        whether the server has it."""
+        """Load the library of a function call unless it is already loaded; return whether it is
+        loaded."""
         source = self._script_source(args)
         if source != self._library:
             commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _arg_bytes(source))
@@ -177,7 +199,10 @@ class FreshServer:
         return self._library is not None
 
     def _request(self, args: Sequence[Any], recorded: Any) -> Command:
-        """Return the command to send in place of a recorded command."""
+        """Return the command to send in place of a recorded command.
+
+        EVALSHA becomes EVAL, because the fresh server has not loaded the script.
+        """
         command = [_arg_bytes(word) for word in strip_call_numbers(args)]
         if command[0].startswith(b"EVALSHA"):
             command[:2] = command[0].replace(b"SHA", b""), _arg_bytes(self._script_source(args))

@@ -30,8 +30,8 @@ from harness.running.runner import Runner
 from harness.running.starting import start
 from harness.spec import Spec
 
-TIME_BUDGET_S: Final = 20.0  # per replay
-# The target that starts a single server of the same program.
+TIME_BUDGET_S: Final = 20.0  # The time limit for sending all operations of one confirmation replay.
+# For each target, the target that starts a single server of the same program.
 _SINGLE_SERVER: Final = {
     "redis": "redis",
     "sentinel": "redis",
@@ -66,7 +66,8 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
     results: list[Replayed] = []
 
     async def replay(run: RunContext) -> None:
-        # In a thread, so that Ctrl-C can stop the server, which ends the replay.
+        # Run in a thread so that the event loop can still handle Ctrl-C. Stopping the server then
+        # ends the replay.
         results.append(await asyncio.to_thread(_replay, run, record, recorded, found))
 
     try:
@@ -96,7 +97,7 @@ def _replay(
     try:
         with contextlib.closing(server):
             for operations in operations_to_replay(recorded, model, rejected):
-                # Appends one by one, so that the replies before an error are kept.
+                # `extend` appends the replies one by one, so those before an error are retained.
                 replies.extend(ReplayComparison(model, server, operations).replies(rejected))
     except OSError as e:
         skipped = f"the replay ended early: {e}"

@@ -1,4 +1,7 @@
-"""Collects the commands of all connections as operations, before their keys are grouped."""
+"""Converts the commands of all connections to operations, and determines their keys and outcomes.
+
+The keys are grouped later, by `ordering`, when all operations are known.
+"""
 
 from __future__ import annotations
 
@@ -52,22 +55,26 @@ from harness.redis.resp import Command, decode, error_text
 # Error codes that count as ordinary results: the server executed the command, and the model can
 # predict the error.
 _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
-# Error codes that mean a refusal. A script may have produced any other code itself.
+# Error codes with which the server refuses to run a command. If a script returns any other code,
+# the script itself may have produced it.
 _REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
 # Texts of errors with which a server refuses to execute a command that the model may know.
 _NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
 # Errors with which a server rejects the arguments of a command before it changes anything.
 _BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
 FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
-DATABASE_WIDE_COMMANDS: Final = FLUSHES | {b"SWAPDB"}  # affect all keys, as DEBUG POPULATE does
+# Commands that affect all keys of a database. DEBUG POPULATE is treated the same way.
+DATABASE_WIDE_COMMANDS: Final = FLUSHES | {b"SWAPDB"}
 # Commands that may write, but that a replica does not reject outright.
 WRITES_ALLOWED_ON_REPLICAS: Final = SCRIPTS | {b"PFCOUNT"}
-# Stands for all keys of a database, for scripts that declare no keys.
+# A pseudo-key that stands for all keys of a database, as used by scripts that declare no keys.
 ANY: Final = b"(any key)"
-NO_KEY: Final = b"(no key)"  # the key group of traced scripts that used no key
-DATABASES: Final = 16  # the Redis default
+# A pseudo-key for traced scripts that used no key, because every operation needs a key group.
+NO_KEY: Final = b"(no key)"
+DATABASES: Final = 16  # The number of databases that Redis has by default.
 _WRITING_CALLS: Final = frozenset(name for name in CALLING if not name.endswith("_RO"))
-KEY_MAX: Final = 1024  # maximum bytes of an argument that is considered a possible key
+# An argument of an unknown command is considered a possible key only up to this size.
+KEY_MAX: Final = 1024
 # Commands that name no keys. The data model need not implement them.
 KEYLESS: Final = frozenset(
     b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
@@ -79,19 +86,21 @@ KEYLESS: Final = frozenset(
 
 
 class RecordedOperation(msgspec.Struct, gc=False):
-    """A recorded operation.
+    """An operation as the recorder collects it, before it is written to the history.
 
     Attributes:
         f: The kind of operation. "other" means that the model cannot execute it.
         words: The command name and arguments, as histories store them.
         keys: The key numbers, see `KeyRegistry`.
+        writes: Whether the operation may have written.
         called: When the command was sent, on the recorder's clock.
         returned: When the reply arrived or, without a reply, when the connection ended.
-        at: The file offset, which orders operations with the same `called`.
+        at: The offset in the recording file, which orders operations with the same `called`.
         reply: The reply, as histories store it.
-        by_replica: A replica served the operation. Only a possibility until `roles` has decided.
-        needs_primary: A replica would have refused the operation.
-        heard: The application received the complete reply.
+        by_replica: Whether a replica served the operation. Provisional until `mark_replica_reads`
+            has run.
+        needs_primary: Whether a replica would have refused the operation.
+        heard: Whether the application received the complete reply.
     """
 
     f: str
@@ -112,20 +121,25 @@ class RecordedOperation(msgspec.Struct, gc=False):
 
 
 class DatabaseWideOp(msgspec.Struct):
-    """An operation on all keys of `databases`, or of every database if that is None."""
+    """An operation that affects all keys of some databases, such as FLUSHALL or SWAPDB.
+
+    Attributes:
+        done: The operation.
+        databases: The affected databases; None for all databases.
+    """
 
     done: RecordedOperation
     databases: frozenset[int] | None
 
 
 class KeyUsage(NamedTuple):
-    """How a command uses keys.
+    """The keys that a command uses, and whether it writes them.
 
     Attributes:
         f: The kind of operation that the command is outside a transaction.
-        keys: The key numbers.
-        writes: The command may write.
-        needs_primary: A replica refuses the command.
+        keys: The key numbers, see `KeyRegistry`.
+        writes: Whether the command may write.
+        needs_primary: Whether a replica refuses the command.
         trace: The commands that a script executed, if the model can execute them too.
     """
 
@@ -137,7 +151,13 @@ class KeyUsage(NamedTuple):
 
 
 class QueuedCommand(NamedTuple):
-    """A command of a transaction that names keys. `place`: the index of its reply."""
+    """A command in a transaction that names keys.
+
+    Attributes:
+        place: The index of the command's result in the reply to EXEC.
+        sent: The command as it was sent.
+        use: The keys that the command uses.
+    """
 
     place: int
     sent: SentCommand
@@ -148,9 +168,12 @@ class OperationCollector:
     """Collects the operations of all connections.
 
     Attributes:
+        keys: The numbers of all keys that were used.
+        scripts: The scripts and function libraries, and their calls.
         operations: The operations in order of completion.
-        sweeps: The operations on whole databases.
-        asked: How often each keyless command was sent.
+        sweeps: The operations that affect whole databases, such as FLUSHALL.
+        asked: How often each command without keys was sent, by name.
+        iterations: The SCAN iterations in progress.
     """
 
     def __init__(self, server: Server) -> None:
@@ -170,6 +193,7 @@ class OperationCollector:
     # --- the commands of a session
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
+        """Record a command that was sent outside a transaction."""
         sent = SentCommand(session.database, exchange.words, exchange.at)
         use = self._key_usage(exchange.name, sent, exchange.traces[0] if exchange.traces else None)
         if use is None:
@@ -187,6 +211,8 @@ class OperationCollector:
         self._finish(operation, exchange, "script" if exchange.name in SCRIPTS else "command")
         if use.f == "other":
             self._note_unknown_commands(operation, [sent])
+            # A script that used SELECT gets an additional operation for each key in another
+            # database.
             for key in use.keys if local_use.keys != use.keys else ():
                 if key not in local_use.keys:
                     self.operations.append(replace(operation, keys=(key,)))
@@ -194,6 +220,7 @@ class OperationCollector:
             self._record_cross_database_writes(use.trace or [sent.words], operation)
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
+        """Record a WATCH as a read with a unique number, by which its EXEC refers to it."""
         number, names = str(next(self._watches)), exchange.words[1:]
         use = KeyUsage("read", self._key_numbers(session.database, names), False)
         args = ("WATCH", number, *map(to_history_arg, names))
@@ -204,8 +231,11 @@ class OperationCollector:
         self, session: Session, exchange: Exchange, commands: Sequence[SentCommand],
         watches: Sequence[Watch], /,
     ) -> None:  # fmt: skip
-        """Add a transaction. Each database is checked separately, so it becomes several operations
-        if it changes the database or has a command on whole databases."""
+        """Record a transaction.
+
+        Each database is checked separately, so a transaction becomes several operations if it
+        switches databases or contains a command that affects whole databases.
+        """
         parts: list[list[QueuedCommand]] = [[]]
         traces = iter(exchange.traces or ())
         for reply_index, sent in enumerate(commands):
@@ -294,9 +324,9 @@ class OperationCollector:
         selected, writes, f = database, False, "script"
         for args in trace:
             name = args[0].upper()
-            if (
-                name == b"SELECT"
-            ):  # a failed SELECT looks the same, so accept only the default databases
+            if name == b"SELECT":
+                # In a trace, a failed SELECT looks like a successful one. So accept only the
+                # databases that exist by default.
                 if len(args) != 2 or not args[1].isdigit() or int(args[1]) >= DATABASES:
                     return None
                 selected, f = int(args[1]), "other"
@@ -335,6 +365,7 @@ class OperationCollector:
             if name in BY_TEXT:
                 name, sha = BY_TEXT[name].encode(), self.scripts.learn(args[1])
             self.scripts.used.add(sha)
+            # The suffix `#n` links this call to its trace.
             if use.trace is not None:
                 sha += f"#{self.scripts.script_call(use.trace)}"
             args = (name, sha.encode(), *args[2:])
@@ -350,7 +381,8 @@ class OperationCollector:
         return str(self._server.reply_to("read", ("GET", ""), content))
 
     def _record_listing(self, session: Session, exchange: Exchange, sent: SentCommand) -> bool:
-        """Record the command if it is a server-wide read, and return whether it is."""
+        """Record a server-wide read, such as KEYS or DBSIZE; return whether the command was
+        handled."""
         name, args = exchange.name, sent.words
         if (name not in LISTING and name != SCAN) or exchange.reply is None:
             return False
@@ -367,6 +399,8 @@ class OperationCollector:
             place = session.node, sent.database
             iteration = self.iterations.add_reply(place, args, reply, exchange.called)
             if iteration is None:
+                # The last SCAN completes the iteration, which is recorded as one read that spans
+                # all its commands.
                 return True
             operation.called, reply = iteration.called, iteration.names
             operation.words = (operation.words[0], "0", *operation.words[2:])
@@ -379,7 +413,7 @@ class OperationCollector:
     ) -> bool:
         """Record a keyless command, and return whether it may have changed whole databases.
 
-        `place` is the command's index in its transaction.
+        `reply_index` is the command's index in its transaction; None outside a transaction.
         """
         args = sent.words
         name = args[0].upper()
@@ -400,6 +434,7 @@ class OperationCollector:
         if name == b"SWAPDB":
             databases = frozenset(swapped)
             if len(swapped) == 2 and len(databases) == 1:
+                # Swapping a database with itself changes nothing.
                 return False
         use = KeyUsage("write" if name in FLUSHES else "other", (), True, True)
         # Each key group gets a copy of this operation; the number identifies the original.
@@ -407,7 +442,7 @@ class OperationCollector:
         operation = _new_operation(use, numbered, session, exchange)
         operation.at = sent.at
         self.sweeps.append(DatabaseWideOp(operation, databases))
-        # List the flush as an operation too, so that its connection records whether the application
+        # Add the flush to `operations` too, so that its connection records whether the application
         # received the reply.
         if name in FLUSHES:
             self.operations.append(operation)
@@ -445,12 +480,15 @@ class OperationCollector:
                 self.operations.append(replace(operation, reply=reply))
 
     def _libraries(self) -> tuple[int, ...]:
+        """Return the number of the pseudo-key that represents the function libraries, as a key
+        list."""
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
     def _record_cross_database_writes(
         self, commands: Sequence[Command], operation: RecordedOperation
     ) -> None:
-        """Note that the commands of an operation may have changed keys of other databases, too."""
+        """Record an unmodelled operation on the destination of each MOVE, or COPY with DB, in
+        `commands`."""
         for args in commands if operation.type != "fail" else ():
             if (target := _transfer_destination(args)) is not None:
                 keys = (self.keys.number(*target),)
@@ -463,7 +501,7 @@ class OperationCollector:
     ) -> None:
         """Add an operation and set its outcome from the reply.
 
-        For a transaction, `kept` selects the operation's results in the reply to EXEC.
+        For a transaction, `result_indexes` selects the operation's results from the reply to EXEC.
         """
         self.operations.append(operation)
         operation.type, operation.error, is_result = _outcome(
@@ -474,9 +512,8 @@ class OperationCollector:
                 operation, exchange, error_text(exchange.reply) or ""
             )
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
-            operation.writes = (
-                operation.writes and operation.type == "info"
-            )  # a command that fails has no effect
+            # A single command that returns an error has no effect, unless its outcome is unknown.
+            operation.writes = operation.writes and operation.type == "info"
             if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
                 operation.type, operation.error = "fail", error_text(exchange.reply)
         if not is_result or exchange.reply is None or operation.f == "other":
@@ -527,6 +564,7 @@ class OperationCollector:
     def _note_unknown_commands(
         self, operation: RecordedOperation, commands: Sequence[SentCommand]
     ) -> None:
+        """Remember the arguments of an unmodelled operation, because any of them may be a key."""
         args = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
         self._odd.append((operation, args))
 
@@ -544,6 +582,7 @@ class OperationCollector:
         self.scripts.find_libraries()
         wildcard_keys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
         databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
+        # The set of databases is known only now that the recording is complete.
         for sweep in self.sweeps:
             sweep.databases = databases if sweep.databases is None else sweep.databases
         for operation in self.operations:
@@ -562,14 +601,13 @@ class OperationCollector:
                 self.sweeps.append(
                     DatabaseWideOp(operation, frozenset({self.keys.names[operation.keys[0]][0]}))
                 )
-            elif cross_db_commands == {
-                FLUSHALL
-            }:  # the script can still be replayed in its own database
+            elif cross_db_commands == {FLUSHALL}:
+                # The model can still execute the script in its own database.
                 other_databases = databases - {self.keys.names[operation.keys[0]][0]}
                 self.sweeps.append(DatabaseWideOp(replace(operation, f="other"), other_databases))
 
     def _untraced_script_calls(self, operation: RecordedOperation) -> list[Sequence[Any]]:
-        """Return the calls in an operation that may have written and have no trace."""
+        """Return the script calls in an operation that may have written and that have no trace."""
         return [
             command
             for command in commands_in(operation.words)
@@ -627,7 +665,7 @@ def _in_flight_period(session: Session, exchange: Exchange) -> scripts.InFlightP
 
 
 def _probable_keys(name: bytes, args: Command) -> Command:
-    """Guess the keys of a command that the model lacks: usually its first argument."""
+    """Guess the keys of a command that the model does not know: usually its first argument."""
     if name == b"FCALL":
         count = int(args[2]) if len(args) > 2 and args[2].isdigit() else 0
         return args[3 : 3 + count] or (ANY,)
@@ -635,7 +673,8 @@ def _probable_keys(name: bytes, args: Command) -> Command:
 
 
 def _transfer_destination(args: Command) -> tuple[int, bytes] | None:
-    """Return the database and the key to which a command moves or copies, if it names one."""
+    """Return the destination (database, key) of a MOVE or a COPY with DB; None for other
+    commands."""
     name = args[0].upper()
     if name == b"MOVE" and len(args) == 3 and args[2].isdigit():
         return int(args[2]), args[1]
@@ -658,8 +697,8 @@ def _new_operation(
 def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
     """Return whether a command may have had an effect.
 
-    For a command in a transaction, `reply` is that of EXEC (nil if the transaction was aborted),
-    and `place` is the command's index.
+    For a command in a transaction, `reply` is the reply to EXEC (nil if the transaction was
+    aborted), and `reply_index` is the command's index.
     """
     if reply is None:
         return True
@@ -670,8 +709,11 @@ def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
 
 
 def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, str | None, bool]:
-    """Return the outcome (ok, fail or info), the error text, and whether the reply is a result for
-    the model to check.
+    """Classify the reply to a command.
+
+    Returns:
+        The outcome (ok, fail or info), the error text, and whether the reply is a result that the
+        model must check.
     """
     if exchange.reply is None:
         return ("info" if writes else "fail"), NO_REPLY, False

@@ -37,8 +37,10 @@ _Text = msgspec.Raw
 
 
 class _RawOperation(msgspec.Struct):
-    """The value of an operation as undecoded JSON: the key group, then the arguments, the reply and
-    two times."""
+    """A history line whose value is split into undecoded JSON parts.
+
+    The value has the form (key group, (arguments, reply, request time, reply time)).
+    """
 
     value: tuple[_Text, tuple[_Text, _Text, _Text, _Text]]
 
@@ -51,6 +53,7 @@ class InterningDecoder:
     """Decodes the lines of a history in order, so that equal values share one object."""
 
     def __init__(self) -> None:
+        # The invocation in flight for each process.
         self._open: dict[int | str, Op] = {}
         self._replies: dict[bytes, Any] = {}  # long replies, by digest
         self._numbers: dict[int, int] = {}  # recent times and process numbers
@@ -66,6 +69,7 @@ class InterningDecoder:
         return op
 
     def _decode_long(self, line: bytes) -> Op:
+        """Decode a long line, reusing the decoded reply if the same reply occurred before."""
         try:
             reply_json = bytes(_raw_decoder.decode(line).value[1][1])
         except msgspec.ValidationError:  # the line is an event, not a command
@@ -84,6 +88,8 @@ class InterningDecoder:
         return op
 
     def _intern(self, op: Op) -> None:
+        """Share an operation's short strings and numbers, and its command, with earlier
+        operations."""
         command = op.value[1]
         command[2:] = map(self._intern_number, command[2:])
         if op.type == "invoke":
@@ -110,7 +116,8 @@ class InterningDecoder:
 
 
 def _has_command(op: Op) -> bool:
-    """Return whether the value has the form [key group, [arguments, reply, two times]]."""
+    """Return whether an operation's value has the form [key group, [arguments, reply, two
+    times]]."""
     value = op.value
     return (
         type(value) is list and len(value) == 2 and type(value[1]) is list
@@ -120,9 +127,10 @@ def _has_command(op: Op) -> bool:
 
 # Long values are removed from a history after it has been checked, to save disk space. Values that
 # are only written and read whole are already stored as digests (see `values`). An operation on any
-# other long value cannot be replayed without the bytes, so it keeps only the names of the keys that
-# it may have changed. A later check treats those keys as unknown until they are overwritten, which
-# can miss violations but causes no false positives. Commands in script traces are treated alike.
+# other long value cannot be replayed without the bytes, so it retains only the names of the keys
+# that it may have changed. A later check treats those keys as unknown until they are overwritten,
+# which can miss violations but causes no false positives. Commands in script traces are treated the
+# same way.
 
 # Matches a JSON string that is long enough to be a long argument.
 _MAY_BE_LONG: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (MAX_INLINE_VALUE_BYTES + 1))
@@ -177,12 +185,12 @@ def _is_traffic_summary(op: Op) -> bool:
 def _try_decode(line: bytes) -> Op | None:
     try:
         return _decoder.decode(line)
-    except msgspec.MsgspecError:  # the torn last line of a run that was killed
+    except msgspec.MsgspecError:  # A killed run may leave an incomplete last line.
         return None
 
 
 def _without_long_values(line: bytes, server: Server, scripts: Mapping[str, str]) -> Op | None:
-    """Return the operation in a line without long values, None if it has none."""
+    """Return a line's operation with its long values removed; None if the line needs no change."""
     op = _try_decode(line)
     if op is not None and _is_traffic_summary(op):
         stored = op.value["scripts"]
@@ -224,6 +232,7 @@ def _digest_long_args(command: Sequence[Any], server: Server) -> list[Any]:
 
 
 def _digest_script_trace(text: str, server: Server) -> str:
+    """Return an encoded script call with digests in place of the long values in its trace."""
     call = decoded_call(text)
     if call.trace is None or len(text) <= MAX_INLINE_VALUE_BYTES:
         return text

@@ -1,15 +1,16 @@
-"""The final read: all state that the application's writes can have changed, read after it ended.
+"""Reads all state that the application's writes can have changed, after the application has ended.
 
-An application rarely reads what it wrote before a failover, so a loss would go unnoticed. The final
-read produces ordinary frames, which are interpreted and checked like the application's own.
+An application rarely reads what it wrote before a failover, so a loss would go unnoticed. This
+final read produces ordinary frames, which are interpreted and checked like the application's own
+traffic.
 
 It reads each key's type, value and TTL, the TTLs of hash fields, a stream's last id, consumer
 groups, consumers and pending entries, an array's insert position, a vector set's vectors and
 attributes, and the function libraries. A key of another module's type has no known read command, so
 only its type is read, and the checker reports the key as unchecked.
 
-Key names come from the recording, because missing keys matter most. Where scripts have computed key
-names, KEYS adds those that exist.
+Key names come from the recording, because missing keys matter most. If scripts have computed key
+names, KEYS adds the keys that exist.
 """
 
 from __future__ import annotations
@@ -37,8 +38,10 @@ Key = tuple[int, bytes]  # database and name
 Read = tuple[bytes, Command]  # a key, and a command that reads some of its state
 _NO_SUCH_DATABASE: Final = (b"-ERR SELECT is not allowed in cluster", b"-ERR DB index is out of")
 FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
-PIPELINE_SIZE: Final = 200  # commands in one pipeline
-FIELDS_PER_HPTTL: Final = 1000  # hash fields in one HPTTL
+PIPELINE_SIZE: Final = 200  # The maximum number of commands in one pipeline.
+FIELDS_PER_HPTTL: Final = 1000  # The maximum number of hash fields in one HPTTL command.
+# For each reply to TYPE, the command that reads the whole value. The key is inserted after the
+# command name.
 _VALUE_READS: Final[Mapping[bytes, Command]] = {
     b"+string\r\n": (b"GET",),
     b"+hash\r\n": (b"HGETALL",),
@@ -51,7 +54,7 @@ _VALUE_READS: Final[Mapping[bytes, Command]] = {
 }
 # Commands that are skipped, without an error, on servers that do not implement them.
 _OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"})
-# The commands whose replies may call for more reads, see `_next_reads`.
+# The commands whose replies may require further reads; see `_next_reads`.
 _REVEALING: Final = frozenset({b"TYPE", b"VCARD", b"VRANGE", b"VRANDMEMBER", b"HGETALL", b"XINFO"})
 _ERROR: Final = ord("-")
 _UNKNOWN: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
@@ -89,7 +92,7 @@ def read_all(
 def _next_reads(
     key: bytes, command: Command, reply: bytes, unsupported: Container[bytes]
 ) -> Iterator[Command]:
-    """Yield the commands that read the state which a successful reply has revealed."""
+    """Yield the follow-up reads that a successful reply requires, such as GET after TYPE."""
     if command[0] == b"TYPE" and reply in _VALUE_READS:
         name, *arguments = _VALUE_READS[reply]
         yield name, key, *arguments
@@ -101,7 +104,8 @@ def _next_reads(
             yield b"ARNEXT", key
         elif name == b"VRANGE":
             yield b"VCARD", key
-    elif command[0] == b"VCARD" and b"VRANGE" in unsupported:  # before Redis 8.4
+    # Redis before 8.4 has no VRANGE, so list the elements with VRANDMEMBER instead.
+    elif command[0] == b"VCARD" and b"VRANGE" in unsupported:
         if type(count := decode(reply)) is int:
             yield b"VRANDMEMBER", key, b"%d" % count
     elif command[0] in (b"VRANGE", b"VRANDMEMBER"):
@@ -124,11 +128,13 @@ def _next_reads(
 
 
 def _array(reply: Any) -> list[Any]:
-    """Return the elements of a reply; none if a faulty server has sent something else."""
+    """Return the elements of an array reply, or an empty list if a faulty server sent another
+    type."""
     return reply if type(reply) is list else []
 
 
 def _field(pairs: Sequence[Any], name: bytes) -> Any:
+    """Return the value of a field in a flat list of names and values; None if it is missing."""
     return next((pairs[i + 1] for i in range(0, len(pairs) - 1, 2) if pairs[i] == name), None)
 
 
@@ -141,7 +147,7 @@ def _error_text(error: bytes) -> str:
 
 
 class _FinalReader:
-    """The final read on one connection."""
+    """Sends the commands of the final read on one connection, and yields their frames."""
 
     def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
         self._server, self._replies, self._number = server, replies, number
@@ -176,7 +182,10 @@ class _FinalReader:
         return errors
 
     def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Batch]:
-        """Send reads in pipelines, each followed by the reads that its replies call for."""
+        """Send reads in pipelines, each followed by the further reads that its replies require.
+
+        The first error for each key is stored in `errors`.
+        """
         supported_reads = (read for read in reads if read[1][0] not in self._unsupported)
         while batch := list(islice(supported_reads, PIPELINE_SIZE)):
             replies = yield from self._pipeline([command for _, command in batch])

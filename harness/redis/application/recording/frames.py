@@ -19,18 +19,20 @@ import msgspec
 
 from harness.errors import HistoryError
 
+# The kinds of frames. Each comment describes the frame's data.
 OPENED: Final = 1  # the name of the node that the connection leads to
 REQUEST: Final = 2  # a complete raw command, timed at the arrival of its last byte
 REPLY: Final = 3  # a complete reply or push message, timed at the arrival of its last byte
 DELIVERED: Final = 4  # the number of complete replies delivered to the application so far
-CLOSED: Final = 5  # `BY_APPLICATION` or `BY_SERVER`
-LOST: Final = 6  # why the rest of the connection cannot be recorded
+CLOSED: Final = 5  # which side closed the connection: `BY_APPLICATION` or `BY_SERVER`
+LOST: Final = 6  # the reason why the rest of the connection cannot be recorded
 PORT: Final = 7  # the connection's source port as the server sees it, in decimal digits
 BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
 _HEAD: Final = struct.Struct("<BIQI")
-_SHARED_BYTES: Final = 13  # the start of the header: kind, connection and time
+# The size of the header fields that all frames of a batch share: kind, connection and time.
+_SHARED_BYTES: Final = 13
 _SPLIT_HEAD: Final = struct.Struct(f"<{_SHARED_BYTES}sI")
 HEAD_BYTES: Final = _HEAD.size
 _CHUNK: Final = 1 << 16
@@ -91,15 +93,15 @@ def data_at(file: IO[bytes], at: int) -> bytes:
 
 
 def read(path: Path) -> Iterator[Frame]:
-    """Yield the frames of a file one by one, see `read_batches`."""
+    """Yield the frames of a recording file one by one. For the errors, see `read_batches`."""
     for batch in read_batches(path):
         yield from batch.frames()
 
 
 def read_batches(path: Path) -> Iterator[Batch]:
-    """Yield the frames of a file, except one that was cut off at its end.
+    """Yield the frames of a recording file in batches, ignoring an incomplete last frame.
 
-    Raises `HistoryError` if the file can't be read, or contains anything but frames.
+    Raises `HistoryError` if the file cannot be read, or contains anything but frames.
     """
     try:
         with path.open("rb") as file:
@@ -121,6 +123,8 @@ def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
                     f"{chunk_offset + offset} (kind {kind})"
                 )
             data = []
+            # Frames belong to one batch as long as their kind, connection and time are equal, which
+            # one comparison of the raw bytes tests.
             prefix = batch_prefix = chunk[offset : offset + _SHARED_BYTES]
             while prefix == batch_prefix and (end := offset + HEAD_BYTES + size) <= chunk_size:
                 data.append(chunk[end - size : end])
@@ -129,6 +133,7 @@ def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
                     break
                 prefix, size = unpack(chunk, offset)
             if not data:
+                # The frame extends beyond this chunk, so read more.
                 break
             yield Batch(kind, connection, time, data)
             size = 0
