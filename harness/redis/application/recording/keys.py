@@ -19,7 +19,7 @@ class KeyRegistry:
     """Assigns a number to each (database, key) pair, and tracks the key groups."""
 
     def __init__(self) -> None:
-        self.names: list[tuple[int, bytes]] = []  # database and key
+        self.names: list[tuple[int, bytes]] = []  # The (database, key) pair for each key number.
         self._numbers: dict[int, dict[bytes, int]] = {}
         self._parents: list[int] = []  # union-find parent of each key; a root is its own parent
 
@@ -34,7 +34,7 @@ class KeyRegistry:
         return number
 
     def known(self, database: int, key: bytes) -> int | None:
-        """Return the number of a key, None if it has none."""
+        """Return the number of a key without assigning one; None if the key has not been used."""
         return self._numbers.get(database, {}).get(key)
 
     def as_argument(self, key: int) -> Any:

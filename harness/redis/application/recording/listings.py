@@ -1,4 +1,4 @@
-"""Server-wide reads: KEYS, RANDOMKEY, DBSIZE, WAIT, and SCAN iterations.
+"""Identifies server-wide reads (KEYS, RANDOMKEY, DBSIZE, WAIT), and assembles SCAN iterations.
 
 A SCAN iteration returns every key that existed from its first command to its last, and only keys
 that existed at some time in between. It is therefore treated as one read that spans the whole
@@ -48,7 +48,11 @@ class ScanTracker:
     ) -> ScanIteration | None:
         """Add a reply to SCAN, and return the iteration if this reply completes it.
 
-        `place` is the pair (node, database).
+        Args:
+            place: The node and the database that were scanned.
+            args: The SCAN command with its arguments.
+            reply: The decoded reply: the next cursor and the key names.
+            called: When the command was sent.
         """
         options = args[2:]
         new_iteration = ScanIteration(called, []) if args[1] == _BEGIN else None

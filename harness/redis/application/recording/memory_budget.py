@@ -13,8 +13,9 @@ from harness.redis.application.recording.frames import REPLY, REQUEST, Batch
 from harness.redis.application.recording.replies import MIN_CACHED_REPLY_BYTES
 
 MAX_BYTES: Final = 6 << 30
+# The estimated memory for each command, in addition to its lines.
 _COMMAND_BYTES: Final = 1700
-_LINE_BYTES: Final = 50  # for each line of a command and of its reply
+_LINE_BYTES: Final = 50  # The estimated memory for each RESP line of a command or reply.
 
 
 class MemoryBudget:
@@ -27,7 +28,7 @@ class MemoryBudget:
     def __init__(self, max_bytes: int) -> None:
         self.operations = max_bytes // (_COMMAND_BYTES + 6 * _LINE_BYTES)
         self._left = max_bytes
-        self._long: set[int] = set()  # the hashes of long replies
+        self._long: set[int] = set()  # The hashes of the long replies so far.
 
     def charge(self, batch: Batch) -> int:
         """Subtract the memory that a batch needs; return how many of its frames fit."""
@@ -41,7 +42,10 @@ class MemoryBudget:
         return len(batch.data)
 
     def _is_shared(self, reply: bytes) -> bool:
-        """Return whether a long reply occurred before, so that it takes no more memory."""
+        """Return whether a long reply occurred before.
+
+        Equal long replies share one object in memory.
+        """
         if len(reply) < MIN_CACHED_REPLY_BYTES:
             return False
         known = hash(reply) in self._long

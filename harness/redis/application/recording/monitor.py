@@ -1,9 +1,16 @@
 """Matches a server's MONITOR output to the recorded commands.
 
-MONITOR reveals two things that replies do not: when each command was executed, and which commands
-a script executed. The time is only a hint, which is used if it lies between request and reply. A
-trace is evidence, so it is used only if arguments, order and time all match, and if the output is
-known to be complete past the script: a killed server may not have sent its last lines.
+MONITOR reveals two things that replies do not: when each command was executed, and which commands a
+script executed (its *trace*). The time is only a hint, which is used if it lies between request and
+reply. A trace is evidence, so it is used only if arguments, order and time all match, and if the
+output is known to be complete past the script: a killed server may not have sent its last lines.
+
+For example, the following output gives the EVALSHA from port 5000 the trace `INCR n`. The third
+line shows that the script has ended.
+
+    +1700000000.000100 [0 127.0.0.1:5000] "EVALSHA" "9a0f..." "1" "n"
+    +1700000000.000110 [0 lua] "INCR" "n"
+    +1700000000.000300 [0 127.0.0.1:5001] "GET" "n"
 """
 
 from __future__ import annotations
@@ -16,8 +23,9 @@ from typing import IO, Final, NamedTuple
 from harness.redis.application.recording.reply_matching import Exchange, Trace
 from harness.redis.resp import Command, unpack
 
-GAP: Final = b"\r\n+gap\r\n"  # marks where the MONITOR connection broke
-# marks where the server closed the connection after a complete write
+# A marker in the stored output: the MONITOR connection broke here, so lines may be missing.
+GAP: Final = b"\r\n+gap\r\n"
+# A marker in the stored output: the server closed the connection after a complete write.
 CLOSED: Final = b"+closed\r\n"
 CHUNK_BYTES: Final = 1 << 15
 END_NS: Final = 1 << 62  # a time later than any MONITOR timestamp
@@ -26,9 +34,9 @@ RESOLUTION_NS: Final = 2_000
 SCRIPT_CALLS: Final = frozenset(
     {b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"}
 )
-# Groups: the time, a command of a script, the client's port, and the arguments if they are needed
-# (a script call or a PING); or else the marker GAP or CLOSED. The literal prefix makes the search
-# for the next line fast.
+# Matches one line of MONITOR output. The groups are the time, a command that a script executed, the
+# client's port, the arguments (only of a script call or a PING), and the marker GAP or CLOSED. The
+# literal prefix makes the search for the next line fast.
 _LINE: Final = re.compile(
     rb"\n\+(?:(\d++\.\d++) \[\d++ (?:lua\] ([^\r]*)|[^ ]*:(\d++)\] "
     rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|)|(gap|closed))'
@@ -39,8 +47,10 @@ class _ScriptCall:
     """A script call as MONITOR showed it.
 
     Attributes:
-        ended: The output shows that the script has ended.
-        continued_ns: The time until which the output is known to have no gap after it.
+        arguments: The call, in MONITOR's quoted format.
+        commands: The commands that the script executed, in the same format.
+        ended: Whether the output shows that the script has ended.
+        continued_ns: The time until which the output after the call is known to have no gap.
     """
 
     def __init__(self, arguments: bytes, time_ns: int, stretch: list[int]) -> None:
@@ -63,7 +73,14 @@ class _UnmatchedLines(NamedTuple):
 
 
 class _MonitorOutput:
-    """The MONITOR output of one node, which is read as far as it is needed."""
+    """The MONITOR output of one node, parsed lazily as the recording is read.
+
+    Attributes:
+        clients: The unmatched lines of each connection, by source port.
+        has_traces: False if the server's output does not allow commands to be attributed to
+            scripts.
+        read_ns: The time up to which the output has been parsed.
+    """
 
     def __init__(self, file: IO[bytes], offset_ns: int) -> None:
         file.seek(0)
@@ -85,6 +102,7 @@ class _MonitorOutput:
         return client
 
     def read_past(self, time_ns: int) -> None:
+        """Parse the output until it has passed `time_ns`, or to its end."""
         while self.read_ns <= time_ns:
             self._read_chunk(time_ns)
 
@@ -123,7 +141,9 @@ class _MonitorOutput:
             time_ns = timestamp_ns if timestamp_ns > time_ns else time_ns + 1
             self._stretch[0] = time_ns
             if script_command:
-                if self._script is None:  # some versions show FCALL after its commands
+                # Some server versions show FCALL after the commands that it executed, so their
+                # traces cannot be trusted.
+                if self._script is None:
                     self.has_traces = False
                 else:
                     self._script.commands.append(script_command)
@@ -132,8 +152,12 @@ class _MonitorOutput:
             client.times.append(time_ns)
             if self._script is None and not arguments:
                 continue
-            if arguments[:2] in (b'"P', b'"p'):  # a PING may be answered during a script
+            # The server may answer a PING while a script runs, so a PING does not show that the
+            # script ended.
+            if arguments[:2] in (b'"P', b'"p'):
                 continue
+            # Scripts are atomic, so any other client command shows that the running script has
+            # ended.
             if self._script is not None:
                 self._script.ended, self._script = True, None
             if arguments:
@@ -157,8 +181,11 @@ class MonitoredConnection:
         self._output.followed.discard(self._port)
 
     def executed_ns(self, exchange: Exchange) -> int:
-        """Return when an answered command was probably executed: a time between its request and its
-        reply. Call this once for each command, in the order of the connection."""
+        """Return when an answered command was probably executed, between its request and its reply.
+
+        Each call consumes a MONITOR line, so call this once for each command, in the order of the
+        connection.
+        """
         returned, times = exchange.returned, self._times
         if self._output.read_ns <= returned:
             self._output.read_past(returned)
@@ -170,8 +197,11 @@ class MonitoredConnection:
         return returned
 
     def traces(self, exchange: Exchange, calls: Sequence[Command]) -> list[Trace] | None:
-        """Return the commands that each script call of an exchange executed; None if any is not
-        certain. For an answered exchange, call this after `executed_ns`."""
+        """Return the commands that each script call of an exchange executed.
+
+        Returns None if the trace of any call is uncertain. For an answered exchange, call this
+        after `executed_ns`.
+        """
         self._output.read_past(exchange.returned)
         traces = [self._trace(exchange, call) for call in calls]
         if not self._output.has_traces or None in traces:
@@ -179,6 +209,8 @@ class MonitoredConnection:
         return [trace for trace in traces if trace is not None]
 
     def _trace(self, exchange: Exchange, call: Command) -> Trace | None:
+        """Consume the MONITOR lines of one script call; return its trace, or None if it is
+        uncertain."""
         scripts, earliest = self._scripts, exchange.called - RESOLUTION_NS
         while scripts and unpack(scripts[0].arguments) != call:
             if scripts[0].time_ns >= earliest:
@@ -204,11 +236,17 @@ class Monitor:
     """The MONITOR output of all observed nodes, for one pass over a recording."""
 
     def __init__(self, files: Mapping[str, IO[bytes]], offset_ns: int) -> None:
-        """`offset_ns`: by how much the wall clock is ahead of the recorder's clock."""
+        """Prepare to read each node's output from its beginning.
+
+        Args:
+            files: The stored MONITOR output of each node.
+            offset_ns: How far the wall clock is ahead of the recorder's clock.
+        """
         self._outputs = {node: _MonitorOutput(file, offset_ns) for node, file in files.items()}
 
     def connection(self, node: str, port: bytes, opened_ns: int) -> MonitoredConnection | None:
-        """Begin to follow a connection; return None if its node was not observed."""
+        """Start matching a recorded connection with MONITOR lines; None if its node was not
+        monitored."""
         output = self._outputs.get(node)
         return None if output is None else MonitoredConnection(output, port, opened_ns)
 

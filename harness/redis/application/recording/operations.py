@@ -35,13 +35,17 @@ from harness.redis.application.recording.sessions import Session
 from harness.redis.application.recording.values import LongValueResolver
 from harness.redis.resp import Command, unpack_all
 
-MAX_SUMMARY_ITEMS: Final = (
-    20  # maximum unknown commands, and reasons for lost connections, in the summary
-)
-MAX_REASON_CHARS: Final = 80  # maximum characters of each reason
+# The maximum number of unknown commands, and of reasons for untracked connections, that the traffic
+# summary lists.
+MAX_SUMMARY_ITEMS: Final = 20
+# The maximum length of a reason why a connection could not be tracked.
+MAX_REASON_CHARS: Final = 80
+# The error of operations whose replies are discarded because the recording is incomplete.
 UNSEEN: Final = "another connection could not be followed from then on"
 MAX_LAG_NS: Final = 500_000_000  # how long the streaming check waits for a late reply
-Calls = Counter[tuple[str, bytes]]  # by node and name of the command
+Calls = Counter[tuple[str, bytes]]  # Counts of commands, by (node, command name).
+# Produces the frames of the final read, given the written (database, key) pairs and a connection
+# number.
 Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
 
 
@@ -57,7 +61,8 @@ class Recording(NamedTuple):
         operations: The operations for the history.
         seen: The summary of the traffic that the history stores.
         executed: How often each node executed each command, by (node, command name).
-        unanswered: How many more commands got no reply and may have been executed.
+        unanswered: How often each command got no reply and may have been executed, by (node,
+            command name).
         keys: The (database, key) pairs that were used; None if scripts may have used any key.
         cut: The history time in ns at which the memory limit truncated the recording, if it did.
         verified_keys: The written keys for which the history has only a sample of the operations.
@@ -73,10 +78,11 @@ class Recording(NamedTuple):
 
 
 class _Connection:
-    """A recorded connection.
+    """The state of one recorded connection while the recording is read.
 
     Attributes:
-        monitored: What MONITOR showed of it, if its node was observed.
+        conversation: Matches the connection's replies with its commands.
+        monitored: The connection's lines in the MONITOR output, if its node was monitored.
     """
 
     def __init__(self, session: Session, connections: _RecordingReader) -> None:
@@ -91,10 +97,12 @@ class _Connection:
         self._queued_scripts: list[Command] = []
 
     def mark_delivered(self, replies: int) -> None:
+        """Record that the application has received the first `replies` replies."""
         while self._unheard and self._unheard[0][0] <= replies:
             self._unheard.popleft()
 
     def end(self) -> None:
+        """Finish the pending commands, and mark the replies that the application never received."""
         self.conversation.ended()
         for _, recorded in self._unheard:
             recorded.heard = False
@@ -142,13 +150,14 @@ class _Connection:
 
 
 class _RecordingReader:
-    """One pass over the connections of a recording file.
+    """Reads a recording file once, and passes each frame to its connection.
 
     Attributes:
         opened: When each connection was opened, and to which node.
         lost: How many connections could not be tracked to their end, by reason.
-        until: When the first connection was lost, or the recording was truncated.
-        is_cut: When the memory limit was reached.
+        until: The time from which the recording is incomplete, because a connection could not be
+            tracked or the memory limit was reached; None if it is complete.
+        truncated_at: The time at which the memory limit was reached; None if it was not.
     """
 
     def __init__(
@@ -169,7 +178,8 @@ class _RecordingReader:
 
     @property
     def must_restart(self) -> bool:
-        """Whether the streaming check cannot be used for this recording."""
+        """Whether the recording must be read again without the streaming check, which cannot verify
+        it."""
         return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
 
     def read(self, path: Path, most_bytes: int) -> None:
@@ -235,6 +245,10 @@ class _RecordingReader:
             self._open.pop(batch.connection).end()
 
     def _advance_check(self, now_ns: int) -> None:
+        """Let the streaming check execute the operations that no unanswered command can precede.
+
+        A command whose reply is more than `MAX_LAG_NS` late is not waited for.
+        """
         if self.sampler is not None and self.sampler.check.is_due():
             until = now_ns
             if self._monitor is not None:
@@ -249,12 +263,14 @@ class _RecordingReader:
     def _stop_tracking_connection(self, batch: Batch, reason: str) -> None:
         connection = self._open.pop(batch.connection)
         connection.end()
+        # A replica's connection sends no writes, so the recording is complete without it.
         if not connection.conversation.replicates:
             self.lost[reason] += 1
             self.until = batch.time if self.until is None else self.until
 
     def truncate_at(self, time: int) -> None:
-        """Truncate the recording at `time`."""
+        """Record that the memory limit was reached at `time`, so that later operations are
+        ignored."""
         self.is_cut = time
         self.until = time if self.until is None else self.until
 
@@ -288,13 +304,13 @@ def operations(
         ahead_ms: How far the server's wall clock is ahead of the recorder's clock.
         primaries: The known changes of each shard's primary, in history time.
         said: The roles that the nodes reported.
-        whole: Never replace long values with their digests.
+        whole: Whether to store long values in full, instead of as digests.
         last: Returns the frames of the final read, given the written (database, key) pairs and a
             new connection number. `ANY` stands for undeclared keys that scripts may have written.
         most_bytes: The memory limit of the check. Commands beyond it are omitted.
         monitor: Returns the nodes' MONITOR output from its beginning.
-        check: Verifies operations while they are read, so that only a sample is kept.
-        commands: The approximate size of the recording; used with `check`.
+        check: Verifies operations while they are read, so that only a sample is stored.
+        commands: The approximate number of commands in the recording; used with `check`.
 
     Raises `HistoryError` if the file cannot be read or written.
     """
@@ -341,6 +357,7 @@ def _written_keys(collected: OperationCollector) -> set[int]:
 
 
 def _append_final_read(path: Path, connections: _RecordingReader, last: Last) -> None:
+    """Read back the written keys, append the frames to the recording, and process them."""
     collected = connections.collected
     names = [
         collected.keys.names[key]

@@ -30,10 +30,10 @@ from harness.redis.application.recording.values import (
 )
 
 # FLUSHALL as one operation would join all keys of a recording into one group, which no search could
-# check. So each group gets an operation of its own. That checks slightly less: not that all keys
-# vanished at the same moment. A test suite flushes after each test, so a group gets only the
-# flushes just before, during and just after its other operations; the rest leave it as empty as it
-# was.
+# check. So each group gets its own copy of the operation. That checks slightly less: it does not
+# verify that all keys vanished at the same moment. A test suite may flush after each test, so a
+# group gets only the flushes just before, during and just after its own operations. The other
+# flushes find the group already empty.
 
 
 def groups_needing_full_values(
@@ -57,7 +57,10 @@ def groups_needing_full_values(
 
 
 def group_by_keys(collected: OperationCollector) -> list[RecordedOperation]:
-    """Find the groups of keys, and return the operations on them."""
+    """Merge the keys that operations used together into groups, and return all operations on keys.
+
+    An operation that affects whole databases is copied once for each affected group.
+    """
     collected.resolve_unknown_commands()
     keys = collected.keys
     recorded = [op for op in collected.operations if op.keys]
@@ -98,8 +101,8 @@ class _DatabaseWideOps:
     """The operations that affect all keys of one database.
 
     Attributes:
-        certain: The operations that completed, in order of invocation.
-        late: The operations of unknown outcome, which may take effect at any later time.
+        succeeded: The operations that succeeded, in order of invocation.
+        indeterminate: The operations of unknown outcome, which may take effect at any later time.
     """
 
     def __init__(self, sweeps: Iterable[DatabaseWideOp], database: int) -> None:
@@ -110,17 +113,22 @@ class _DatabaseWideOps:
         self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
 
     def indices_around(self, recorded: RecordedOperation) -> range:
-        """Return the indices in `certain` from just before an operation to just after it."""
+        """Return the indices in `succeeded` of the operations that are adjacent to or overlap
+        `recorded`."""
         before = bisect_left(self._ends, recorded.called) - 1
         after = bisect_right(self._calls, recorded.returned)
         return range(max(0, before), min(after + 1, len(self.certain)))
 
 
-CONNECTIONS_MAX: Final = 1_000_000  # `process % CONNECTIONS_MAX` is the connection
+# A process number modulo this value is the number of its connection.
+CONNECTIONS_MAX: Final = 1_000_000
 
 
 class Operations:
-    """The operations of a history, without indices. They can be iterated repeatedly."""
+    """The invocations and completions of a history in time order, without history indexes.
+
+    The events are generated lazily, and can be iterated repeatedly.
+    """
 
     def __init__(
         self,
@@ -131,7 +139,16 @@ class Operations:
         ahead_ms: float,
         verified: Container[int] = (),
     ) -> None:
-        """`verified`: the file positions of the operations that a streaming check verified."""
+        """Sort the operations by the time of their invocation.
+
+        Args:
+            performed: The recorded operations, which are sorted in place.
+            keys: The keys and their groups.
+            values: Loads long arguments from the recording file.
+            since: Converts a time of the recorder's clock to history time, in ns.
+            ahead_ms: How far the server's wall clock is ahead of the recorder's clock.
+            verified: The file offsets of the operations that a streaming check verified.
+        """
         self._verified = verified
         performed.sort(key=lambda op: (op.called, op.at))
         self._performed = performed
@@ -155,6 +172,7 @@ class Operations:
 
     def _invocation(self, recorded: RecordedOperation, process: int) -> Op:
         keys = self._keys
+        # An unmodelled operation stores the keys that it may have changed in place of a reply.
         changed = None
         if recorded.f == "other":
             changed = tuple(
@@ -173,6 +191,7 @@ class Operations:
         if recorded.type == "ok":
             group, (args, changed, called, _) = value
             reply = changed if recorded.f == "other" else recorded.reply
+            # The time is rounded up, so that the stored interval contains the real one.
             value = [group, [args, reply, called, self._server_time_ms(recorded.returned) + 1]]
         if recorded.type != "info":
             lanes.release(recorded.connection, invoke.process)
@@ -192,7 +211,7 @@ class Operations:
         return recorded.by_replica and recorded.at not in self._verified
 
     def _server_time_ms(self, time: int) -> int:
-        """Return the server's time, in Unix milliseconds."""
+        """Convert a time of the recorder's clock to the server's clock, in Unix milliseconds."""
         return int(time / 1e6 + self._ahead_ms)
 
 
@@ -205,7 +224,8 @@ class _ProcessNumberPool:
 
     def __init__(self) -> None:
         self._free: dict[int, list[int]] = {}
-        self._used: Counter[int] = Counter()  # by connection
+        # The number of processes that were created for each connection.
+        self._used: Counter[int] = Counter()
 
     def acquire(self, connection: int) -> int:
         free = self._free.setdefault(connection, [])

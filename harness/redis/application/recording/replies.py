@@ -18,9 +18,9 @@ from harness.redis.resp import decode
 MIN_CACHED_REPLY_BYTES: Final = 500  # minimum bytes of a reply that is cached
 MAX_INTERNED_CHARS: Final = 40  # strings with fewer characters probably recur, and are interned
 
-# Replies that differ between RESP3 and RESP2. `_BY_NAME`: a map becomes a list of pairs. `_PAIRED`:
-# a list of pairs becomes a flat list.
+# Commands whose RESP3 reply is a map, where the RESP2 reply is a list of pairs.
 _BY_NAME: Final = frozenset({b"XREAD", b"XREADGROUP"})
+# Commands whose RESP3 reply is a list of pairs, where the RESP2 reply is a flat list.
 _PAIRED: Final = frozenset(
     {b"HRANDFIELD", b"ZDIFF", b"ZINTER", b"ZPOPMAX", b"ZPOPMIN", b"ZRANDMEMBER", b"ZRANGE",
      b"ZRANGEBYSCORE", b"ZREVRANGE", b"ZREVRANGEBYSCORE", b"ZUNION"}
@@ -67,9 +67,9 @@ class ReplyConverter:
         return cached
 
 
-# The expected shapes of replies that are taken apart before a model compares them. A server, or a
-# proxy that mixes up the replies to a pipeline, may send any other shape. That is an incorrect
-# reply, whatever the keys hold.
+# The recorder takes some replies apart before the model compares them, so it must validate their
+# shapes first. A faulty server, or a proxy that mixes up the replies to a pipeline, may send any
+# shape. A wrong shape is an incorrect reply regardless of the data.
 
 MAX_QUOTED_REPLY_BYTES: Final = 60  # maximum bytes of an incorrect reply in the error message
 

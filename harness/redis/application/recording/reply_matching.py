@@ -1,9 +1,14 @@
 """Matches the replies on a connection with its commands.
 
 A server replies once to each command, in order, with these exceptions: pub/sub messages, MONITOR
-lines and invalidations are pushed; SUBSCRIBE and its relatives are confirmed once for each channel;
-and CLIENT REPLY suppresses replies. Which rule applies depends on the connection's state. A server
-may refuse any command that changes this state, so the state is updated from replies, not requests.
+lines and invalidations are pushed; SUBSCRIBE and related commands are confirmed once for each
+channel; and CLIENT REPLY suppresses replies. Which rule applies depends on the connection's state.
+A server may refuse any command that changes this state, so the state is updated from replies, not
+requests.
+
+For example, a client sends `CLIENT REPLY SKIP`, `SET a 1` and `GET a`, and receives the single
+reply `1`. That is not an error that refuses CLIENT REPLY, so the first two commands are completed
+without a reply, and the reply belongs to the GET.
 """
 
 from __future__ import annotations
@@ -18,7 +23,7 @@ import msgspec
 from harness.redis.resp import Command, decode
 from harness.topology import slot_of
 
-# Pub/sub messages in RESP2, which has no type for pushes.
+# The prefixes of pub/sub messages in RESP2, which has no type for pushes.
 _MESSAGES: Final = (
     b"*3\r\n$7\r\nmessage\r\n", b"*3\r\n$8\r\nsmessage\r\n", b"*4\r\n$8\r\npmessage\r\n"
 )  # fmt: skip
@@ -35,6 +40,7 @@ _CHANNELS: Final = {
     b"SUBSCRIBE": 0, b"PSUBSCRIBE": 1, b"SSUBSCRIBE": 2,
     b"UNSUBSCRIBE": 0, b"PUNSUBSCRIBE": 1, b"SUNSUBSCRIBE": 2,
 }  # fmt: skip
+# Commands that can change how later replies are matched with commands.
 _STATEFUL: Final = frozenset(
     {*_CHANNELS, b"CLIENT", b"DISCARD", b"EXEC", b"HELLO", b"MONITOR", b"MULTI", b"RESET",
      b"SELECT"}
@@ -75,8 +81,8 @@ class ReplyMatcher:
     """Matches the replies on one connection with its commands.
 
     Attributes:
-        lost: Why later replies cannot be matched with commands; None while they can.
-        replicates: The client replicates from the server, and so writes nothing.
+        lost: The reason why later replies cannot be matched with commands; None while they can.
+        replicates: Whether the client is a replica (it sent SYNC or PSYNC), and so writes nothing.
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
@@ -93,7 +99,8 @@ class ReplyMatcher:
         self._in_multi = False
         # A queued command's reply number minus this offset is its index in the reply to EXEC.
         self._multi_began = 0
-        self._queued: list[tuple[int, Exchange]] = []  # stateful commands, by index in EXEC's reply
+        # The stateful commands in the open transaction, each with its index in the reply to EXEC.
+        self._queued: list[tuple[int, Exchange]] = []
         self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
         self._confirmed = 0  # channels confirmed so far for the oldest pending (UN)SUBSCRIBE
         self._databases = {b"0"}  # databases that are known to exist
@@ -109,7 +116,7 @@ class ReplyMatcher:
         self._pending_commands.append(Exchange(name, words, time, at))
 
     def on_reply(self, data: bytes, time: int) -> None:
-        """Note a reply or a push from the server."""
+        """Process a reply or a push message from the server, received at `time`."""
         self._replies += 1
         pending = self._pending_commands
         if self._plain and pending and data[0] != _PUSH and pending[0].name not in _STATEFUL:
@@ -121,6 +128,8 @@ class ReplyMatcher:
             self._on_subscription_reply(data, time)
         elif not self._is_push(data):
             self._reply(data, time)
+        # Anything other than QUEUED adds no result to the reply to EXEC, so it must not count
+        # towards the index.
         if self._in_multi and data != b"+QUEUED\r\n":
             self._multi_began += 1
         self._plain = not (
@@ -132,7 +141,7 @@ class ReplyMatcher:
         )
 
     def ended(self) -> None:
-        """Note that the connection is closed, so pending commands get no reply."""
+        """Complete the pending commands without a reply, because the connection was closed."""
         while self._pending_commands:
             if self._is_reply_suppressed(self._pending_commands[0], b""):
                 self._finish_without_reply()
@@ -151,8 +160,11 @@ class ReplyMatcher:
         return data.startswith(_MESSAGES) and self._in_subscriber_mode()
 
     def _is_confirmation(self, data: bytes) -> bool:
-        """Return whether data confirms a change of subscriptions. In other states, an array of the
-        same form is an ordinary reply."""
+        """Return whether `data` confirms a subscription or unsubscription.
+
+        In RESP2, an ordinary reply can have the same form, so the answer depends on the
+        connection's state. This may complete pending commands whose replies were suppressed.
+        """
         if not _CONFIRMATION.match(data) or type(decode(data)[2]) is not int:
             return False
         if data[0] == _PUSH or self._in_subscriber_mode() or self._unsubscribed:
@@ -164,12 +176,11 @@ class ReplyMatcher:
         return True
 
     def _on_subscription_reply(self, data: bytes, time: int) -> None:
-        """Note a confirmation, and complete the pending command if this is its last channel."""
+        """Process a subscription confirmation, and complete its command after the last channel."""
         kind, channel, _ = decode(data)
         name, pending = kind.upper(), self._pending_commands
-        if any(
-            each.name == name for each in pending
-        ):  # CLIENT REPLY does not suppress confirmations
+        # CLIENT REPLY does not suppress confirmations, so earlier commands may have had no reply.
+        if any(each.name == name for each in pending):
             while pending[0].name != name and self._is_reply_suppressed(pending[0], data):
                 self._finish_without_reply()
         self._resp3 = data[0] == _PUSH
@@ -185,7 +196,8 @@ class ReplyMatcher:
             self._unsubscribed = oldest if name == b"SUNSUBSCRIBE" else None
 
     def _change_subscriptions(self, name: bytes, channel: Any) -> int:
-        """Apply a confirmation; return how many subscriptions of its kind remain."""
+        """Add or remove a confirmed subscription; return how many subscriptions of its kind
+        remain."""
         channels = self._subscribed[_CHANNELS[name]]
         if type(channel) is bytes:
             (channels.discard if b"UN" in name[:3] else channels.add)(channel)
@@ -199,7 +211,8 @@ class ReplyMatcher:
             self._unsubscribed = None
             return False
         if self._pending_commands and _is_moved_reply_for(data, self._pending_commands[0]):
-            # The pending command will be redirected too. Give it this MOVED and drop the next.
+            # The pending command will be redirected too, so assign this MOVED to it and drop the
+            # next MOVED.
             return False
         self._unsubscribed = None
         return True
@@ -232,7 +245,8 @@ class ReplyMatcher:
         self._done(oldest)
 
     def _is_reply_suppressed(self, oldest: Exchange, data: bytes) -> bool:
-        """Return whether the oldest pending command gets no reply. `data`: the next reply."""
+        """Return whether the oldest pending command gets no reply, given that `data` is the next
+        reply."""
         mode = _reply_mode(oldest) if not (self._in_multi or self._in_subscriber_mode()) else None
         if mode == b"ON":
             return False
@@ -262,7 +276,8 @@ class ReplyMatcher:
         self._done(oldest)
 
     def _is_uncertain(self, silent: Exchange) -> bool:
-        """Return whether later replies depend on the unseen outcome of a command."""
+        """Return whether the connection's state depends on whether a command without a reply
+        succeeded."""
         if self._in_subscriber_mode():
             return silent.name in (b"SELECT", b"MULTI", b"HELLO")
         if self._in_multi:
@@ -272,7 +287,7 @@ class ReplyMatcher:
     # --- state
 
     def _apply(self, exchange: Exchange) -> None:
-        """Change the state for a command that has succeeded."""
+        """Update the connection's state after a stateful command has succeeded."""
         name, args = exchange.name, exchange.words
         if name == b"MULTI":
             self._in_multi, self._multi_began, self._queued = True, self._replies, []
@@ -292,7 +307,11 @@ class ReplyMatcher:
             self._mute = mode == b"OFF" or (self._mute and mode != b"ON")
 
     def _queue(self, exchange: Exchange) -> None:
-        """Note a stateful command in a transaction. Some make the reply to EXEC malformed."""
+        """Remember a stateful command in a transaction, so that it is applied at EXEC.
+
+        A command that does not produce exactly one reply makes the reply to EXEC malformed, so the
+        connection cannot be tracked any further.
+        """
         replies = 1
         if exchange.name in _CHANNELS:
             subscribed = self._subscribed[_CHANNELS[exchange.name]]

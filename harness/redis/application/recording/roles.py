@@ -1,12 +1,12 @@
 """Identifies the reads that an application deliberately sent to replicas.
 
 A reply does not show the role of its server. An application that wants replica reads sends READONLY
-in a cluster, or connects to a node that is not a primary. Such reads may be stale. Around a
-failover they count as replica reads, and once the node is certainly a primary they count as primary
-reads; each read is classified by its own time. Transactions and scripts can be replica reads too.
+in a cluster, or connects to a node that is not a primary. Such reads may be stale. Each read is
+classified by its own time: around a failover it counts as a replica read, and once the node is
+certainly a primary it counts as a primary read. Transactions and scripts can be replica reads too.
 
 An application has not opted into stale data if it stays connected to a replaced primary, or
-connects to a primary just before its replacement and is never notified. Those reads count as
+connects to a primary just before its replacement and is never notified. Its reads then count as
 primary reads.
 """
 
@@ -19,7 +19,8 @@ from typing import Final
 from harness.history.events import NodeRole
 from harness.redis.application.recording.collector import RecordedOperation
 
-MARGIN_NS: Final = 1_000_000_000  # time within which everyone is assumed to notice a failover
+# The time within which clients and the harness are assumed to notice a failover.
+MARGIN_NS: Final = 1_000_000_000
 # Changes of primary: (history time in ns, shard, new primary).
 Primaries = Sequence[tuple[int, str, str | None]]
 
@@ -28,11 +29,18 @@ class PrimaryTerms:
     """The intervals in which each node was certainly the primary of a shard.
 
     The harness observes a new primary only after its promotion. The end of the previous term is
-    uncertain by `MARGIN_NS`, unless the old primary accepted a write in that period. `written` has
-    the times at which each node accepted writes.
+    therefore uncertain by `FAILOVER_MARGIN_NS`, unless the old primary accepted a write in that
+    period.
     """
 
     def __init__(self, primaries: Primaries, written: Mapping[str, Sequence[int]]) -> None:
+        """Compute the terms of each node.
+
+        Args:
+            primaries: The observed changes of each shard's primary.
+            written: The sorted times at which each node accepted writes that a replica would
+                refuse.
+        """
         self._terms: dict[str, list[tuple[float, float]]] = {}
         for number, (since, shard, node) in enumerate(primaries):
             has_predecessor = any(other_shard == shard for _, other_shard, _ in primaries[:number])
@@ -43,6 +51,8 @@ class PrimaryTerms:
             end = next(later_changes, float("inf")) - MARGIN_NS
             if node is not None:
                 times = written.get(node, ())
+                # A node that accepted a write was a primary at that time, which extends the term at
+                # either end.
                 first, last = bisect_left(times, begin - MARGIN_NS), bisect_right(times, end)
                 if has_predecessor and first < len(times):
                     begin = min(begin, times[first])
@@ -63,8 +73,11 @@ class PrimaryTerms:
 
 
 class _ReportedRoles:
-    """The roles that nodes reported. They also show primaries to which no client was routed, such
-    as a stale primary, or one that was promoted long before the topology said so."""
+    """The roles that the nodes reported during the run.
+
+    The reports also show primaries to which no client was routed, such as a stale primary, or a
+    node that was promoted long before topology discovery reported it.
+    """
 
     def __init__(self, said: Sequence[NodeRole]) -> None:
         self._by_node: dict[str, list[NodeRole]] = {}
@@ -107,6 +120,7 @@ def mark_replica_reads(
     """
     terms = PrimaryTerms(primaries, _write_times_by_node(performed, since))
     reported = _ReportedRoles(said)
+    # A connection on which a write succeeded was meant for a primary, not for replica reads.
     writers = {
         op.connection for op in performed if op.needs_primary and op.writes and op.type == "ok"
     }
@@ -124,9 +138,8 @@ def mark_replica_reads(
     for op in performed:
         opted_into_replica = op.by_replica or op.connection in replica_connections
         op.by_replica = False
-        if (
-            op.needs_primary or not opted_into_replica or op.words[0] == "WATCH"
-        ):  # WATCH returns no data
+        # WATCH returns no data, so it cannot be stale.
+        if op.needs_primary or not opted_into_replica or op.words[0] == "WATCH":
             continue
         called, returned = since(op.called), since(op.returned)
         if terms.has(op.node, called, returned):
@@ -137,7 +150,9 @@ def mark_replica_reads(
             if terms.may_have_been_primary(op.node, called, returned) or not reported.was_replica(
                 op.node, called, returned
             ):
-                op.f = "other"  # a script may have written on a primary, or read stale data
+                # The node's role is uncertain: the script may have written on a primary, or read
+                # stale data on a replica. So its effect is unknown.
+                op.f = "other"
             else:
                 op.by_replica = True
 
@@ -148,7 +163,7 @@ def _stayed_primary(
     """Return whether a node was a stable primary at `time`.
 
     Clients must have been routed to it, and it must have reported the primary role from before
-    `time` until `MARGIN_NS` later.
+    `time` until `FAILOVER_MARGIN_NS` later.
     """
     routed = {shard: primary for since, shard, primary in primaries if since <= time}
     if node not in routed.values():

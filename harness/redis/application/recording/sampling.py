@@ -1,7 +1,8 @@
-"""Keeps a sample of the operations that a streaming check verifies, and all other operations.
+"""Selects the operations to store: a sample of those that the streaming check verified, and all
+others.
 
-The sample serves the report's timeline and the measurements of latency and availability. It is
-uniform, and also has the operations that delimit an interruption.
+The sample is used for the report's timeline and for measuring latency and availability. It is
+uniform, but also includes the operations at the start and end of each interruption.
 """
 
 from __future__ import annotations
@@ -22,15 +23,16 @@ SLOW_NS: Final = 100_000_000
 
 
 class StreamingCheck(Protocol):
-    """Checks operations as they are read, see `checking.streaming`.
+    """Checks operations while the recording is read; implemented in `checking.streaming`.
 
-    `command` and `transaction` return the kind of an operation that is verified as far as is known
-    now, or None if the history must keep the operation.
+    `command` and `transaction` return the kind of the operation if it is provisionally verified, or
+    None if the history must store it for the full check.
 
     Attributes:
         executed_ns: When the next operation was probably executed. The caller sets it.
         gave_up: Whether an operation may involve any key, so that no key can be verified alone.
-        in_final_read: Whether the operations are the harness's own. The caller sets it.
+        in_final_read: Whether the operations belong to the harness's final read. The caller sets
+            it.
         observed: Whether a verified reply returned stored data.
     """
 
@@ -52,15 +54,15 @@ class StreamingCheck(Protocol):
     ) -> str | None: ...
 
     def reject(self, database: int, keys: Collection[bytes]) -> None:
-        """Leave all operations on some keys to the full check."""
+        """Leave all operations on `keys` to the full check."""
         ...
 
     def is_due(self) -> bool:
-        """Return whether enough operations wait for `execute_until`."""
+        """Return whether enough operations are queued that `execute_until` should be called."""
         ...
 
     def execute_until(self, time_ns: int) -> None:
-        """Check the waiting operations that were executed before a time."""
+        """Check the queued operations that the server executed before `time_ns`."""
         ...
 
     def finish(self) -> bool:
@@ -72,19 +74,21 @@ class StreamingCheck(Protocol):
         ...
 
     def written(self) -> list[tuple[int, bytes]]:
-        """Return the keys that accepted operations wrote, each with its database."""
+        """Return the (database, key) pairs that the verified operations wrote."""
         ...
 
 
 class Sampler:
-    """A `Listener` that passes operations on to `collected`, except most of the verified ones.
+    """A session `Listener` that forwards operations to a collector, but omits most verified ones.
 
     Attributes:
-        sampled: The file positions of the verified operations that were passed on.
+        check: The streaming check that verifies the operations.
+        sampled: The file offsets of the verified operations that were forwarded.
     """
 
     def __init__(self, check: StreamingCheck, collected: OperationCollector, commands: int) -> None:
-        """`commands`: the approximate size of the recording."""
+        """`commands` is the approximate size of the recording, which determines the sampling
+        rate."""
         self.check = check
         self.sampled: set[int] = set()
         self._collected = collected
@@ -95,7 +99,8 @@ class Sampler:
         self._kept: Counter[str] = Counter()
         self._until_next = 0
         self._kept_ns = 0
-        self._writing: set[int] = set()  # connections with a kept write since their last error
+        # The connections with a sampled write since their last error.
+        self._writing: set[int] = set()
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
         kind = self.check.command(session, exchange)
@@ -115,12 +120,18 @@ class Sampler:
             self._collected.transaction(session, exchange, commands, watches)
 
     def _should_keep(self, kind: str | None, session: Session, exchange: Exchange) -> bool:
+        """Return whether to store an operation.
+
+        `kind` is None if the streaming check did not verify it.
+        """
         if kind is None:
             if exchange.reply is None or exchange.reply[0] in b"-!":
                 self._writing.discard(session.number)
             return True
         self._counts[kind] += 1
         self._until_next -= 1
+        # A connection's first write after an error marks the end of an interruption, so it is
+        # always sampled.
         resumes_writing = kind != "read" and session.number not in self._writing
         if resumes_writing:
             self._writing.add(session.number)
@@ -128,7 +139,8 @@ class Sampler:
             slow_cutoff_ns = exchange.returned - SLOW_NS
             if exchange.called > slow_cutoff_ns and self._kept_ns > slow_cutoff_ns:
                 return False
-            # A deep pipeline makes thousands of operations slow at once; one represents them.
+            # A deep pipeline makes thousands of operations slow at once, so sample only a few of
+            # them.
             if exchange.returned - self._kept_ns < SLOW_NS // 10:
                 return False
         if self._until_next <= 0:
@@ -139,6 +151,8 @@ class Sampler:
         return True
 
     def verified(self) -> Verified:
+        """Return the totals of the verified operations, including how many were omitted from the
+        history."""
         counts = Counter(self._counts)
         return Verified(
             commands=counts.total(),
