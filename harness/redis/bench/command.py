@@ -103,7 +103,8 @@ def command(
     )
     folder = plan_run(results_dir, "bench")
     folder.create()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the servers are stopped
+    # Treat SIGTERM like Ctrl-C, so that the cleanup code stops the servers.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with LiveLine() as live:
 
         def say(text: str) -> None:

@@ -1,7 +1,7 @@
-"""Scripts and function libraries in a recording: their code, and what is known about each call.
+"""Tracks the scripts and function libraries in a recording: their source code and their calls.
 
-Applications send a script once and then name it by its SHA-1. `history.script_events` has the
-records of single calls.
+Applications send a script once and then refer to it by its SHA-1, so the source must be remembered
+across connections. The record of a single call is defined in `history.script_events`.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from harness.redis.application.recording.reply_matching import Trace
 from harness.redis.application.recording.values import to_history_arg
 from harness.redis.resp import Command
 
-# Changes to function libraries are operations: `FUNCTION LOAD name sha`, `FUNCTION DELETE name`,
-# `FUNCTION FLUSH`, and `FUNCTION LIST WITHCODE`, whose reply alternates names and SHA-1s.
+# The function libraries are checked like a key. Their operations are stored as `FUNCTION LOAD name
+# sha`, `FUNCTION DELETE name`, `FUNCTION FLUSH`, and `FUNCTION LIST WITHCODE`, whose reply
+# alternates library names and SHA-1s.
 
+# The subcommands of FUNCTION that change the libraries.
 CHANGING: Final = frozenset({b"DELETE", b"FLUSH", b"LOAD", b"RESTORE"})
 LISTING: Final = (b"FUNCTION", b"LIST", b"WITHCODE")
+# Extracts a library's name from its first line, as in `#!lua name=mylib`.
 _NAME: Final = re.compile(rb"#![^\n]*?\sname=(\w+)\s", re.IGNORECASE)
 
 
@@ -34,7 +37,13 @@ class InFlightPeriod(NamedTuple):
 
 
 class LibraryLoad(NamedTuple):
-    """A command that may have defined functions. None stands for unknown code or functions."""
+    """A FUNCTION LOAD or FUNCTION RESTORE, which may have defined functions.
+
+    Attributes:
+        period: When and on which node the command was in flight.
+        sha: The SHA-1 of the library's source; None if the source is unknown.
+        functions: The lower-case names of the defined functions; None if they are unknown.
+    """
 
     period: InFlightPeriod
     sha: str | None
@@ -42,7 +51,8 @@ class LibraryLoad(NamedTuple):
 
 
 def library_change(args: Command) -> tuple[Any, ...] | None:
-    """Return a command that changes libraries as an operation; None if it cannot be modelled."""
+    """Return a library-changing FUNCTION command as histories store it; None if it is not
+    modelled."""
     action = args[1].upper()
     if action == b"LOAD" and (name := _NAME.match(args[-1])):
         return "FUNCTION", "LOAD", to_history_arg(name[1]), _sha(args[-1])
@@ -52,7 +62,10 @@ def library_change(args: Command) -> tuple[Any, ...] | None:
 
 
 def parse_function_list(reply: Any) -> tuple[str, ...] | None:
-    """Return the names and SHA-1s in a reply to FUNCTION LIST WITHCODE; None for another reply."""
+    """Parse a reply to FUNCTION LIST WITHCODE into alternating library names and SHA-1s.
+
+    Returns None if the reply is an error or malformed.
+    """
     if type(reply) is not list:
         return None
     try:
@@ -66,7 +79,8 @@ def parse_function_list(reply: Any) -> tuple[str, ...] | None:
 
 
 def library_of(function: bytes, call: InFlightPeriod, loads: list[LibraryLoad]) -> str | None:
-    """Return the SHA-1 of the library whose function a call ran; None if that is not certain."""
+    """Return the SHA-1 of the library that a function call executed; None if that is not
+    certain."""
     candidates = [
         load
         for load in loads
@@ -78,7 +92,8 @@ def library_of(function: bytes, call: InFlightPeriod, loads: list[LibraryLoad]) 
         return None
     latest_load = max(completed, key=lambda load: load.period.called)
     other_versions = [load.period for load in candidates if load.sha != latest_load.sha]
-    # The shards of a cluster may have different versions.
+    # The shards of a cluster may have different versions of a library. So if several versions were
+    # loaded, the latest counts only if it was loaded on the same node, after all the others.
     replaced = latest_load.period.node == call.node and all(
         other.returned < latest_load.period.called for other in other_versions
     )
@@ -89,6 +104,7 @@ def _sha(code: bytes) -> str:
     return hashlib.sha1(code).hexdigest()
 
 
+# Histories store each EVAL as the equivalent EVALSHA, and the source only once.
 BY_TEXT: Final = {b"EVAL": "EVALSHA", b"EVAL_RO": "EVALSHA_RO"}
 BY_SHA: Final = frozenset({b"EVALSHA", b"EVALSHA_RO"})
 FUNCTION_CALLS: Final = frozenset({b"FCALL", b"FCALL_RO"})
@@ -117,7 +133,8 @@ class ScriptRegistry:
         self._function_calls: list[tuple[ScriptCall, bytes, InFlightPeriod]] = []
         self._texts: dict[str, str] = {}
         self._shas: dict[bytes, str] = {}
-        # By SHA-1: the quoted words in the source, and whether it computes command names.
+        # For each script's SHA-1: the quoted words in its source, and whether it computes command
+        # names.
         self._named: dict[str, tuple[frozenset[str], bool]] = {}
 
     def learn(self, text: bytes) -> str:
@@ -131,20 +148,24 @@ class ScriptRegistry:
         return sha
 
     def script_call(self, trace: Trace) -> int:
-        """Note a traced call of a script; return its number, which equal traces share."""
+        """Register a traced script call and return its call number.
+
+        Calls with equal traces share one.
+        """
         number = self._numbers.setdefault(tuple(trace), len(self._calls))
         if number == len(self._calls):
             self._calls.append(_call(trace))
         return number
 
     def function_call(self, name: bytes, period: InFlightPeriod, trace: Trace | None) -> int:
-        """Note a call of a function; return its number."""
+        """Register a function call and return its call number."""
         self._calls.append(_call(trace))
         self._function_calls.append((self._calls[-1], name, period))
         return len(self._calls) - 1
 
     def find_libraries(self) -> None:
-        """Decide which code each call of a function ran, once all loads are known."""
+        """Determine which library each function call executed. Call this once all loads are
+        known."""
         for call, name, period in self._function_calls:
             call.library = library_of(name, period, self.loads)
             if call.library is not None:
@@ -156,7 +177,7 @@ class ScriptRegistry:
         return number is not None and self._calls[number].trace is not None
 
     def text(self, sha: str) -> str | None:
-        """Return the text of a script, None if it was not seen."""
+        """Return the source of the script with this SHA-1; None if the source was not recorded."""
         return self._texts.get(sha)
 
     def sources(self, args: Sequence[bytes]) -> list[bytes]:
@@ -170,8 +191,11 @@ class ScriptRegistry:
         return [self._texts[sha].encode() for sha in shas if sha in self._texts]
 
     def cross_database_commands(self, command: Sequence[Any]) -> frozenset[str] | None:
-        """Return the commands by which an untraced call may use other databases than its own; None
-        if its text was not recorded."""
+        """Return the commands with which an untraced script call may access other databases.
+
+        The result is an estimate from the quoted words in the source. It is None if the source was
+        not recorded.
+        """
         number = call_number(command)
         sha = command[1] if number is None else self._calls[number].library
         text = self._texts.get(sha or "")
@@ -181,6 +205,7 @@ class ScriptRegistry:
             self._named[sha] = _lowercase_set(_QUOTED.findall(text)), bool(_CALL.search(text))
         words, computes_command_names = self._named[sha]
         if computes_command_names:
+            # The script may take a command name from its arguments, so those count as words too.
             words |= _lowercase_set(word for word in command[2:] if type(word) is str)
         return words & _ELSEWHERE | (_COPIED if words >= _COPIED else frozenset())
 

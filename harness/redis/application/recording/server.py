@@ -7,7 +7,10 @@ from typing import Any, Protocol
 
 
 class Server(Protocol):
-    """A model of a server's commands. `words` are arguments as histories store them."""
+    """The model of a server's commands, as the recorder needs it.
+
+    In the methods, `words` is a command with its arguments in the form that histories store.
+    """
 
     def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, the keys that it names); None if the server has no
@@ -22,7 +25,8 @@ class Server(Protocol):
         ...
 
     def functions_in(self, code: bytes) -> Container[bytes] | None:
-        """Return the lower-case names of a library's functions; None if it cannot be loaded."""
+        """Return the lower-case names of a library's functions; None if the library cannot be
+        loaded."""
         ...
 
     def reply_to(self, f: str, words: Sequence[Any], reply: Any) -> Any:

@@ -14,7 +14,13 @@ from harness.redis.resp import Command, decode
 
 
 class SentCommand(NamedTuple):
-    """A command, the database that it was sent to, and the file offset of its frame (`at`)."""
+    """A command, with the database to which it was sent.
+
+    Attributes:
+        database: The database that was selected.
+        words: The command name and its arguments.
+        at: The offset of the command's frame in the recording file.
+    """
 
     database: int
     words: Command
@@ -54,7 +60,7 @@ class Session:
         number: The connection number.
         node: The node that the connection leads to.
         database: The selected database.
-        readonly: The client has sent READONLY, so a replica may serve its reads.
+        readonly: Whether the client has sent READONLY, so that a replica may serve its reads.
     """
 
     def __init__(self, number: int, node: str, listener: Listener) -> None:
@@ -65,7 +71,8 @@ class Session:
         self._watches: list[Watch] = []
         # The commands queued since MULTI; None outside a transaction.
         self._queue: list[SentCommand] | None = None
-        self._queued_change = False  # a queued command, such as SELECT, changes the session
+        # Whether a queued command, such as SELECT, changes the session's state.
+        self._queued_change = False
         self._listener = listener
 
     @property
@@ -73,7 +80,7 @@ class Session:
         return self._queue is not None
 
     def process_exchange(self, exchange: Exchange) -> None:
-        """Process an exchange.
+        """Process the next command and its reply, and notify the listener.
 
         A command without a reply is assumed to have been executed, so that later commands can be
         interpreted.
@@ -108,10 +115,12 @@ class Session:
         self._listener.transaction(self, exchange, queue, watches)
 
     def _apply_queued(self, queue: Sequence[SentCommand], reply: bytes | None) -> list[SentCommand]:
-        """Apply the state changes that succeeded in a transaction, and return its commands, each in
-        the database in which it ran."""
+        """Apply the state changes that succeeded in a transaction, such as SELECT.
+
+        Returns the transaction's commands, each with the database in which it ran.
+        """
         results = [b"OK"] * len(queue) if reply is None else decode(reply)
-        if type(results) is not list:  # aborted
+        if type(results) is not list:  # The transaction was aborted, so no state changed.
             return list(queue)
         commands = []
         for index, sent in enumerate(queue):
@@ -144,6 +153,10 @@ class Session:
 
 
 def _is_well_formed(change: Exchange) -> bool:
+    """Return whether a state-changing command has the right number of arguments.
+
+    Without a reply, this is the only evidence of whether the server accepted the command.
+    """
     return len(change.words) == (2 if change.name == b"SELECT" else 1)
 
 

@@ -18,8 +18,9 @@ import msgspec
 from harness.redis.application.recording.frames import data_at
 from harness.redis.resp import Command, unpack
 
-MAX_INLINE_VALUE_BYTES: Final = 100  # maximum bytes of a value that stored replies show in full
-_INTERNED: Final = 40  # arguments with fewer bytes probably recur, and are interned
+# Values up to this size are stored in full. Longer values may be replaced by a digest.
+MAX_INLINE_VALUE_BYTES: Final = 100
+_INTERNED: Final = 40  # Shorter arguments probably recur, so they are interned.
 # Commands that treat values as opaque: they only store, return or compare them.
 _TAKING_WHOLE: Final = """
     SET SETEX PSETEX SETNX GETSET MSET MSETNX GET MGET GETDEL GETEX HSET HMSET HSETNX HGET HMGET
@@ -78,7 +79,7 @@ def reference_long_args(
 
 
 def commands_in(args: Sequence[Any]) -> Sequence[Sequence[Any]]:
-    """Return the commands of an operation."""
+    """Return the commands of an operation: those of a transaction, or else its single command."""
     return args[2] if args[0] == "EXEC" else (args,)
 
 
@@ -87,7 +88,8 @@ def has_long_args(args: Sequence[Any]) -> bool:
 
 
 def treats_values_as_opaque(args: Sequence[Any]) -> bool:
-    """Return whether all commands of an operation treat values as opaque."""
+    """Return whether an operation only stores, returns or compares values, so that digests
+    suffice."""
     return all(command[0].upper() in _WHOLE for command in commands_in(args))
 
 
@@ -108,7 +110,11 @@ class LongValueResolver:
     def resolve_args(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
         """Return the arguments of an operation on a key group, with long arguments resolved.
 
-        `changed` means that the model will not execute the operation, so digests are sufficient.
+        Args:
+            words: The command, which may contain `LongArgument` references.
+            group: The representative key number of the operation's key group.
+            changed: Whether the operation is unmodelled, so that the history stores only the keys
+                that it may have changed. Digests are then sufficient.
         """
         looked_into = self._looked_into.get(group)
         if looked_into is None:

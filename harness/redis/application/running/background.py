@@ -1,4 +1,4 @@
-"""Tasks that run alongside another program: fault injection and progress reports."""
+"""Tasks that run alongside the user's program: fault injection and progress reports."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ PROGRESS_INTERVAL_S: Final = 1.0
 
 
 async def wait(seconds: float, over: asyncio.Event) -> None:
-    """Wait for some seconds, or until the program has ended."""
+    """Wait for `seconds`, or until the event `over` signals that the program has ended."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await over.wait()
 
 
 async def inject(run: RunContext, faults: Generator, over: asyncio.Event) -> None:
-    """Have the nemesis perform a generator's operations until the program has ended."""
+    """Inject and heal the faults of a generator until it is exhausted or the program has ended."""
     began, rng = run.now(), stream(run.spec.seed, "nemesis")
     while not over.is_set():
         context = Context(run.now() - began, 0, NEMESIS, rng, 1, 1, 1)

@@ -20,7 +20,7 @@ from harness.redis.redirections import REDIRECTIONS
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 
-REPLY_TIMEOUT_S: Final = 2.0  # timeout for a server's reply
+REPLY_TIMEOUT_S: Final = 2.0  # The timeout for a server's reply to the harness's own commands.
 
 
 class ForeignActivityTracker:
@@ -37,11 +37,14 @@ class ForeignActivityTracker:
 
     @property
     def began_empty(self) -> bool:
-        """Whether there were certainly no keys."""
+        """Whether the servers certainly had no keys when the application started."""
         return self._existing is not None and not any(self._existing.values())
 
     def before(self, recording: Recording) -> dict[str, list[str]] | None:
-        """Return, by database, the used keys that existed before the run; None if unknown."""
+        """Return the keys that the application used and that existed before the run, by database.
+
+        Returns None if these keys are not known.
+        """
         if self._existing is None:
             return None
         if self.began_empty:
@@ -56,11 +59,18 @@ class ForeignActivityTracker:
         return found
 
     async def others(self, recording: Recording, *, whole: bool) -> UnrecordedTrafficSeen:
-        """Return the activity of other clients. `whole`: the recording is complete."""
+        """Return the writes that reached the servers without passing through the recorder.
+
+        Args:
+            recording: The application's recorded traffic.
+            whole: Whether the recording is complete. If not, unrecorded writes cannot be attributed
+                to other clients.
+        """
         if not whole:
             return UnrecordedTrafficSeen(
                 untold="some of the application's traffic was not recorded"
             )
+        # The harness's own DEL commands bypass the recorder too, and must not count as foreign.
         own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
         seen = await self._others.seen(
             recording.executed + own, recording.unanswered, recording.seen.scripts.values()
@@ -74,7 +84,8 @@ class ForeignActivityTracker:
         return seen
 
     def _foreign_redirection(self) -> str | None:
-        """Return the first address in a redirection that the proxy has not rewritten."""
+        """Return the first redirection address that the proxy did not rewrite to a recorded
+        address."""
         env = self._run.env
         assert isinstance(env, ServesApplications)
         public = {"{}:{}".format(*env.public_address(node)) for node in env.nodes}

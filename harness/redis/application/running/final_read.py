@@ -28,9 +28,9 @@ RETRY_DELAY_S: Final = 1.0
 
 
 def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
-    """Read the written keys and yield the frames, numbering connections from `number`.
+    """Read back the written keys and yield the frames. Connections are numbered from `number`.
 
-    A key that cannot be read may be lost, so it makes the verdict unknown.
+    A key that cannot be read may have been lost, so it makes the verdict unknown.
     """
     run.note(FinalBegan())
     numbers = itertools.count(number)
@@ -76,7 +76,9 @@ def _group_keys_by_primary(
     topology = run.target.topology()
     for database, key in keys:
         if key == ANY and not isinstance(run.env, CanStart):
-            continue  # an existing server may have millions of unrelated keys
+            # Skip KEYS on a server that the run did not start: it may have millions of unrelated
+            # keys.
+            continue
         if key in (ANY, FUNCTIONS):
             for node in topology.primaries:
                 by_primary.setdefault(node, {}).setdefault(database, []).append(key)

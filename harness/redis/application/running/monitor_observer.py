@@ -22,17 +22,20 @@ from harness.redis.application.running.variables import credentials_of
 from harness.redis.resp import pack
 from harness.running.context import RunContext
 
-POLL_S: Final = 0.02  # lets output accumulate, so that it takes few system calls
+# Output accumulates for this long between reads, which reduces the number of system calls.
+POLL_S: Final = 0.02
 RECONNECT_S: Final = 0.05
-ATTACH_S: Final = 2.0  # the longest wait for a node at the start and at the end
+# The longest wait for a node's observer to attach at the start, and to finish at the end.
+ATTACH_S: Final = 2.0
 MAX_BYTES: Final = 8 << 30  # Monitoring of a node stops once its MONITOR output exceeds this size.
 RECEIVE_BYTES: Final = 1 << 20
-# A server flushes its output between commands, and a flush below this size is taken to be complete.
+# A server flushes its output between commands. A flush below this size is assumed to have arrived
+# completely.
 WHOLE_WRITE_BYTES: Final = 1 << 15
 
 
 class _NodeObserver(threading.Thread):
-    """Copies the output of one node to a file, and reconnects after the node has restarted."""
+    """A thread that copies one node's MONITOR output to a file, and reconnects after a restart."""
 
     def __init__(self, connect: Callable[[], socket.socket], command: str, file: IO[bytes]) -> None:
         super().__init__(daemon=True)
@@ -45,21 +48,28 @@ class _NodeObserver(threading.Thread):
         while not self.stopping.is_set():
             with contextlib.suppress(OSError, EnvironmentFailed), self._connect() as server:
                 self._copy(server)
+            # Set even after a failure, so that the start of the run does not wait for this node.
             self.attached.set()
             self.stopping.wait(RECONNECT_S)
 
     def _copy(self, server: socket.socket) -> None:
+        """Send MONITOR, and copy its output until the connection ends or the observer is
+        stopped."""
+        # Commands may have run while no connection was open, so each connection begins with a gap.
         self._write(GAP)
         server.sendall(pack([self._command.encode()]))
-        if server.recv(5) != b"+OK\r\n":  # for example, an ACL forbids the command
+        # The server refused MONITOR, for example because of an ACL.
+        if server.recv(5) != b"+OK\r\n":
             self.stopping.wait(ATTACH_S if self.attached.is_set() else 0)
             return
         self.attached.set()
-        tail = b""  # the output since the last reply to PING, while it is short
+        tail = b""  # The most recent output since the last reply to PING.
         while True:
             last = self.stopping.wait(POLL_S)
-            # The line of this PING proves that no output before it is missing.
-            with contextlib.suppress(ConnectionError):  # the last output can still be read
+            # When this PING appears in the MONITOR output, all earlier output is known to have
+            # arrived.
+            # Even if the server has closed the connection, its last output can still be read.
+            with contextlib.suppress(ConnectionError):
                 server.sendall(pack([b"PING"]))
             received = b""
             while b"+PONG\r\n" not in received and b"\n-" not in b"\n" + received:
@@ -75,6 +85,8 @@ class _NodeObserver(threading.Thread):
                 return
 
     def _write(self, data: bytes) -> bool:
+        """Append data to the file; return False and stop if the observer is detached or the file is
+        full."""
         with self._writing:
             if self._detached or self._file.tell() > MAX_BYTES:
                 self.stopping.set()
@@ -97,13 +109,16 @@ def _receive(server: socket.socket) -> bytes:
 
 
 def _ends_between_commands(tail: bytes) -> bool:
-    """Return whether the last output of a closed connection ends between two commands. A server
-    that replied -BUSY has written in the middle of a script."""
+    """Return whether the last output of a closed connection ends between two commands.
+
+    If it does, the last script's trace is complete. A -BUSY reply rules that out, because the
+    server sends it in the middle of a script.
+    """
     return len(tail) < WHOLE_WRITE_BYTES and tail[-2:] in (b"", b"\r\n") and b"-BUSY " not in tail
 
 
 class MonitorObserver:
-    """Observes the nodes of a run until `stop` is called."""
+    """Collects the MONITOR output of a run's nodes until `stop` is called."""
 
     def __init__(self, run: RunContext, files: dict[str, IO[bytes]]) -> None:
         self._files = files
@@ -135,10 +150,12 @@ class MonitorObserver:
 
 @contextlib.contextmanager
 def observe_nodes(run: RunContext) -> Iterator[MonitorObserver]:
-    """Observe the nodes if they are local processes, which see the recorder's ports and clock.
+    """Collect the nodes' MONITOR output during the block, if the nodes are local processes.
 
-    Servers that were already running are never observed: MONITOR would slow down their other
-    users. The files have no name, so the application's values cannot outlive the harness."""
+    Only local processes see the recorder's source ports and share its clock. Servers that were
+    already running are never monitored, because MONITOR would slow down their other users. The
+    output goes to unnamed temporary files, so the application's values cannot outlive the harness.
+    """
     nodes = run.env.nodes if run.spec.environment == "local" and not run.spec.addresses else ()
     with contextlib.ExitStack() as stack:
         files: dict[str, IO[bytes]] = {

@@ -1,9 +1,9 @@
 """The phase in which the user's application is the workload.
 
 The application runs, and its commands are recorded, while the planned faults are injected. Faults
-begin after its first write: before that, a test suite is still collecting its tests, and a fault
-would affect nothing. Its duration is unknown, so the plan has faults for the whole time limit, and
-those after the application's end are skipped.
+begin after the application's first write: before that, a test suite is still collecting its tests,
+and a fault would affect nothing. The application's duration is unknown, so the plan has faults for
+the whole time limit, and the faults after the application's end are skipped.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
 from harness.running.context import RunContext
 
-POLL_S: Final = 0.05  # while waiting for the first write
+POLL_S: Final = 0.05  # The polling interval while waiting for the application's first write.
 
 
 def environment_of(run: RunContext) -> ServesApplications:
@@ -110,6 +110,10 @@ class _ApplicationRun:
         self.heard = await self._env.heard()
 
     async def _repeat(self) -> None:
+        """Run the program once, or again and again if repetition was requested.
+
+        A program that sent no commands is not repeated.
+        """
         while True:
             code = await self._program.run()
             if not any(self._codes):

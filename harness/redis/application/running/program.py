@@ -25,15 +25,17 @@ from harness.redis.application.running.variables import users_environment
 from harness.running.redaction import Redactor
 
 FLAG: Final = "--application"
-STDIN_CLOSE_GRACE_S: Final = 1.0  # between closing stdin and SIGTERM
-GRACE_S: Final = 5.0  # between SIGTERM and SIGKILL
-# limits of the output tail: lines, characters per line, bytes read
+# The time that a program gets to exit after its stdin is closed, before SIGTERM.
+STDIN_CLOSE_GRACE_S: Final = 1.0
+GRACE_S: Final = 5.0  # The time that a program gets to exit after SIGTERM, before SIGKILL.
+# The limits of the output that a report shows from the end of the program's log.
 LINES, LINE, READ = 8, 240, 1 << 16
 _STYLE: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-_FILL: Final = re.compile(r"^=+ | =+$|(?<= ) +")  # padding to the terminal width
+# The padding with which a program such as pytest fills a line to the terminal width.
+_FILL: Final = re.compile(r"^=+ | =+$|(?<= ) +")
 _WIDTH: Final = {"COLUMNS": "200"}  # without a terminal, pytest would truncate its summary lines
 
-# Enables or disables killing a process group when the harness exits.
+# Given a process group and a flag, enables or disables killing that group when the harness exits.
 Guard = Callable[[int, bool], Awaitable[None]]
 
 
@@ -68,13 +70,13 @@ def find_executable(command: str, flag: str = FLAG) -> str:
 
 
 class Program:
-    """A user's command, which can be run repeatedly.
+    """A user's command line, which can be run repeatedly.
 
     Args:
         command: The command line.
         log: The file for the program's output.
         variables: Variables to add to the user's environment.
-        guard: See `Guard`.
+        guard: Arranges for the program's process group to be killed if the harness exits.
         flag: The option to name in error messages.
 
     Attributes:
@@ -145,6 +147,7 @@ async def _terminate(process: asyncio.subprocess.Process) -> None:
     if process.returncode is None:
         _signal(process.pid, signal.SIGTERM)
         await _wait(process, GRACE_S)
+    # Kill the group even after a clean exit, because the program may have left workers running.
     _signal(process.pid, signal.SIGKILL)
     await process.wait()
 

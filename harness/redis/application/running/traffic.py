@@ -1,8 +1,8 @@
-"""Records the history while other programs use the database.
+"""Records the history while the user's programs use the database.
 
-Their traffic is stored as frames and converted to operations only after they have ended, so that
-the conversion takes no CPU time from them. The harness's own events are buffered until then, and
-everything is written in time order, even if the run is interrupted.
+Their traffic is stored as frames and converted to operations only after the programs have ended, so
+that the conversion takes no CPU time from them. The harness's own events are buffered until then,
+and everything is written in time order, even if the run is interrupted.
 """
 
 from __future__ import annotations
@@ -46,13 +46,17 @@ from harness.running.record import start_history_clock
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
 
-POLL_S: Final = 0.05  # between two polls of the primaries
-CLOCK_SAMPLES: Final = 5  # TIME commands; the fastest reply has the smallest error
-# After this time, reads at a new primary certainly count as primary reads; see `recording.roles`.
+POLL_S: Final = 0.05  # The interval between two polls of the primaries.
+# The number of TIME commands for measuring the clock offset. The fastest reply has the smallest
+# error, and is used.
+CLOCK_SAMPLES: Final = 5
+# The wait between healing and the final read. After this time, reads at a new primary certainly
+# count as primary reads; see `recording.roles`.
 SETTLE_S: Final = 1.2
 # Smaller recordings skip the streaming check, and keep every operation in the history.
 MIN_STREAMED_COMMANDS: Final = 20_000
-GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a recording is read
+# The number of allocations between garbage collections while a recording is read.
+GC_THRESHOLD: Final = 100_000
 
 
 @contextlib.asynccontextmanager
@@ -86,13 +90,18 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
         try:
             await shielded(write(run, env, last, ahead_ms, model, found, observer))
         finally:
+            # The raw recording contains the application's values, so it is retained only on
+            # request.
             if not run.spec.keep_values:
                 (run.folder.path / TRAFFIC).unlink(missing_ok=True)
 
 
 async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
-    """Note changes of the primaries, which the recorder otherwise does on each write, and route the
-    application's address to the current primary."""
+    """Poll for changes of the primaries, and route the application's fixed address to the primary.
+
+    In other workloads the history recorder checks the primaries on each write, but an application's
+    writes are processed only after the run.
+    """
     routed_to: str | None = None
     while True:
         run.primaries.update()
@@ -105,7 +114,8 @@ async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
 
 
 async def _clock_ahead_ms(run: RunContext) -> float | None:
-    """Return the offset of the servers' clock from the local monotonic clock, if available."""
+    """Return how far the servers' clock is ahead of the local monotonic clock; None if
+    unavailable."""
     ahead: float | None = None
 
     async def sample_clock(connection: RedisConnection) -> None:
@@ -137,8 +147,14 @@ async def write(
 ) -> None:
     """Write the recorded commands and the buffered events to the history.
 
-    `last` produces the final read, see `operations`. `found` is set only for servers that the run
-    did not start.
+    Args:
+        run: The current run.
+        env: The environment that recorded the traffic.
+        last: Produces the frames of the final read; see `recording.operations.operations`.
+        ahead_ms: How far the servers' clock was ahead of the recorder's clock at the start.
+        model: The model of the server.
+        found: Tracks existing keys and other clients; only for servers that the run did not start.
+        observer: The source of the nodes' MONITOR output, if any.
     """
     run.begin("read-traffic", "reading the application's recorded commands")
     lost: str | None = None
@@ -184,8 +200,11 @@ async def write(
 
 @contextlib.contextmanager
 def _reduce_gc_frequency() -> Iterator[None]:
-    """Collect garbage less often. Reading a recording creates many long-lived objects, and the only
-    reference cycles are those of the model's errors."""
+    """Collect garbage less often during the block.
+
+    Reading a recording creates many long-lived objects, which each collection would traverse in
+    vain. The only reference cycles are those of the model's exceptions.
+    """
     thresholds = gc.get_threshold()
     gc.set_threshold(GC_THRESHOLD)
     try:
@@ -195,8 +214,10 @@ def _reduce_gc_frequency() -> Iterator[None]:
 
 
 def _may_sample(spec: Spec) -> bool:
-    """Return whether the history may omit verified operations. Bounds on latency and outages, and
-    the comparison with a driver's calls, need every operation."""
+    """Return whether the history may omit most operations that the streaming check verified.
+
+    Bounds on latency and outages, and the comparison with a driver's calls, need every operation.
+    """
     bounds = spec.max_p99_s, spec.max_unavailable_s, spec.max_recovery_s, spec.driver
     return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
 

@@ -21,13 +21,15 @@ DATABASE_VARIABLES: Final = frozenset(
      "REDIS_SENTINELS", "REDIS_SENTINEL_MASTER", "REDIS_CLUSTER_NODES", "REDIS_TLS_CA",
      "HARNESS_URL", "HARNESS_TOKEN"}
 )  # fmt: skip
+# Variables that make OpenSSL and Node.js trust a CA.
 CA_VARIABLES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 
 
 def users_environment() -> dict[str, str]:
     """Return the user's environment without the variables that point to another database.
 
-    Such variables remain after `harness up --export`. The user's own CA settings are retained.
+    Such variables remain in a shell after `harness up --export`. The user's own CA settings are
+    retained.
     """
     ca = os.environ.get("REDIS_TLS_CA")
     bundle = str(Path(ca).parent / BUNDLE) if ca else None
@@ -43,8 +45,14 @@ def variables(
 ) -> dict[str, str]:
     """Return the environment variables for an application, based on the current topology.
 
-    `asked` has additional variables, whose values may contain placeholders, as in
-    `redis://{host}:{port}/1`. Raises `UsageError` for an invalid placeholder.
+    Args:
+        env: The environment that provides the public addresses.
+        target: The database.
+        asked: Additional variables from the user. Their values may contain placeholders, as in
+            `redis://{host}:{port}/1`.
+
+    Raises:
+        UsageError: A placeholder is invalid.
     """
     credentials = credentials_of(target)
     topology = target.topology()
@@ -89,7 +97,9 @@ def needs_fixed_address(target: Database) -> bool:
 def _url(address: Address, credentials: Credentials, *, tls: bool) -> str:
     host, port = address
     login = quote(os.fsencode(credentials.username or ""), safe="")
-    if credentials.password:  # redis-cli would treat an empty user name as a real name
+    # Name the user `default` explicitly, because redis-cli would treat an empty user name as a real
+    # name.
+    if credentials.password:
         login = (login or "default") + ":" + quote(os.fsencode(credentials.password), safe="")
     scheme = "rediss" if tls else "redis"
     return f"{scheme}://{login}{'@' if login else ''}{host}:{port}"
