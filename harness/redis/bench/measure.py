@@ -2,9 +2,11 @@
 
 All servers run throughout and take turns at each data point, so that a slowdown of the machine
 affects all of them equally. The load generator is in C++ (native/resp/load.hpp), because a Python
-client would be slower than Redis. During a snapshot, requests arrive at a fixed rate and latency
-counts from when each was due. That avoids coordinated omission: clients that wait for replies would
-send nothing during a stall, and hide it.
+client would be slower than Redis.
+
+During a snapshot, requests arrive at a fixed rate, and latency is measured from each request's
+scheduled start. That avoids coordinated omission: clients that wait for replies would send nothing
+during a stall, and so hide it.
 """
 
 from __future__ import annotations
@@ -34,15 +36,18 @@ from harness.redis.bench.servers import REFERENCE, Server
 from harness.redis.resp import pack
 from harness.registry import load
 
-MIXES = {"GET": 100, "SET": 0, "80:20": 80}  # percent of reads
+MIXES = {"GET": 100, "SET": 0, "80:20": 80}  # The percentage of reads in each mix of commands.
 FILL_BATCH_KEYS, FILL_BATCH_BYTES = 1000, 1 << 20
 # The size of each filler value, which is written only to make the snapshot larger.
 BALLAST_BYTES = 100_000
 WARM_UP_S = 0.3
-SLICE_S = 0.05  # length of a slice of `_core.load`
+SLICE_S = 0.05  # The length of the intervals for which `_core.load` reports the maximum latency.
+# The load during a snapshot: the number of clients, and the requests per second.
 SPIKE_CLIENTS, SPIKE_RATE = 10, 2000.0
+# How long the load runs before and after a snapshot, and the time limit of the snapshot.
 SNAPSHOT_MARGIN_S, SNAPSHOT_TIMEOUT_S = 6.0, 300.0
-LOG_ROUND_TRIPS_MS = (0, 5, 20)  # round trips between a node and its log
+# The simulated round-trip times between a node and its transaction log.
+LOG_ROUND_TRIPS_MS = (0, 5, 20)
 REMOTE_LOG_CLIENTS, REMOTE_LOG_KEYS, REMOTE_LOG_DURATION_S = 10, 1000, 2.0
 
 Progress = Callable[[str], None]
@@ -52,8 +57,12 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a benchmark.
 
     Attributes:
+        servers: The names of the servers to compare.
+        clients: The client counts to measure.
+        sizes: The value sizes to measure, in bytes.
         keys: The number of keys with 100-byte values. Larger values get fewer keys, for the same
             total size.
+        seconds: The duration of each measurement.
         spike_mb: The data to add before a snapshot is taken under load; 0 skips the snapshot.
     """
 
@@ -65,6 +74,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     spike_mb: int
 
     def keys_of(self, size: int) -> int:
+        """Return the number of keys to use for values of `size` bytes."""
         return max(1, min(self.keys, self.keys * 100 // max(1, size)))
 
 
@@ -105,11 +115,14 @@ class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
     fork_ms: float | None
 
     def _slices(self, within: bool) -> list[float]:
+        """Return the maximum latency of each interval during the snapshot, or outside it,
+        sorted."""
         begins_s, ends_s = self.begins_s - SLICE_S, self.ends_s + SLICE_S
         return sorted(ms for at_s, ms in self.longest if (begins_s <= at_s <= ends_s) == within)
 
     def max_latency_ms(self, *, within: bool) -> float:
-        """Return the longest latency during the snapshot, or before and after it, in ms."""
+        """Return the maximum latency in ms: during the snapshot if `within`, otherwise outside
+        it."""
         return max(self._slices(within), default=0.0)
 
     def baseline_latency_ms(self) -> float:
@@ -119,9 +132,14 @@ class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RemoteLogPoint(msgspec.Struct, frozen=True, kw_only=True):
-    """The reference's result with a delayed link to its log.
+    """The performance of the reference MemoryDB with added latency to its transaction log.
 
-    `hot` is the latency of reads of a key that is being written.
+    Attributes:
+        round_trip_ms: The added round-trip time between the node and the log.
+        rate: The write throughput, in requests per second.
+        writes: The latency of writes.
+        reads: The latency of reads while no write is pending.
+        hot: The latency of reads of a key that is being written.
     """
 
     round_trip_ms: float
@@ -132,7 +150,14 @@ class RemoteLogPoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """The measurements so far."""
+    """The measurements of a benchmark so far.
+
+    Attributes:
+        versions: The version of each server.
+        points: The throughput and latency for each server and load.
+        spikes: The latencies around a snapshot, for each server.
+        away: The results of the reference MemoryDB for each round-trip time to its log.
+    """
 
     plan: Plan
     machine: str
@@ -144,7 +169,17 @@ class Results(msgspec.Struct, kw_only=True):
 
 def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int, keys: int,
              rate: float = 0.0, host: str = "127.0.0.1") -> tuple[Any, ...]:  # fmt: skip
-    """Call `_core.load`. Raises `EnvironmentFailed` if a server fails or replies with errors."""
+    """Run the native load generator against a server.
+
+    `percent` is the share of reads, and `size` the value size in bytes.
+
+    Returns:
+        The duration in seconds; (count, p50, p99, p100) of the reads and of the writes; the count
+        and maximum latency of each interval; and the number of errors with an error text.
+
+    Raises:
+        EnvironmentFailed: The server failed or replied with errors.
+    """
     try:
         result = _core.load(host, port, clients, seconds, percent, size, keys, rate, 1)
     except RuntimeError as e:
@@ -157,7 +192,7 @@ def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int
 
 
 def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
-    """Set every key that the load uses."""
+    """Write `keys` keys with values of `size` bytes. `name` is the format of the key names."""
     value = b"x" * size
     with socket.create_connection(("127.0.0.1", server.port)) as connection:
         replies = connection.makefile("rb")
@@ -173,9 +208,10 @@ def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
 
 
 def measure(plan: Plan, progress: Progress) -> Iterator[Results]:
-    """Yield the results after each part, so that they survive the failure of a later part.
+    """Run the benchmark, and yield the results so far after each part.
 
-    Raises `EnvironmentFailed`.
+    The caller can thus save the earlier results even if a later part fails. Raises
+    `EnvironmentFailed`.
     """
     try:
         yield from _measure(plan, progress)
@@ -239,7 +275,8 @@ def _measure_points(
 def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> SnapshotLatencies:
     """Take a snapshot under a fixed-rate load, and record the latencies."""
     fill(server, plan.spike_mb * 10**6 // BALLAST_BYTES, BALLAST_BYTES, "ballast:%09d")
-    os.sync()  # so that these writes don't disturb the measurement
+    # Flush the filler data to disk now, so that writing it back does not disturb the measurement.
+    os.sync()
     progress(f"{server.name}: taking a snapshot of {plan.spike_mb} MB of data under load")
     longest: list[tuple[float, float]] = []
     failed: list[EnvironmentFailed] = []
@@ -292,7 +329,7 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Snapsho
 
 
 async def _measure_remote_log(progress: Progress) -> list[RemoteLogPoint]:
-    """Measure the reference alone, with proxies between the node and its log."""
+    """Measure the reference MemoryDB with several added round-trip times to its transaction log."""
     found = []
     with tempfile.TemporaryDirectory(prefix="harness-bench-") as directory:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(directory) / "away"))

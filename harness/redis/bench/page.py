@@ -13,9 +13,10 @@ from harness.redis.bench.plots import colour, plot
 from harness.report.template import rendered
 from harness.results import Run, write_json, write_whole
 
-SMALL, WIDE = (340, 240), (960, 230)  # width and height of plots
+SMALL, WIDE = (340, 240), (960, 230)  # The (width, height) of the small and of the wide plots.
 YES_NO = {True: "yes", False: "no"}
-MARKS = {True: "valid", False: "invalid"}  # CSS classes
+# The CSS class for a result that agrees or disagrees with the paper.
+MARKS = {True: "valid", False: "invalid"}
 
 
 def write(folder: Run, results: Results) -> Path:

@@ -1,7 +1,8 @@
-"""Compares with the paper: "Amazon MemoryDB", SIGMOD 2024, doi 10.1145/3626246.3653380, section 6.
+"""Compares the benchmark's results with section 6 of the paper "Amazon MemoryDB".
 
-The paper's numbers depend on its machines. A shape is a property of its measurements that every
-implementation of the design should have, such as a ratio.
+The paper appeared at SIGMOD 2024, doi 10.1145/3626246.3653380. Its absolute numbers depend on its
+machines. This module therefore compares properties that every implementation of the design should
+have, such as ratios.
 """
 
 from __future__ import annotations
@@ -14,16 +15,26 @@ from harness.redis.bench.servers import REFERENCE
 
 # The reference MemoryDB must reach at least this fraction of the other server's read throughput.
 MIN_READ_RATIO = 0.75
-WRITE_RATIO_RANGE = (0.35, 0.85)  # the paper reports "about half" and "62 %"
-TOLERANCE_PERCENT = 25  # for values that should be equal
-# Bounds on the maximum latency during a snapshot: off-box, relative to the maximum outside the
-# snapshot; with BGSAVE, relative to the usual latency and to the duration of the fork.
+# The accepted range for the ratio of write throughputs. The paper reports "about half" and "62 %".
+WRITE_RATIO_RANGE = (0.35, 0.85)
+TOLERANCE_PERCENT = 25  # The accepted deviation between a measured value and its expected value.
+# With an off-box snapshot, the maximum latency must stay below this multiple of the maximum outside
+# the snapshot.
 MAX_OFF_BOX_RATIO = 2.0
+# With BGSAVE, the maximum latency must exceed these multiples of the usual latency and of the
+# duration of the fork.
 MIN_SPIKE_RATIO, MIN_FORK_RATIO = 2.0, 0.8
 
 
 class PaperComparison(NamedTuple):
-    """A property, as the paper reports it and as measured here. `holds`: whether they agree."""
+    """One property, as the paper reports it and as it was measured here.
+
+    Attributes:
+        what: The description of the property.
+        paper: The paper's result.
+        here: The measured result.
+        holds: Whether the two results agree.
+    """
 
     what: str
     paper: str
@@ -63,11 +74,13 @@ def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperCompa
             f"{ours:,.0f} and {theirs:,.0f}: {ratio:.2f}",
             low <= ratio <= high,
         )
+    # The paper's latencies are for servers that are not saturated, so use the smallest client
+    # count, preferably above 1.
     client_count = min({p.clients for p in points} - {1} or {1})
     size = min(p.size for p in points)
     least_loaded = {
         (p.server, p.mix): p for p in points if (p.clients, p.size) == (client_count, size)
-    }  # the paper's latencies are for servers that are not saturated
+    }
     reference_latency, other_latency = (
         least_loaded[REFERENCE, "GET"].reads,
         least_loaded[other, "GET"].reads,

@@ -11,6 +11,7 @@ from harness.report.drawings.charts import nice_step
 from harness.report.drawings.text_metrics import escape
 
 COLOURS = {"memorydb": "#d9730d", "redis": "#2f6fde", "valkey": "#0f9d7a"}
+# The margins around the plot area, in pixels.
 LEFT, RIGHT, TOP, BOTTOM = 58, 14, 24, 34
 Points = Sequence[tuple[float, float]]
 Scale = Callable[[float], float]
@@ -37,7 +38,7 @@ def _format_tick(value: float) -> str:
 
 
 def _y_axis(lines: Mapping[str, Points], logarithmic: bool) -> tuple[float, float, list[float]]:
-    """Return (minimum, maximum, ticks)."""
+    """Return (minimum, maximum, tick values) of a y axis that covers all points."""
     values = [y for points in lines.values() for _, y in points if y > 0] or [1.0]
     if not logarithmic:
         step = nice_step(max(values), 4)

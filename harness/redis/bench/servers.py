@@ -23,8 +23,9 @@ from harness.registry import load
 REFERENCE = "memorydb"
 NAMES = (REFERENCE, "redis", "valkey")
 STARTUP_TIMEOUT_S = 20.0
-# Without replicas the reference needs no short lease, and a long lease survives a busy machine. The
-# node starts after a backoff, which on a single clock need only slightly exceed the lease.
+# Without replicas, the reference MemoryDB needs no short lease, and a long lease survives a busy
+# machine. The node starts serving after a backoff. All processes share one clock here, so the
+# backoff only needs to exceed the lease slightly.
 LEASE = {"lease-ms": "8000", "backoff-ms": "8200", "drift-percent": "1"}
 
 
@@ -33,9 +34,10 @@ class Server:
     """A server under test, with its processes.
 
     Attributes:
-        folder: The folder for their data and logs.
+        folder: The folder for the processes' data and logs.
         commands: The command line of each process, by name.
-        azs: The options that give the reference's processes the addresses of the AZs.
+        azs: For the reference MemoryDB, the `--az` options with the addresses of the log's
+            replicas.
         processes: The processes that have been started.
     """
 
@@ -62,7 +64,7 @@ class Server:
         return redis.Redis(port=self.port, socket_timeout=60)
 
     def check(self) -> None:
-        """Raise `EnvironmentFailed` if one of its processes has exited."""
+        """Raise `EnvironmentFailed` if one of the server's processes has exited."""
         if any(process.poll() is not None for process in self.processes):
             texts = [log.read_text(errors="replace") for log in sorted(self.folder.glob("*.log"))]
             last = [text.strip().splitlines()[-1] for text in texts if text.strip()]
@@ -71,7 +73,7 @@ class Server:
             )
 
     def memory_bytes(self) -> int:
-        """Return the resident memory of all its processes; 0 if it is unknown."""
+        """Return the total resident memory of the server's processes; 0 if it is unknown."""
         total = 0
         for process in self.processes:
             with contextlib.suppress(OSError):
@@ -81,7 +83,8 @@ class Server:
 
 
 def parse_server_names(text: str) -> list[str]:
-    """Return the servers of a comma-separated list. Raises `UsageError` if one can't be run."""
+    """Parse a comma-separated list of server names. Raises `UsageError` if a server cannot be
+    run."""
     names = [name.strip() for name in text.split(",") if name.strip()]
     for name in names:
         if name not in NAMES:
@@ -95,6 +98,7 @@ def parse_server_names(text: str) -> list[str]:
 
 def free_ports(count: int) -> list[int]:
     with contextlib.ExitStack() as stack:
+        # All sockets stay open until every port is chosen, so that the ports are distinct.
         sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
         for each in sockets:
             each.bind(("127.0.0.1", 0))
@@ -105,13 +109,17 @@ def free_ports(count: int) -> list[int]:
 def running(
     names: Sequence[str], where: Path, options: Sequence[str] = (), python: str | None = None
 ) -> Iterator[list[Server]]:
-    """Run empty servers, and kill them when the block ends.
-
-    Raises `UsageError` and `EnvironmentFailed`.
+    """Start empty servers, and kill them when the block ends.
 
     Args:
-        options: Options for the reference's node, as `name=value`.
-        python: The interpreter for the reference; by default, the current one.
+        names: The servers to start.
+        where: The folder in which each server gets a subfolder.
+        options: Options for the node of the reference MemoryDB, as `name=value`.
+        python: The interpreter for the reference MemoryDB; by default, the current interpreter.
+
+    Raises:
+        UsageError: A server's binary was not found.
+        EnvironmentFailed: A server did not start.
     """
     servers: list[Server] = []
     try:
@@ -157,6 +165,7 @@ def _command_line(role: str, name: str, port: int, azs: Sequence[str]) -> list[s
 
 
 def _memorydb(folder: Path, options: Sequence[str]) -> Server:
+    """Return a reference MemoryDB, not yet started: one node and three transaction log replicas."""
     port, *ports = free_ports(4)
     names = [f"az{i + 1}" for i in range(3)]
     addresses = [f"{name}=127.0.0.1:{p}" for name, p in zip(names, ports, strict=True)]
@@ -196,9 +205,10 @@ def _await_primary(server: Server) -> None:
 def snapshot(server: Server) -> Iterator[None]:
     """Start a snapshot, and clean up when the block ends.
 
-    Redis forks (BGSAVE). For the reference a snapshotter is started. It would run on another
-    machine, so here it has the lowest priority, and its object store is in memory if possible, so
-    that it does not compete with the log for the disk.
+    Redis and Valkey fork (BGSAVE). For the reference MemoryDB, a snapshotter process is started. In
+    production that process would run on another machine. So here it has the lowest priority, and
+    its object store is in memory if possible, so that it does not compete with the log for the
+    disk.
     """
     if server.name != REFERENCE:
         with server.client() as client:
@@ -206,8 +216,8 @@ def snapshot(server: Server) -> Iterator[None]:
         yield
         return
     (port,) = free_ports(1)
-    # Each process follows the first AZ, so reversing gives the snapshotter another AZ than the
-    # node.
+    # Each process reads the log from the first AZ in its list. Reversing the list keeps the
+    # snapshotter away from the AZ that the node uses.
     azs = [w for az in reversed(server.azs[1::2]) for w in ("--az", az)]
     store = _snapshot_store_path(server)
     argv = _command_line("snapshotter", "s1", port, azs)

@@ -21,6 +21,8 @@ from harness.redis.client import (
 )
 from harness.workloads.bank import INITIAL_BALANCE, Bank
 
+# Moves ARGV[2] from the account KEYS[1] to KEYS[2] if the balance suffices, and appends the
+# transfer's id to KEYS[3]. A missing account has the initial balance ARGV[1].
 _TRANSFER = """
 local from = tonumber(redis.call('GET', KEYS[1]) or ARGV[1])
 local to = tonumber(redis.call('GET', KEYS[2]) or ARGV[1])
@@ -34,8 +36,11 @@ return {amount, from - amount, to + amount}
 
 
 class RedisBank(Bank):
-    """Transfers by WATCH and MULTI (`transfer`), or by a Lua script (`transfer-script`). An account
-    has a key once its balance has changed."""
+    """Runs `bank` on Redis, with transfers by WATCH and MULTI or by a Lua script.
+
+    The operations are `transfer` and `transfer-script`. An account has a key only once its balance
+    has changed.
+    """
 
     other_transfer = "transfer-script"
     minimum: Mapping[str, int] = {**Bank.minimum, "transfer-script": 10}
@@ -104,5 +109,6 @@ async def _transfer(
 
 
 def _balance(reply: Any) -> int:
+    """Return the balance in a reply to GET. An account without a key has the initial balance."""
     stored = replies.number("GET", reply)
     return INITIAL_BALANCE if stored is None else stored

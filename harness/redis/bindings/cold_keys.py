@@ -1,8 +1,9 @@
 """Cold keys, which are written once at the start of a run and read until its end.
 
 They detect a database that loses data which is rarely accessed or does not fit in memory. Each
-operation writes or reads a whole batch, because 100,000 single operations would take longer than a
-run. In the history a batch is one register, whose value is 1 when all its keys have their values.
+operation writes or reads a whole batch of keys, because 100,000 single operations would take longer
+than a run. In the history, a batch is one register, whose value is 1 when all its keys have their
+values.
 """
 
 from __future__ import annotations
@@ -18,25 +19,29 @@ from harness.redis.client import RedisConnection, WrongReply, replies, with_role
 from harness.workloads.base import WorkloadOptions
 
 DEFAULT_KEYS = 1000
-DEFAULT_MAX_BYTES = 10**7  # approximate total size, unless --keys is set
+# The approximate limit on the total size of the cold keys, unless --keys is set.
+DEFAULT_MAX_BYTES = 10**7
 MIN_KEYS_PER_BATCH = 50
 MAX_BATCHES = 200
-FIRST_BATCH = 2 * 10**9  # the key of the first batch in the history
-WRITERS = 2  # workers that write the batches
+# The key of the first batch in the history. Ordinary registers have smaller keys.
+FIRST_BATCH = 2 * 10**9
+WRITERS = 2  # The number of workers that write the batches.
 READ_CHANCE_BITS = 10
 READS_PER_1024_OPS = 10
-# the value of a batch whose keys all exist
+# The register value of a batch whose keys all exist.
 COMPLETE = 1
 
 
 class WithBatchOps(msgspec.Struct, frozen=True):
-    """Mixes writes and reads of batches into the operations of another generator.
+    """A generator that mixes writes and reads of cold-key batches into another generator.
 
     The first workers begin by writing the batches. Each writes a fixed subset, so that its
     operations do not depend on the progress of other workers.
 
     Attributes:
-        begun: The number of writes that each of those workers has invoked.
+        inner: The generator of the ordinary operations.
+        batches: The number of batches.
+        begun: The number of batch writes that each writing worker has invoked.
     """
 
     inner: Generator
@@ -65,7 +70,7 @@ class WithBatchOps(msgspec.Struct, frozen=True):
 
 
 class ColdKeys:
-    """The batches of a run: their key names, their generator and their commands."""
+    """The cold keys of a run: their names, the generator of their batches, and their commands."""
 
     def __init__(self, options: WorkloadOptions) -> None:
         self._values = options.values
@@ -90,12 +95,13 @@ class ColdKeys:
         ]
 
     def _numbers(self, batch: int) -> Sequence[int]:
-        """Return the numbers that are written to the keys of a batch."""
+        """Return the values of a batch's keys, which also number the keys."""
         first = (batch - FIRST_BATCH) * self._batch_size
         return range(first, first + self._batch_size)
 
     def last_write(self, batch: int) -> tuple[str, ...]:
-        """Return the last SET of a batch, which completes it."""
+        """Return the last SET command of a batch, which represents the whole batch in durability
+        checks."""
         return "SET", self.names(batch)[-1], str(self._numbers(batch)[-1])
 
     async def apply(self, connection: RedisConnection, op: Op) -> Op:
@@ -111,6 +117,7 @@ class ColdKeys:
         errors = [reply for reply in found if isinstance(reply, Exception)]
         if len(errors) == len(found):
             raise errors[0]
+        # Only part of the batch was written, so the outcome of the operation is indeterminate.
         if errors:
             error = f"{len(errors)} of {len(found)} keys were not written: {errors[0]}"
             return op.completed("info", error=error[:160])

@@ -14,7 +14,7 @@ from harness.workloads.counter import Counter
 
 
 class RedisCounter(Counter):
-    """INCRBY and GET."""
+    """Runs `counter` on Redis, with INCRBY and GET."""
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

@@ -30,7 +30,10 @@ return 0
 
 
 class RedisLock(Lock):
-    """A lock is a key with a TTL, and its token a counter. Lua scripts acquire and release it."""
+    """Runs `lock` on Redis: a lock is a key with a TTL, and its fencing token is a counter.
+
+    Lua scripts acquire and release the lock.
+    """
 
     forms: Mapping[str, Form] = {"acquire": "plain-script", "release": "plain-script"}
 
@@ -57,11 +60,12 @@ class RedisLock(Lock):
         return op.completed("ok", value=[lock, replies.number("GET", reply) or 0], role=role)
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return the SET of an acquire that was, or may have been, granted."""
+        """Return the SET that an acquire executed, if the lock was or may have been granted."""
         if op.f != "acquire" or (op.type == "ok" and not self.wrote(op)):
             return []
         return [("SET", self.keys_of(op)[0], str(op.value[1][0]))]
 
     def beside(self, op: Op) -> list[Effect]:
-        """Return the token's increment: the script of an acquire is atomic."""
+        """Return the INCR of the fencing token, which must be in the same log entry as the
+        acquire's SET."""
         return [("INCR", self.keys_of(op)[1])]

@@ -4,8 +4,8 @@ BLMOVE puts its element into a second list, which is also read at the end. Other
 lose the element and still reply correctly to every pop.
 
 Some pops use a queue before its first push, so that several clients block on it. Only the server
-knows for certain which of them blocked first, so `waiting` polls CLIENT LIST. For that, each client
-uses the index of its operation as its name.
+knows for certain which client blocked first, so the operation `waiting` polls CLIENT LIST. To be
+recognizable there, each client uses the index of its operation as its name.
 """
 
 from __future__ import annotations
@@ -39,14 +39,16 @@ from harness.workloads.keyed import element_of
 from harness.workloads.queue import POPS_PERCENT, PushesAndPops, Queue, linearizable
 
 POP_TIMEOUT_S = 0.2
-MOVED = "the list of BLMOVE"  # how messages name the destination list of BLMOVE
-POLL_PERCENT = 8  # share of the operations that poll for blocked clients
-ABORTED = "EXECABORT"  # a push in a transaction that an invalid command aborts
+MOVED = "the list of BLMOVE"  # The name of BLMOVE's destination list in messages.
+POLL_PERCENT = 8  # The percentage of the operations that poll CLIENT LIST for blocked clients.
+ABORTED = "EXECABORT"  # The variant of a push whose transaction is aborted by an invalid command.
 # The variants of pushes, used in turn. Each must wake blocked clients.
 PUSHES = ("RPUSH", "EXEC", "RPUSH", "EVAL", "RPUSH", "LMOVE",
           "RPUSH", "EXEC", "LMOVE", "EVAL", ABORTED)  # fmt: skip
-FIRST_PUSH = "RENAMENX"  # the variant for the first element, because the key must not exist yet
-VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})  # variants that use a temporary list
+# The variant for a queue's first push. RENAMENX succeeds only if the queue does not exist yet.
+FIRST_PUSH = "RENAMENX"
+# The variants of pushes that move the element from a temporary list.
+VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})
 # The client abandons one in this many blocking pops, but only in variants where the server retains
 # the popped element.
 ABANDON_EVERY = 8
@@ -55,9 +57,11 @@ WRONG_TYPE_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
 
 
 class RedisQueue(Queue):
-    """Pops by BLPOP, BLMOVE and BLMPOP, as far as the server has them. Also checks that the target
-    of BLMOVE has exactly the moved elements, in order, and that blocked clients are served in the
-    order in which they blocked."""
+    """Runs `queue` on Redis lists, and pops with BLPOP, BLMOVE and BLMPOP where they are available.
+
+    It also checks that the destination of BLMOVE has exactly the moved elements, in order, and that
+    blocked clients are served in the order in which they blocked.
+    """
 
     reads = Queue.reads | {"kept", "waiting"}
     forms: Mapping[str, Form] = {"EXEC": "exec", ABORTED: "exec", "EVAL": "plain-script"}
@@ -71,6 +75,8 @@ class RedisQueue(Queue):
         self._pushes: tuple[str, ...] = PUSHES
         self._can_list_clients = False
         self._client_name_prefix = f"{options.prefix}op"  # followed by the operation's index
+        # Matches the CLIENT LIST line of a blocked client (flag `b`), and captures its operation's
+        # index.
         self._waiting = re.compile(
             rf" name={re.escape(self._client_name_prefix)}(\d+) [^\n]*? flags=\w*b"
         )
@@ -82,7 +88,8 @@ class RedisQueue(Queue):
         client that pushed, so WAIT does not cover it.
         """
         known = [name for name in ("BLMOVE", "BLMPOP") if await has_command(connection, name)]
-        if "BLMOVE" not in known:  # before Redis 6.2, or COMMAND is not permitted
+        # The server is older than Redis 6.2 and so lacks LMOVE too, or COMMAND is not permitted.
+        if "BLMOVE" not in known:
             self._pushes = tuple("RPUSH" if how == "LMOVE" else how for how in PUSHES)
         if self.options.concern is not None:
             self._pops = ["LPOP"]
@@ -121,7 +128,8 @@ class RedisQueue(Queue):
         return phases(reads, final_reads(sorted(self.used), f="kept"))
 
     def holder(self, way: str) -> str | None:
-        """Return where the server retains the elements that a variant pops, if anywhere."""
+        """Return the name of the place that retains the elements popped by a variant; None if none
+        does."""
         return MOVED if way == "BLMOVE" else None
 
     def claims(self) -> dict[str, Checker]:
@@ -169,6 +177,8 @@ class RedisQueue(Queue):
     async def _add(self, connection: RedisConnection, op: Op, command: Sequence[Any]) -> Any:
         """Add an element directly, in MULTI or in a script, and return the command's reply."""
         if op.how in ("EXEC", ABORTED):
+            # A command without its element has the wrong arity, which makes Redis abort the
+            # transaction.
             wrong = [command[:2]] if op.how == ABORTED else []
             (reply, *_), _ = await unwatched_transaction(connection, command, *wrong)
             return reply
@@ -243,8 +253,8 @@ class RedisQueue(Queue):
     ) -> int | None:
         """Pop the first element, or return None on a timeout.
 
-        Some pops also name a list that never exists, and some BLMOVEs have a target of the wrong
-        type.
+        To cover more of the server, some pops also name a list that never exists, and some BLMOVEs
+        have a destination of the wrong type.
         """
         command = op.how or self._pops[0]
         if command == "BLMOVE":
@@ -272,7 +282,7 @@ class RedisQueue(Queue):
         return self._values.number(command, element)
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Return how often each command popped an element."""
+        """Return how many elements each pop command returned."""
         return results_by_variant(recorded, "pop")
 
     def effects(self, op: Op) -> list[Effect]:

@@ -1,4 +1,4 @@
-"""The Redis binding of `register`. It adds compare-and-set by WATCH, and batches of old keys."""
+"""The Redis binding of `register`. It adds compare-and-set by WATCH, and batches of cold keys."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ return seen
 
 
 class RedisRegister(Register):
-    """GET, SET, and compare-and-set by a Lua script (`cas`) or by WATCH (`cas-watch`)."""
+    """Runs `register` on Redis, with GET, SET and compare-and-set.
+
+    A compare-and-set uses either a Lua script (`cas`) or WATCH (`cas-watch`).
+    """
 
     other_cas = "cas-watch"
     minimum: Mapping[str, int] = {**Register.minimum, "cas-watch": 5}

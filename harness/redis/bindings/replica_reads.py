@@ -1,7 +1,8 @@
 """The Redis binding of `replica-reads`.
 
-One transaction appends an element and stores it under a second key, and another reads both keys. If
-they differ, a node has exposed a part of a transaction.
+One transaction appends an element to a list and also stores it under a second key, and another
+transaction reads both keys. If the list's last element differs from the second key, a node has
+exposed part of a transaction.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ from harness.workloads.replica_reads import ReplicaReads
 
 
 class RedisReplicaReads(ReplicaReads):
-    """RPUSH with SET, and LRANGE with GET, each in MULTI."""
+    """Runs `replica-reads` on Redis, with one transaction for each operation.
+
+    An append is RPUSH and SET, and a read is LRANGE and GET.
+    """
 
     forms: Mapping[str, Form] = {"append": "exec", "read": "exec"}
     append_action = "RPUSH"
@@ -33,7 +37,7 @@ class RedisReplicaReads(ReplicaReads):
         return {**super().claims(), **log_claims(self, self.options)}
 
     def keys_of(self, op: Op) -> list[str]:
-        """Return the list, and the key with its last element."""
+        """Return the key of the list, and the key that stores a copy of the list's last element."""
         (name,) = super().keys_of(op)
         return [name, f"{name}last"]
 

@@ -31,11 +31,13 @@ from harness.redis.client import (
 from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
 from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
 
-MOVED = 300_000_000  # added to the elements that BLMOVE brings from another list
+# This offset is added to the elements that BLMOVE moves from a temporary list, which identifies
+# them.
+MOVED = 300_000_000
 
 
 class RedisSessions(Sessions):
-    """RPUSH, WAIT and LRANGE."""
+    """Runs `sessions` on Redis lists, with RPUSH, WAIT and LRANGE."""
 
     forms: Mapping[str, Form] = FORMS
     least_timeout_s = MIN_TIMEOUT_S

@@ -1,7 +1,7 @@
 """The Redis binding of `set`.
 
-`contains` is an SMOVE of the element from the set to itself. That changes nothing, and tests that
-the reply to a write exposes only what a read may expose.
+The operation `contains` is an SMOVE of the element from the set to itself. That changes nothing,
+and tests that the reply to a write command reveals only data that a read may reveal.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from harness.workloads.set import Set
 
 
 class RedisSet(Set):
-    """SADD, SMOVE and SMEMBERS."""
+    """Runs `set` on Redis, with SADD, SMOVE and SMEMBERS."""
 
     add_action = "SADD"
 
