@@ -35,12 +35,12 @@ def txn(process: int, *steps: Sequence, outcome: str = "ok") -> tuple:
 
 TRANSFER = (0, "ok", "transfer", {"from": 0, "to": 1, "amount": 3})
 CASES = {
-    # JSON has no keys but strings: account "0" is 0.
+    # JSON object keys are always strings, so account "0" must match account 0.
     "bank-accounts": ("bank", [(0, "ok", "read", None, {"0": 10, "1": 0}), TRANSFER,
                                (0, "ok", "read", None, {"0": 7, "1": 3})], 0, ""),
     "bank-lost-before-a-read": ("bank", [TRANSFER, (0, "ok", "read", None, {"0": 3, "1": 0})], 1,
                                 "client 0 read 0: 3, 1: 0"),
-    # An unknown operation constrains nothing only if its model says that it reads.
+    # An operation with an unknown outcome is ignored only if its model declares it read-only.
     "unknown-read-that-writes": ("transactions", [(0, "info", "read", [["w", "x", 0]]),
                                                   txn(1, ["r", "x", 0])], 0, ""),
     "own-model": ("tests.cli.test_check:Token", [(0, "ok", "write", 7), (1, "info", "read", None),
@@ -97,6 +97,8 @@ class Silent:
 
 
 class Broken(Token):
+    """A model whose `step` always raises."""
+
     def step(self, state: object, f: str, value: object, known: bool) -> object:
         raise KeyError("oh")
 
@@ -140,7 +142,7 @@ def test_an_initial_value_can_be_given(
     if model == "register":
         path.write_text(jsonl(nil))
     options = "--model", model, "--initial", "0", "--nil-is-a-value"
-    assert run_check(path, capsys, *options)[0] == 1, "nil is another value"
+    assert run_check(path, capsys, *options)[0] == 1, "nil differs from 0"
     code, text = run_check(path, capsys, "--model", "set", "--initial", "0")
     assert (code, "model set does not accept an initial value" in text) == (254, True)
 
@@ -170,7 +172,7 @@ def test_model_must_declare_whether_states_recur(
         "`recurs = True` if the model can return to an earlier state, else False\n",
     )
     history = History(Op(i, i, kind, 0, "write", 7) for i, kind in enumerate(("invoke", "ok")))
-    assert check_linearizable(history, Silent()).valid is True, "Python programs may leave it out"
+    assert check_linearizable(history, Silent()).valid is True, "`recurs` is optional in the API"
 
 
 def test_a_file_that_can_not_be_read_does_not_end_the_others(
@@ -217,7 +219,7 @@ def test_files_may_be_compressed(
 
 
 def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Appends of equal elements, all at once, take a search."""
+    """Concurrent appends of equal elements force a long search."""
     rows: list[str] = []
 
     def record(kind: str, process: int, steps: list) -> None:

@@ -100,12 +100,12 @@ def test_a_folder_stands_for_its_histories(
     for name in ("history.edn", "results.edn", "jepsen.log", "n1/db.log"):
         (jepsen / name).write_text(edn)
     (folder / "c").mkdir()
-    for name in ("history.edn", "other.edn"):  # not of a run of Jepsen: both count
+    for name in ("history.edn", "other.edn"):  # not a Jepsen run, so both files count
         (folder / "c" / name).write_text(edn)
     (folder / "README.md").write_text("")
     (folder / "README.txt").write_text("Histories of two servers\n")
     (folder / "sizes.csv").write_text("name,size\na,1\n")
-    (folder / "no_end.csv").write_text("op,value,start\nread,1,2\n")  # an error, not overlooked
+    (folder / "no_end.csv").write_text("op,value,start\nread,1,2\n")  # reported, not skipped
     text = exit_code_and_output(capsys, ".", "--model", "register", "--json")[1]
     assert [json.loads(line)["file"] for line in text.splitlines()] == [
         "bad.jsonl", "deep.jsonl", "good.jsonl", "no_end.csv", "stale.jsonl", "a/run",
@@ -130,7 +130,7 @@ sys.exit(run_command(["check", "big.jsonl", "good.jsonl", "--model", "register"]
 def test_the_other_files_of_a_run_are_no_histories(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A run that ended before its history began has its logs and hashes."""
+    """A run that stopped before it recorded a history leaves only logs and metadata."""
     for name in ("test.json", "hashes.json", "n1.log"):
         (tmp_path / name).write_text("{}")
     assert run_command(["check", str(tmp_path), "--model", "register"]) == 254
@@ -138,7 +138,7 @@ def test_the_other_files_of_a_run_are_no_histories(
 
 
 def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
-    """With a limit on the memory of the process, which Python meets as a MemoryError."""
+    """The process has an address space limit, which causes a MemoryError in Python."""
     Path("big.jsonl").write_text(jsonl(*((0, "ok", "write", f"{i:06000}") for i in range(10_000))))
     done = subprocess.run([sys.executable, "-c", LIMITED], capture_output=True, text=True)
     assert done.returncode == 2, done.stderr
@@ -160,7 +160,7 @@ def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
          0, ["register"], {"sequential": "valid"}),
         (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 2)),
          1, [], {"sequential": "invalid"}),
-        # A stale read of a list, without the lengths that its model has.
+        # A stale read of a list, whose appends lack the lengths that the list model expects.
         (jsonl((0, "ok", "append", 1), (0, "ok", "append", 2), (1, "ok", "read", None, [1])),
          1, ["sequential"], {"causal": "valid"}),
         (jsonl((0, "info", "write", 1)), 2, [], {"all": "unknown"}),
@@ -237,6 +237,6 @@ def test_the_page_begins_with_a_table_and_fits_a_phone(folder: Path, browser: Ch
     shown = browser.find_elements("css selector", "#histories > tbody")
     cells = [each.find_element("css selector", "td[data-text]") for each in shown]
     names = [cell.get_dom_attribute("data-text") for cell in cells]
-    assert names == ["bad.jsonl", name, "good.jsonl"], "the worst first"
+    assert names == ["bad.jsonl", name, "good.jsonl"], "the worst verdict comes first"
     assert "client 1 read 1 at event 4" in shown[1].text
     browser.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})

@@ -1,7 +1,7 @@
-"""Lies in recorded histories: what a client was answered, or when, is not what happened.
+"""Corrupts recorded histories by changing a reply, or the time of an operation.
 
-A lie changes the answers of a right server in one place. Whether that makes the history one that no
-right server can leave is for the oracle to say.
+A corruption changes the history of a correct server in one place. The result may still be legal;
+`oracle.py` decides that.
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ from harness.history import NEMESIS, History, Op
 from harness.history.operations import Pair
 
 MS = 1_000_000
-LATE_MS = (1, 80)  # by how much an operation is told to have been earlier or later
-MOVED_MS = (5, 500)  # by how much a deadline is told to have been another one
-RETIRED = 100_000  # the processes that go on after operations of unknown outcome
+LATE_MS = (1, 80)  # range by which an operation is moved in time
+MOVED_MS = (5, 500)  # range by which a TTL is changed
+RETIRED = 100_000  # added to a process number after an unknown outcome
 Path = tuple[Any, ...]
 
 WHOLE: Sequence[Path] = [()]
 RESULT: Sequence[Path] = [(1,)]
 AFTER: Sequence[Path] = [("balances", 0), ("balances", 1)]
-# Where the answers to operations are in their values, which repeat what was asked.
+# By workload and operation: the paths of the reply within a completion's value, which also repeats
+# the request.
 PLACES: dict[str, dict[str, Sequence[Path]]] = {
     "bank": {"read": [("0",), ("1",), ("2",), ("transfers",)],
              "transfer": AFTER, "transfer-script": AFTER},
@@ -42,15 +43,20 @@ PLACES: dict[str, dict[str, Sequence[Path]]] = {
     "ttl": {"read": WHOLE, "left": WHOLE, "touch": WHOLE},
     "wait": {"read": WHOLE},
 }  # fmt: skip
-SORTED = {"set", "keyspace"}  # whose reads have no order
+SORTED = {"set", "keyspace"}  # workloads whose reads are sorted sets
 # Commands whose replies depend on chance, on the time, or on an order that the server may choose.
 CHOSEN = {"HRANDFIELD", "SPOP", "SRANDMEMBER", "XADD", "ZRANDMEMBER"}
-TIMED = {"EXPIRETIME": 1000, "PEXPIRETIME": 1, "PTTL": 1, "TTL": 1000}  # ms in their units
+TIMED = {"EXPIRETIME": 1000, "PEXPIRETIME": 1, "PTTL": 1, "TTL": 1000}  # ms per unit of the reply
 UNORDERED = ("GEO", "HGETALL", "HKEYS", "HVALS", "SDIFF", "SINTER", "SMEMBERS", "SUNION")
 
 
 class Place(NamedTuple):
-    """An answer, or a part of it. `kind`: that of the answers that could stand there, too."""
+    """A reply, or a part of a reply, that can be corrupted.
+
+    Attributes:
+        path: The indexes and keys that lead to the field within the operation's value.
+        kind: Equal for fields whose values can plausibly replace each other.
+    """
 
     pair: Pair
     path: Path
@@ -64,6 +70,7 @@ class Place(NamedTuple):
         return found
 
     def with_answer(self, answer: Any) -> Op:
+        """Return a copy of the completion in which this field is `reply`."""
         value = copy.deepcopy(self.pair.done.value)
         holder, last = value, 1
         for key in self.path:
@@ -73,7 +80,7 @@ class Place(NamedTuple):
 
 
 def places(workload: str, pairs: Sequence[Pair]) -> Iterator[Place]:
-    """Yield all parts of answers."""
+    """Yield every field of a reply that can be corrupted."""
     for pair in pairs:
         if pair.type != "ok":
             continue
@@ -89,18 +96,18 @@ def places(workload: str, pairs: Sequence[Pair]) -> Iterator[Place]:
             for i, (what, k, _) in enumerate(pair.done.value[1]):
                 if what == "r":
                     yield Place(pair, (i, 2), (key, k))
-        elif f != "push" or isinstance(pair.done.value[1], list):  # some tell no length
+        elif f != "push" or isinstance(pair.done.value[1], list):  # a push may return no length
             for path in PLACES[workload].get(f, ()):
                 yield Place(pair, path, (key, f, path))
 
 
-# --- lies about answers: (rng, the answer, others of its kind before it) -> another answer
+# --- reply corruptions: (rng, the reply, earlier replies of its kind) -> the corrupted reply
 
 Others = Sequence[Any]
 
 
 def swapped(rng: random.Random, seen: Any, others: Others) -> Any:
-    """Another value instead of one."""
+    """Replace the reply, or one of its elements, with another plausible value."""
     if isinstance(seen, list):
         pool = [v for other in others if isinstance(other, list) for v in other] or [-7]
         return _with(seen, rng.randrange(len(seen)), rng.choice(pool)) if seen else pool[:1]
@@ -111,7 +118,7 @@ def swapped(rng: random.Random, seen: Any, others: Others) -> Any:
 
 
 def dropped(rng: random.Random, seen: Any, others: Others) -> Any:
-    """Nothing instead of a value, or a list without one of its elements."""
+    """Remove an element from a list, or replace a scalar with None if that is plausible."""
     if isinstance(seen, list):
         i = rng.randrange(len(seen) or 1)
         return [*seen[:i], *seen[i + 1 :]]
@@ -119,7 +126,7 @@ def dropped(rng: random.Random, seen: Any, others: Others) -> Any:
 
 
 def doubled(rng: random.Random, seen: Any, others: Others) -> Any:
-    """An element twice, or what somebody was answered before."""
+    """Duplicate an element of a list, or replace a scalar with the previous reply."""
     if not isinstance(seen, list):
         return others[-1] if others else seen
     if not seen:
@@ -129,7 +136,7 @@ def doubled(rng: random.Random, seen: Any, others: Others) -> Any:
 
 
 def turned(rng: random.Random, seen: Any, others: Others) -> Any:
-    """Two elements in the other order."""
+    """Swap two elements of a list."""
     if len(seen) < 2:
         return seen
     i, j = rng.sample(range(len(seen)), 2)
@@ -151,7 +158,7 @@ ANSWERS: dict[str, Callable[[random.Random, Any, Others], Any]] = {
 def lie_in_an_answer(
     kind: str, workload: str, rng: random.Random, pairs: Sequence[Pair]
 ) -> dict[int, Op] | None:
-    """Return other completions, by their index; None if the lie would tell the truth."""
+    """Return the corrupted completions by index, or None if the corruption changes nothing."""
     found = list(places(workload, pairs))
     i = rng.randrange(len(found))
     place = found[i]
@@ -167,18 +174,18 @@ def lie_in_an_answer(
 
 
 def _exchanged(one: Place, other: Place) -> dict[int, Op] | None:
-    """Two operations of a kind got each other's answer."""
+    """Return completions in which two operations got each other's reply; None if no change."""
     if one.seen == other.seen or one.pair is other.pair:
         return None
     return {one.pair.done.index: one.with_answer(other.seen),
             other.pair.done.index: other.with_answer(one.seen)}  # fmt: skip
 
 
-# --- lies about moments, and answers that are lost
+# --- corrupted times, and lost replies
 
 
 def _deadline_moved(rng: random.Random, pairs: Sequence[Pair]) -> dict[int, Op] | None:
-    """A key got another time to live than its client asked for, or is told to have."""
+    """Change the TTL that a client set or read, in the `ttl` workload."""
     f = rng.choice(("set", "left"))
     timed = [p for p in pairs if p.type == "ok" and p.invoke.f == f and p.value[1]]
     pair, by = rng.choice(timed), rng.choice((-1, 1)) * rng.randint(*MOVED_MS)
@@ -192,7 +199,7 @@ def _deadline_moved(rng: random.Random, pairs: Sequence[Pair]) -> dict[int, Op] 
 
 
 def _time_moved(rng: random.Random, pairs: Sequence[Pair]) -> dict[int, Op] | None:
-    """A command told another time to live, or another deadline, by seconds."""
+    """Add some seconds to a TTL or expiry time that the `commands` workload read."""
     timed = [p for p in pairs if p.type == "ok" and p.invoke.value[1][0][0] in TIMED
              and isinstance(p.value[1][1], int) and p.value[1][1] > 0]  # fmt: skip
     if not timed:
@@ -204,7 +211,10 @@ def _time_moved(rng: random.Random, pairs: Sequence[Pair]) -> dict[int, Op] | No
 
 
 def _moment_moved(rng: random.Random, pairs: Sequence[Pair], until: int) -> dict[int, Op] | None:
-    """An operation was earlier or later; another process did it, so that none does two at once."""
+    """Move an operation that completed before index `until` to an earlier or later time.
+
+    The operation gets a process of its own, so that no process has two operations in flight.
+    """
     pair = rng.choice([p for p in pairs if p.done is not None and p.done.index < until])
     by = rng.choice((-1, 1)) * rng.randint(*LATE_MS) * MS
     if pair.invoke.time + by < 0:
@@ -214,7 +224,7 @@ def _moment_moved(rng: random.Random, pairs: Sequence[Pair], until: int) -> dict
 
 
 def without_answers(history: History, rng: random.Random, count: int) -> History:
-    """Return a history in which so many clients did not hear how their operation ended."""
+    """Return a copy of the history in which `count` successful operations end with `info`."""
     ends = [op for op in history if op.type == "ok" and op.process != NEMESIS]
     lost = {op.index for op in rng.sample(ends, count)}
     changed, asked = [], {}
@@ -242,8 +252,11 @@ OF_WORKLOADS = {
 def told(
     kind: str, workload: str, history: History, rng: random.Random, final: int
 ) -> History | None:
-    """Return a history with one lie; None if the drawn one would tell the truth. `final`: the index
-    at which the final reads begin."""
+    """Return the history with one corruption, or None if the random choice changes nothing.
+
+    Args:
+        final: The index at which the final reads begin.
+    """
     if kind == "an answer dropped":
         return without_answers(history, rng, 1)
     pairs = history.pairs()
@@ -257,6 +270,6 @@ def told(
 
 
 def _renumbered(ops: list[Op]) -> History:
-    """Return operations in the order of their times, whose indexes are their positions."""
+    """Return the operations sorted by time, with their positions as indexes."""
     ops = sorted(ops, key=lambda op: op.time)
     return History(replace(op, index=i) for i, op in enumerate(ops))

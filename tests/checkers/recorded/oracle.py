@@ -1,9 +1,9 @@
-"""Whether a right server could have given the answers of a recorded history.
+"""An oracle that decides whether a correct server could have produced a recorded history.
 
-The oracle knows no model and no checker. It searches an order of the operations of each key, which
-respects real time, in which a server of a few lines gives every answer (the search of Wing and
-Gong). What a search of an order can't tell is defined here by itself: times to live, and what
-replicas return.
+The oracle uses none of the harness's models or checkers. For each key, it searches for an order of
+the operations that respects real time and in which a tiny model server returns every recorded reply
+(the algorithm of Wing and Gong). TTLs and replica reads, which such a search cannot check, have
+their own definitions here.
 """
 
 from __future__ import annotations
@@ -17,20 +17,24 @@ from harness.history.operations import Pair
 from tests.checkers.recorded import servers
 from tests.checkers.recorded.servers import Server
 
-Moment = tuple[float, float]  # ns, and the position in the history, as times may be equal
+Moment = tuple[float, float]  # time in ns, and position in the history to break ties
 NEVER: Moment = (inf, inf)
 MS = 1_000_000
-CLOCK_NS = 10 * MS  # what a clock of the target may err by
+CLOCK_NS = 10 * MS  # of one reading of the target's clock
 ERROR_NS = 2 * CLOCK_NS
-ROUNDED_NS = MS  # of a time that is told in ms
+ROUNDED_NS = MS  # of a time that is reported in ms
 LEASE_NS = 150 * MS
-KEYS = 3  # of a bank, or of a group of registers or lists
+KEYS = 3  # per bank, or per group of registers or lists
 
 
 @dataclass(frozen=True)
 class Step:
-    """What a server did, and between which moments. `known`: it is certain that it did, and what it
-    answered. `after`: the index of the step that must precede it; -1: none."""
+    """An operation that the server executed between the moments `call` and `ret`.
+
+    Attributes:
+        known: Whether the operation certainly took effect, and its reply is known.
+        after: The index of a step that must precede this step, or -1.
+    """
 
     f: str
     asked: Any
@@ -59,8 +63,13 @@ def any_state(last: Any) -> bool:
 def in_some_order(
     steps: Sequence[Step], state: Any, serve: Server, accepts: Callable[[Any], bool] = any_state
 ) -> bool:
-    """Return whether the server gives every answer in some order that respects real time. Steps
-    whose outcome is unknown may be left out. `accepts`: whether a last state will do."""
+    """Whether the server returns every recorded reply in some order that respects real time.
+
+    Steps with an unknown outcome may be omitted.
+
+    Args:
+        accepts: Whether a final state is acceptable.
+    """
     steps = sorted_steps(steps)
     all_known = sum(1 << i for i, step in enumerate(steps) if step.ret != NEVER)
     tried, left = set(), [(0, state)]
@@ -77,7 +86,9 @@ def in_some_order(
             step = steps[i]
             answer, after = serve(state, step.f, step.asked, step.answer)
             if step.known and answer == step.answer and after == state:
-                found = [(done | 1 << i, after)]  # it can't be too early, as it changes nothing
+                # A matching step that changes no state can safely go first, so no alternative is
+                # tried.
+                found = [(done | 1 << i, after)]
                 break
             if not step.known or answer == step.answer:
                 found.append((done | 1 << i, after))
@@ -86,16 +97,20 @@ def in_some_order(
 
 
 def sorted_steps(steps: Sequence[Step]) -> list[Step]:
-    """Return steps in order of their calls, with `after` as it is then."""
+    """Return the steps sorted by invocation, with `after` adjusted to the new indexes."""
     order = sorted(range(len(steps)), key=lambda i: steps[i].call)
     places = {-1: -1, **{i: place for place, i in enumerate(order)}}
     return [Step(**{**vars(steps[i]), "after": places[steps[i].after]}) for i in order]
 
 
 def _next(steps: Sequence[Step], done: int) -> list[int]:
-    """Return the steps that may be next: called before any that is left has returned."""
+    """Return the steps that may run next: those invoked before any remaining step returned.
+
+    Args:
+        done: A bit mask of the steps that have run.
+    """
     found, first = [], NEVER
-    i = (~done & done + 1).bit_length() - 1  # the first that is left
+    i = (~done & done + 1).bit_length() - 1  # the first remaining step
     while i < len(steps) and steps[i].call <= first:
         if not done >> i & 1:
             first = min(first, steps[i].ret)
@@ -116,8 +131,11 @@ def ordered(server: Server, state: Any) -> Callable[[Sequence[Pair]], bool]:
 
 
 def in_and_out(server: Server) -> Callable[[Sequence[Pair]], bool]:
-    """A queue. Where an element leaves before another one is asked for, it was pushed first: other
-    orders are not tried, as there are too many."""
+    """Return an oracle for a queue.
+
+    If an element is popped before the pop of another element is invoked, it must have been pushed
+    first. Other orders of the pushes are pruned, because there are too many to try.
+    """
 
     def explains(pairs: Sequence[Pair]) -> bool:
         steps = [step_of(p) for p in pairs]
@@ -141,7 +159,7 @@ def in_and_out(server: Server) -> Callable[[Sequence[Pair]], bool]:
 
 
 def leases(pairs: Sequence[Pair]) -> bool:
-    """A lock whose holder loses it when its lease ends, unless it was released before."""
+    """Check a lock whose holder loses it when the lease expires, unless it releases it first."""
     steps = [step_of(p) for p in pairs]
     for i, step in enumerate(list(steps)):
         if step.f == "acquire" and (not step.known or step.answer[1] is not None):
@@ -152,8 +170,10 @@ def leases(pairs: Sequence[Pair]) -> bool:
 
 
 def times_to_live(pairs: Sequence[Pair]) -> bool:
-    """A key that is set once, at some moment, and gone from another one on: when a clock shows the
-    deadline. Each reading of a clock errs by `CLOCK_NS` at most."""
+    """Check a key that is set once, and expires when a clock reaches its expiry time.
+
+    Each clock reading may be off by up to `MAX_CLOCK_ERROR_NS`.
+    """
     reads = [step_of(p) for p in pairs if p.invoke.f != "set" and p.type == "ok"]
     sets = [step_of(p) for p in pairs if p.invoke.f == "set"]
     if not sets:
@@ -174,14 +194,17 @@ def times_to_live(pairs: Sequence[Pair]) -> bool:
             near_end = [gone for gone in last | ends if abs(gone - begins - ttl) <= ERROR_NS]
             if any(_lives(reads, begins, gone, begins + ttl) for gone in near_end):
                 return True
-            if begins == inf:  # it was never there
+            if begins == inf:  # the set never took effect
                 return all(read.answer is None for read in reads)
     return False
 
 
 def _lives(reads: Sequence[Step], begins: float, gone: float, ends: float) -> bool:
-    """Return whether reads may have got their answers of a key that was there from `begins` until
-    `gone`. `ends`: its deadline if no clock erred."""
+    """Whether the reads are consistent with a key that existed from `begins` until `gone`.
+
+    Args:
+        ends: The key's expiry time if all clocks are exact.
+    """
     earliest, latest = max(ends, gone) - CLOCK_NS, min(ends, gone) + CLOCK_NS
     for read in reads:
         first, last = max(read.call[0], begins), min(read.ret[0], gone)
@@ -197,8 +220,10 @@ def _lives(reads: Sequence[Step], begins: float, gone: float, ends: float) -> bo
 
 
 def lists_of_nodes(pairs: Sequence[Pair]) -> bool:
-    """Lists at a primary, and replicas each of which shows a growing prefix of them. What every
-    replica has, as WAIT said, is in each later read."""
+    """Check lists on a primary, of which each replica shows a growing prefix.
+
+    An element that WAIT confirmed on every replica must be in every later read.
+    """
     asked_for = [p for p in pairs if p.invoke.node is None or p.done.role == "primary"]
     at_nodes = [p for p in pairs if p.invoke.node is not None and p.type == "ok"]
     appended = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "append"}
@@ -225,8 +250,11 @@ def lists_of_nodes(pairs: Sequence[Pair]) -> bool:
 
 
 def registers_of_nodes(pairs: Sequence[Pair]) -> bool:
-    """Registers at a primary. Replicas may be behind, but not what every replica had, as WAIT
-    said."""
+    """Check registers on a primary with replicas.
+
+    A replica may be stale, but must not return a value older than a write that WAIT confirmed on
+    every replica.
+    """
     writes = [p for p in pairs if p.invoke.f == "write" and p.type == "ok"]
     at_nodes = [p for p in pairs if p.invoke.node is not None and p.type == "ok"]
     for read in at_nodes:
@@ -259,8 +287,12 @@ ORACLES: dict[str, Callable[[Sequence[Pair]], bool]] = {
 
 
 def explained(workload: str, pairs: Sequence[Pair], right: Sequence[Pair]) -> bool:
-    """Return whether a right server could have answered so, for every key. `right`: what one did
-    answer. For `commands`, which one client sends one after the other, nothing else is right."""
+    """Whether a correct server could have returned these replies, for every key.
+
+    Args:
+        original: The uncorrupted history. In the `commands` workload, one client sends commands
+            sequentially, so only the original replies are correct.
+    """
     if workload == "commands":
         answers = {p.invoke.index: p.value for p in right}
         return all(p.value == answers[p.invoke.index] for p in pairs if p.type == "ok")

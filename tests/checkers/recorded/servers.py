@@ -1,8 +1,8 @@
-"""A server in a few lines for each workload, written from what docs/workloads.md says of it.
+"""A tiny sequential server for each workload, written from docs/workloads.md.
 
-Each is a function (state, f, asked, seen) -> (answer, state afterwards). States are never changed;
-`asked` and the answer are as a history has them, without their key. `seen`: the recorded answer,
-for a server that may choose among several.
+Each server is a function (state, f, request, recorded_reply) -> (reply, new state). States are
+immutable. Requests and replies have the form that they have in a history, without their key. A
+server that may choose among several replies uses `recorded_reply` to choose.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def keyspace(state: frozenset, f: str, asked: Any, seen: Any) -> tuple[Any, Any]
         return asked, state | {asked}
     if f == "remove":
         return [asked, asked in state], state - {asked}
-    if f == "any":  # RANDOMKEY returns one of them
+    if f == "any":  # RANDOMKEY may return any key
         return seen if seen in state else min(state, default=None), state
     answers = {"contains": lambda: [asked, asked in state], "size": lambda: len(state),
                "read": lambda: sorted(state)}  # fmt: skip
@@ -47,8 +47,10 @@ def counter(state: int, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
 
 
 def queue(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
-    """State: the elements, and what was moved to the other list. A pop asks for the command. Some
-    ways to push do not tell the length."""
+    """Serve a list queue. The state is (elements, elements moved to the list of BLMOVE).
+
+    The request of a pop is the name of its command. Some push commands do not return the length.
+    """
     inside, moved = state
     if f == "push":
         told = asked if type(seen) is int else [asked, len(inside) + 1]
@@ -63,9 +65,11 @@ def queue(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
 
 
 def stream(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
-    """State: the entries that were not delivered, and those that are pending, with their consumers,
-    and how often they were delivered. A pop asks for the consumer; every other one reads with
-    NOACK."""
+    """Serve a stream with a consumer group. The state is (undelivered, pending).
+
+    A pending entry is (consumer, value, delivery count). The request of a pop is the name of the
+    consumer; every second consumer reads with NOACK.
+    """
     inside, pending = state
     if f == "push":
         return asked, ((*inside, asked), pending)
@@ -91,7 +95,7 @@ def stream(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
 
 
 def lock(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
-    """State: the holder, and the last token."""
+    """Serve a lock with fencing tokens. The state is (holder, last token)."""
     holder, token = state
     if f == "read":
         return token, state
@@ -104,7 +108,7 @@ def lock(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
 
 
 def bank(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
-    """State: the balances, and the numbers of the transfers."""
+    """Serve bank accounts. The state is (balances, numbers of the applied transfers)."""
     balances, done = state
     if f == "read":
         return {**{str(k): n for k, n in enumerate(balances)}, "transfers": list(done)}, state
@@ -119,7 +123,7 @@ def bank(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
 
 
 def transactions(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
-    """State: the values of registers, or the lists, by key."""
+    """Serve transactions. The state is the register value or the list of each key."""
     after, answer = list(state), []
     for what, k, value in asked:
         if what == "w":
@@ -135,5 +139,6 @@ def transactions(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]
 def growing_list(state: tuple, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
     if f == "read":
         return list(state), state
-    length = len(state) + 1 if seen is None or seen[1] is not None else None  # not all are told
+    # Some appends do not return the length.
+    length = len(state) + 1 if seen is None or seen[1] is not None else None
     return [asked, length], (*state, asked)

@@ -1,8 +1,7 @@
-"""Lies in the histories of right servers: each that no right server could tell is found, and none
-else.
+"""The checkers detect exactly those corruptions that a correct server could not produce.
 
-A simulated run of a workload is changed in one place, an oracle says whether a right server could
-have left that history, and the claims of the run are to say the same.
+The history of a simulated run is changed in one place. An oracle decides whether a correct server
+could have produced the result, and the run's checkers must agree.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ from tests.checkers.recorded.oracle import ORACLES, explained
 from tests.support.exploration import seeds
 
 SAMPLE, SOAK = 12, 200
-A_RUN = 100  # lies about one run
+A_RUN = 100
 # Operations take long enough to overlap.
 WORLD = SimulatorConfig(low_ns=500_000, high_ns=5_000_000)
 WORKLOADS = sorted([*ORACLES, "commands"])
-# The oracle does not know how long clients wait, and in which order they came.
-# The oracle knows nothing of operations that failed, which `aborts` is about.
+# Properties that are not compared. The oracle does not know how long and in which order clients
+# wait, and it ignores the failed operations that `aborts` checks.
 UNJUDGED = {"aborts", "log-audit", "isolation", "loss", "staleness", "served"}
 NO_WITNESS = SimpleNamespace(sentence="not linearizable", as_json=dict)
 
@@ -57,8 +56,14 @@ def recorded_run(workload: str, seed: int, time_s: float = 0.8) -> Recorded:
 
 @dataclass
 class Found:
-    """What became of lies, by kind: `allowed`: a right server may answer so; `missed`: violations
-    that no claim noticed; `accused`: no violations, but a claim says so."""
+    """How the checkers' verdicts on corrupted histories compare with the oracle's.
+
+    Attributes:
+        corruptions: The number of corruptions, by kind.
+        allowed: The number of corruptions that a correct server could produce, by kind.
+        false_negatives: Violations that no checker detected.
+        false_positives: Legal histories that a checker rejected.
+    """
 
     lies: Counter[str] = field(default_factory=Counter)
     allowed: Counter[str] = field(default_factory=Counter)
@@ -67,8 +72,11 @@ class Found:
 
 
 def violated(recorded: Recorded) -> str | None:
-    """Return the first of the workload's claims that the history violates. `log-audit` is left out,
-    as no lie is in the log, and so is the counterexample, which takes longer than the verdict."""
+    """Describe the first property of the workload that the history violates, or return None.
+
+    `log-audit` is skipped because the log is not corrupted. No counterexample is extracted, because
+    that takes longer than the verdict.
+    """
     record = recorded.record
     workload = make_workload(
         record.spec,
@@ -91,11 +99,11 @@ def _no_counterexamples(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def compare(workload: str, seed: int, count: int, time_s: float = 0.8) -> Found:
-    """Tell so many lies about a run."""
+    """Corrupt a run's history `count` times, and compare the checkers with the oracle."""
     right, found = recorded_run(workload, seed, time_s), Found()
     rng = random.Random(f"{workload} {seed}")
     kinds = OF_WORKLOADS.get(workload, KINDS)
-    unheard = (0,) if workload == "commands" else (0, 0, 1, 3)  # answers that are lost besides
+    unheard = (0,) if workload == "commands" else (0, 0, 1, 3)  # besides the corruption
     number = 0
     while found.lies.total() < count:
         number += 1
@@ -124,8 +132,8 @@ def test_lies_about_a_recorded_run_are_judged_as_defined(workload: str) -> None:
     assert found.allowed.total() < SAMPLE
 
 
-# Where several answers are lost, some lies contradict `linearizable` and `kept` together, and
-# neither alone: who took an element tells whether it must be kept.
+# If several replies are lost, some corruptions violate `linearizable` and `kept` only in
+# combination: whether an element must be retained depends on which consumer took it.
 APART = pytest.mark.xfail(reason="two claims that do not know of each other", strict=False)
 MANY = [pytest.param(w, marks=APART) if w in ("queue", "stream") else w for w in WORKLOADS]
 

@@ -86,7 +86,7 @@ def test_equal_final_reads_are_convergence_whatever_earlier_reads_returned() -> 
     assert converged(read("n2", [9], 0), read("n1", [1], 101), read("n2", [1], 103)).valid is True
 
 
-LATE = 31 * 10**9  # past the bound
+LATE = 31 * 10**9  # past the time limit for convergence
 
 
 def test_only_the_last_final_read_of_a_node_counts() -> None:
@@ -152,6 +152,7 @@ def test_nodes_that_return_two_values_in_either_order_are_found() -> None:
 
 
 def by_name(*rows):
+    """Check linearizability, including the reads that addressed a node by its name."""
     return Linearizable(ListAppend(), by_name=True).check(history(*rows))
 
 

@@ -1,4 +1,4 @@
-"""Which models of consistency held at the primary and at each node."""
+"""The check of which consistency models hold on the primary and on each node."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from harness.history.recorded import Recorded
 
 
 def recorded(*operations: tuple) -> Recorded:
-    """Return a history of (process, f, node or None, value[, whether every replica had it]), one
-    operation after the other."""
+    """Return a sequential history from tuples (process, f, node or None, value).
+
+    A fifth element marks a write that WAIT confirmed on every replica.
+    """
     ops = History()
     for process, f, node, value, *everywhere in operations:
         asked = [0, value if f == "append" else None]
@@ -25,7 +27,7 @@ def recorded(*operations: tuple) -> Recorded:
 
 
 def ladder(*operations: tuple, prefixes: bool = False) -> dict[str, tuple[list[str], list[str]]]:
-    """Return the models that held and those that broke, by place."""
+    """Return (satisfied models, violated models) for each node or group of nodes."""
     verdict = ModelsByNode(prefixes=prefixes).check(recorded(*operations))
     return {p["where"]: (p["held"], list(p["broke"])) for p in verdict.evidence["ladder"]}
 
