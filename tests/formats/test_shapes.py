@@ -1,4 +1,5 @@
-"""Shapes of files other than Jepsen's events, and the options that map them."""
+"""Tests history files whose records are not Jepsen events, and the options that map their
+fields."""
 
 import csv
 import gzip
@@ -14,7 +15,10 @@ from harness.formats.scalars import parse_timestamp
 
 @pytest.fixture
 def check(tmp_path, capsys):
-    """Check a text, or records as JSON Lines. Return the exit code and all that was printed."""
+    """Return a function that runs `harness check` on a text, or on records saved as JSON Lines.
+
+    The function returns the exit code, and stderr followed by stdout.
+    """
 
     def run(content, *options, model="register", name="h.jsonl"):
         lines = content if isinstance(content, str) else "\n".join(map(json.dumps, content))
@@ -168,7 +172,7 @@ WITH_RESULT = "client,op,value,result,start,end"
 @pytest.mark.parametrize(
     ("header", "rows", "model", "code"),
     [
-        # Replies that are errors, not values or acknowledgements.
+        # A result cell may hold an error or an acknowledgement instead of a value.
         (WITH_RESULT, "a,write,1,OK,0,1 b,read,,1,4,5 b,read,,timeout,6,7", "register", 0),
         (WITH_RESULT, "a,write,1,OK,0,1 a,write,2,refused,2,3 b,read,,1,4,5", "register", 0),
         (WITH_RESULT, "a,write,error,,0,1 a,write,2,,2,3 b,read,,error,4,5", "register", 1),
@@ -181,7 +185,8 @@ WITH_RESULT = "client,op,value,result,start,end"
         ("op,old,value,result,start,end", "write,,1,,0,1 cas,1,2,0,2,3 read,,,2,4,5",
          "cas-register", 2),
         ("op,value,start,end,err", "write,1,0,1,<nil> write,2,2,3,- read,1,4,5,no", "register", 1),
-        # A version follows the value as a key would, and must not hide a stale read.
+        # A version column correlates with the value, as a key would. Treating it as the key would
+        # hide the stale read.
         ("op,value,start,end,version", "write,1,0,1,1 write,2,2,3,2 read,1,4,5,1", "register", 1),
         ("op,key,value,start,end", "write,1.1,1,0,1 write,1.10,2,2,3 read,1.1,1,4,5",
          "register", 0),

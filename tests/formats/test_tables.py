@@ -1,4 +1,4 @@
-"""Tables: histories as databases, spreadsheets and data frames save them."""
+"""Tests histories in tables, as databases, spreadsheets and data frames save them."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
         (CLIENTS + "a,write,1,0,5\na,write,2,6,7,0\nb,read,1,8,9\n", "register", 1),
         (CLIENTS + 'a,write,1,0,5\na,cas,"[0, 2]",6,7,,false\nb,read,1,8,9\n', "cas-register", 0),
         (CLIENTS + 'a,write,1,0,5\na,cas,"[1, 2]",6,7,,true\nb,read,1,8,9\n', "cas-register", 1),
-        # A read has a result beside its argument; one that saw nil lost the write.
+        # A read's result may be in the result column. A read of nil shows that the write was lost.
         (CLIENTS + "a,write,1,0,5\nb,read,x,8,9,,1\n", "register", 0),
         (CLIENTS + "a,write,1,0,5\nb,read,,8,9\n", "register", 1),
         (CLIENTS + "b,read,None,0,1\na,write,1,2,5\nb,read,1,6,7\n", "register", 0),
@@ -183,7 +183,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
         (EVENTS_ALONE + "3,b,ok,read,1\n2,b,invoke,read,\n2,a,ok,write,1\n2,a,invoke,write,1\n",
          "register", 0),
         ("ts,client,op,value\n3,a,read,2\n2,a,write,2\n1,a,write,1\n", "sequential", 0),
-        # As databases print tables.
+        # Tables in the text format that database shells print, and in Markdown.
         (" client | op    | value | start | end \n--------+-------+-------+-------+-----\n"
          " a      | write | 1     | 0     | 5\n b      | read  | 2     | 8     | 9\n(2 rows)\n",
          "register", 1),

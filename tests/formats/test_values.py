@@ -231,14 +231,16 @@ def test_differing_written_value_is_used_and_reported() -> None:
         match_completion("txn", [["w", 1, 6]], [["w", 1, 7]]).differs
         == "[w 1 7] instead of [w 1 6]"
     )
-    assert match_completion("add", 6, [6, 10]).differs is None  # with a result
+    # the completion adds a result to the argument
+    assert match_completion("add", 6, [6, 10]).differs is None
     assert match_completion("read", None, 7).differs is None
 
 
 def test_completion_without_a_value_uses_the_invocation_value() -> None:
     assert match_completion("write", 6, None).value == 6
     assert match_completion("write", [1, 6], [1, None], keyed=True).value == [1, 6]
-    steps = [["w", 1, 2], ["r", 1, None]]  # nobody knows what it read
+    # the result of the read is unknown, so the read is dropped
+    steps = [["w", 1, 2], ["r", 1, None]]
     assert match_completion("txn", steps, None).value == [["w", 1, 2]]
 
 

@@ -1,4 +1,5 @@
-"""Crashes are recognized by logs and exit codes, and equal crashes get equal causes."""
+"""Tests that crashes are detected from logs and exit codes, and that equal crashes get one
+cause."""
 
 from __future__ import annotations
 
@@ -9,7 +10,8 @@ import pytest
 from harness.history.crash_reports import find_crashes
 from tests.support.exploration import seeds
 
-# `{p}` is the prefix of a line of Redis, `{c}` that of its child; the others vary between runs.
+# Log templates. `{p}` is the line prefix of a Redis server, and `{c}` that of its forked child. All
+# placeholders are filled with random values, because they differ between real runs.
 READY = "{p} Ready to accept connections"
 REPORT = "=== REDIS BUG REPORT START: Cut & paste starting from here ==="
 END = "=== REDIS BUG REPORT END. Make sure to include from START to END. ===\nSuspect RAM error?"
@@ -23,7 +25,8 @@ ABORT = "{p} valkey 9.1.2 crashed by signal: 6, si_code: -6"
 TRUNCATED = "Fatal error: the truncated file is not the last file"
 PORT = "{p} Could not create server TCP listening socket *:{n}: bind: Address already in use"
 
-# The log, the exit code (None: it still runs), and each crash: kind, cause, whether it was fatal.
+# Each case is a log, an exit code (None if the process is still running), and the expected crashes
+# as (kind, cause, whether the crash was fatal).
 CASES = [
     ("", -11, [("signal", "SIGSEGV", True)]),
     ("", -7, [("signal", "SIGBUS", True)]),
@@ -32,14 +35,17 @@ CASES = [
     ("", 134, [("signal", "SIGABRT", True)]),
     (f"{SEGV}\n{END}", -11, [("signal", "SIGSEGV in dictFind", True)]),
     (f"{SEGV}\n{END}\nSegmentation fault", 139, [("signal", "SIGSEGV in dictFind", True)]),
-    (f"{SEGV}\n{END}", 0, [("signal", "SIGSEGV in dictFind", True)]),  # a wrapper ignores it
-    (SEGV, -9, [("signal", "SIGSEGV in dictFind", False)]),  # killed during its report
+    # a wrapper script hides the signal
+    (f"{SEGV}\n{END}", 0, [("signal", "SIGSEGV in dictFind", True)]),
+    (SEGV, -9, [("signal", "SIGSEGV in dictFind", False)]),  # killed while it wrote the bug report
     (SEGV.replace("si_code: 1", "si_code: 0"), -11, [("signal", "SIGSEGV", True)]),
     (f"{SEGV}\n{END}\n{READY}", None, [("signal", "SIGSEGV in dictFind", False)]),
-    (f"{REPORT}\n{ABORT}", -11, [("signal", "SIGABRT", True)]),  # its crash handler faults
+    # the crash handler itself segfaults
+    (f"{REPORT}\n{ABORT}", -11, [("signal", "SIGABRT", True)]),
     (f"{ASSERTION}\n{END}\n{READY}", 1, [("assertion", ASSERTED, False)]),
     (f"{ASSERTION}\n{ABORT}\n{END}", -6, [("assertion", ASSERTED, True)]),
-    (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTED, True)]),  # as before Redis 6.2
+    # before Redis 6.2, assertions end in SIGSEGV
+    (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTED, True)]),
     (f"{ASSERTION.replace('{p}', '{c}')}\n{END}\n{{p}} Background saving terminated by signal 6",
      -11, [("assertion", ASSERTED, False), ("signal", "SIGSEGV", True)]),
     ("{p} Background AOF rewrite terminated by signal 11", None, [("signal", "SIGSEGV", False)]),
@@ -62,7 +68,7 @@ CASES = [
      [("data", "Bad file format reading the append only file a.N.incr.aof", True)]),
     ("{time} checksum mismatch in {dir}/{n}.wal at {address}", 1,
      [("data", "checksum mismatch in N.wal at N", True)]),
-    # None of these proves a crash.
+    # The remaining logs and exit codes are not evidence of a crash.
     *((READY, code, []) for code in (-9, -15, 137, 143, 0, 1, 255, None)),
     ("{p} Background saving terminated by signal 9", None, []),
     (PORT, 1, []),

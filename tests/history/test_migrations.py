@@ -1,4 +1,7 @@
-"""Tests the upgrade of each field of format 1. Complete stored runs are in tests/stored."""
+"""Tests that each field of storage format 1 is upgraded.
+
+Complete stored runs are tested in tests/stored.
+"""
 
 from __future__ import annotations
 
@@ -48,13 +51,14 @@ SPEC = {
 
 
 def append_event(history: History, f: str, asked: object, done: object) -> None:
+    """Append the invocation and the completion of a nemesis event, half a second apart."""
     for kind, value in (("invoke", asked), ("info", done)):
         at = len(history)
         history.append(Op(at, at * 10**9 // 2, kind, "nemesis", f, value))
 
 
 def format_1_history() -> History:
-    """Return a history as the first release wrote it: each fault alone, healed a second later."""
+    """Return a history in format 1, in which the faults are injected and healed one at a time."""
     history = History()
     for name, (did, _) in FORMAT_1_FAULTS.items():
         append_event(history, f"start-{name}", [name], did)

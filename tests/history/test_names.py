@@ -1,4 +1,4 @@
-"""Clients and keys have one name in all texts."""
+"""Tests that keys and counts are formatted consistently in messages."""
 
 from typing import Any
 

@@ -1,8 +1,8 @@
-"""An oracle for headlines: it parses a headline, and checks each statement against the history.
+"""A test oracle that parses a run's headline and checks each statement against the history.
 
-It shares no code with the checkers. It gets only the text, the history, and the operations and the
-time span of the counterexample. A headline that it can't parse is a failure, so a new wording needs
-a rule here.
+A headline is the sentence that describes a violation. The oracle shares no code with the checkers.
+It uses only the text, the history, and the operations and time span of the counterexample. A
+headline that matches no rule counts as false, so each new wording needs an entry in `RULES`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ ANY_CAUSE = re.compile(r"^(After|While) |\d (after|while) ")
 KEYS = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
 PYTHON = re.compile(r"\w+(Error|Exception)\b|Traceback|Undefined|object at 0x|\{[{%]|\bNone\b")
 FAULTS = {"killed": "kill", "paused": "pause", "partitioned": "partition"}
-# Terms that only the operations of one model justify.
+# A headline may use each term only if the history contains the corresponding operation.
 VOCABULARY = {"lease": "acquire", "owner": "acquire", "token": "acquire", "transfer": "transfer"}
 WRITES = ("write", "put", "append", "add", "push", "enqueue", "insert")
 
@@ -48,6 +48,8 @@ def false_statements(headline, violation, recorded):
 
 
 def _summary_holds(history, heading, summary):
+    """Verify the summary with the first rule that matches it and the heading. False if none
+    does."""
     for pattern_of_heading, pattern, holds in RULES:
         found = re.fullmatch(pattern, summary)
         if found and re.match(pattern_of_heading, heading):
@@ -58,12 +60,12 @@ def _summary_holds(history, heading, summary):
 
 
 class History:
-    """Queries on the operations of one violation.
+    """Answers queries about the operations that are involved in one violation.
 
     Attributes:
         shown: The operations of the counterexample.
-        ops: All operations on the same keys.
-        part: The key within a transaction to which a statement refers.
+        ops: All operations on the keys of the counterexample.
+        part: For transactions, the key of the micro-operations that a statement refers to.
     """
 
     def __init__(self, violation, recorded):
@@ -74,16 +76,19 @@ class History:
         self.keys = keys
 
     def has_keys(self, heading):
+        """Return whether every key that the heading names occurs in the counterexample."""
         named = KEYS.search(heading)
         names = re.split(", | and ", named[1]) if named else []
         steps = [(p.value[0], step) for p in self.shown for step in _steps(p)]
         return set(names) <= self.keys | {f"{group}/{step[1]}" for group, step in steps}
 
     def cause_is_in_interval(self, cause):
+        """Return whether the fault or promotion named as the cause coincides with the violation."""
         start = min(p.invoke.time for p in self.shown)
         end = max((p.done or p.invoke).time for p in self.shown)
         changes = [c for event in self.recorded.events.of(Primaries) for c in event.what.changes]
-        # A promotion is seen late, so the reply of the new primary also counts as evidence.
+        # The harness detects a promotion with some delay, so a reply from the new primary also
+        # shows that the promotion happened in time.
         replied = {p.done.node for p in self.shown if p.done}
         promoted = [
             node for at, _, node in changes if start <= at and (at <= end or node in replied)
@@ -104,7 +109,7 @@ class History:
         return False
 
     def written(self, p):
-        """Return the values that an operation wrote, as texts."""
+        """Return the values that an operation wrote, as strings."""
         f, value = p.invoke.f, p.value[1]
         if _steps(p):
             return [str(v) for what, key, v in _steps(p) if what != "r" and str(key) == self.part]
@@ -112,12 +117,12 @@ class History:
             return [str(value[1])] if value[2:] in ([], value[:1]) else []
         if f.startswith("transfer"):
             return [str(value.get("number"))]
-        if f == "set":  # of the workload ttl, which sets a key to its name
+        if f == "set":  # the `ttl` workload sets each key to its own name
             return [str(p.value[0])]
         return [str(p.invoke.value[1])] if f in WRITES else []
 
     def results(self, p):
-        """Return the whole values that an operation read."""
+        """Return the values that an operation read. A list counts as one value."""
         f, value = p.invoke.f, p.value[1]
         if p.type != "ok":
             return []
@@ -146,15 +151,18 @@ class History:
         return max(counts)
 
     def writers_or_readers_of(self, value, node):
-        """Return the operations that wrote a value at a node, or without a node, that read it."""
+        """Return the operations that wrote the value at `node`, or that read it if `node` is
+        None."""
         if node is None:
             return [p for p in self.shown if self.occurrences(p, value)]
         return [p for p in self.at(node) if value in self.written(p)]
 
     def at(self, node):
+        """Return the counterexample's operations that succeeded at the node."""
         return [p for p in self.shown if p.type == "ok" and p.done.node == node]
 
     def lacks(self, p, value):
+        """Return whether an operation's read did not include the value."""
         return any(value != str(r) for r in self.results(p)) and not self._all_have(p, value)
 
     def _all_have(self, p, value):
@@ -187,6 +195,10 @@ def _brief(value):
 
 
 def _verify_missing_value(h, lost, value, at, by=None, saw=None):
+    """Verify that a read at node `at` missed a value that had been acknowledged or read before.
+
+    If the headline calls the write lost, no later read at a primary may return the value.
+    """
     return any(
         _precedes(first, read)
         and h.lacks(read, value)
@@ -264,7 +276,7 @@ def _absent_early(h, lost, at=None):
 
 
 def _verify_lock_grants(h, lost, **fields):
-    """Check the grants that a summary names: `by` granted `old`, and `at` granted `new`."""
+    """Verify the lock grants in a summary: node `by` granted token `old`, node `at` token `new`."""
     named = [("by", "old"), ("at", "new")]
     return all(
         any(
@@ -276,7 +288,7 @@ def _verify_lock_grants(h, lost, **fields):
 
 
 def _verify_node_reply(h, lost, at, did=""):
-    """Check that a node answered an operation with all numbers that a summary mentions."""
+    """Verify that node `at` completed an operation that contains every number in `did`."""
     numbers = re.findall(r"\d+\b(?! values)", did)
     return any(all(number in str(p.value) for number in numbers) for p in h.at(at))
 
@@ -287,12 +299,15 @@ def _returned_twice(h, lost, value, by, at):
 
 
 def _anomaly(h, lost):
-    """The isolation tests check anomalies clause by clause; see tests/checkers/isolation."""
+    """Verify only that the counterexample consists of transactions.
+
+    The tests in tests/checkers/isolation verify the descriptions of anomalies in detail.
+    """
     return all(_steps(p) for p in h.shown)
 
 
 def _mentions_hold(h, lost, sentence):
-    """Check that the processes, nodes and times of a sentence are those of the counterexample."""
+    """Verify that the clients, nodes and times in a sentence occur in the counterexample."""
     ops = [op for p in h.shown for op in (p.invoke, p.done) if op is not None]
     return (
         set(re.findall(r"client (\d+)", sentence)) <= {str(op.process) for op in ops}
@@ -308,6 +323,8 @@ KNEW = rf"(?:(?P<by>n\d) acknowledged|a client had read) {VALUE}"
 LATER = rf"but a later read at {AT}"
 LOST_OR_STALE = "A lost write on|A stale read of"
 NOT_LINEARIZABLE, NO_ORDER = "A linearizability violation", "no order of the operations explains"
+# Each rule is (heading pattern, summary pattern, verifier). The verifier receives the history,
+# whether the heading calls something lost, and the named groups of the summary pattern.
 RULES = [
     (
         LOST_OR_STALE,

@@ -1,4 +1,7 @@
-"""The result of a run with data loss: its size, one counterexample, and whether it was expected."""
+"""Tests how a run with data loss is reported.
+
+The results must state the size of the loss, one counterexample, and whether the loss was expected.
+"""
 
 from pathlib import Path
 
