@@ -11,8 +11,11 @@ SOURCES = Path(harness.__file__).parent
 
 
 def ids_in(path: Path) -> set[str]:
-    """Return the ids under which the functions of a file return checkers. The source is read
-    because many checks exist only under certain options, targets or faults."""
+    """Return the ids of the checks that the functions in a source file return.
+
+    The source is parsed, not run, because many checks exist only under certain options, targets or
+    faults.
+    """
     found = set()
     for function in ast.walk(ast.parse(path.read_text())):
         if not isinstance(function, ast.FunctionDef) or function.returns is None:

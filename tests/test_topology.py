@@ -23,7 +23,7 @@ TWO = Topology(
 
 
 def key_of(shard: str, number: int = 0) -> str:
-    """Return a key whose slot is in a shard of `TWO`."""
+    """Return a key whose slot belongs to the named shard of `TWO_SHARDS`."""
     found = TWO.shard_named(shard)
     assert found is not None
     keys = (f"k{number}.{i}" for i in range(1000))
@@ -96,7 +96,7 @@ def test_an_operation_goes_to_the_primary_of_its_shard() -> None:
     assert invoke(client, key_of("s1")).node == "n1"
     assert invoke(client, key_of("s2")).node == "n4"
     assert invoke(client, key_of("s1", 1)).node == "n1"
-    assert router.opened == [("n1", False), ("n4", False)], "one connection to each"
+    assert router.opened == [("n1", False), ("n4", False)], "one connection per primary"
 
 
 def test_without_a_primary_a_client_uses_the_last_one_that_it_knew() -> None:

@@ -11,8 +11,11 @@ from harness.redis.probes.bypass import BypassProbe
 
 
 class Server:
-    """The connection to a server that has executed SET a number of times since the first look, at
-    which another program was connected."""
+    """A fake connection to a server that also has a foreign client.
+
+    The first poll reports no executed commands. Later polls report `executed` calls of SET and
+    `scripts` calls of EVAL.
+    """
 
     is_open = True
 
@@ -38,8 +41,14 @@ class Server:
 def seen(
     *, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)
 ) -> UnrecordedTrafficSeen:
-    """Return the observed foreign activity. `scripts` is the number of recorded scripts that called
-    SET.
+    """Run the bypass probe against a fake server, and return the foreign traffic that it reports.
+
+    Args:
+        executed: SET commands that the server executed, including calls from scripts.
+        answered: Recorded SET commands that got a reply.
+        unanswered: Recorded SET commands that got no reply.
+        scripts: The number of scripts that the server executed, and the number that were recorded.
+            Each script calls SET once.
     """
     with socket.create_server(("127.0.0.1", 0)) as own:
         server = Server("{}:{}".format(*own.getsockname()), executed, scripts[0])

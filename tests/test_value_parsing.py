@@ -1,4 +1,4 @@
-"""Times, numbers and lists as people type them."""
+"""Parsing of durations, numbers, sizes and lists in option values."""
 
 from __future__ import annotations
 

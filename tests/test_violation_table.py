@@ -1,4 +1,4 @@
-"""The table of violations, and advice that carries its options as data."""
+"""The table of violation types, and the server options that a report's advice suggests."""
 
 from __future__ import annotations
 

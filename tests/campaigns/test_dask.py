@@ -30,7 +30,7 @@ HUNT = ("hunt", "--target", "memorydb", "--bug", "reply-before-commit", "--workl
 
 
 class Cluster:
-    """A scheduler and two workers, in that order."""
+    """A local Dask cluster. `daemons` holds the scheduler, followed by two workers."""
 
     def __init__(self, folder: Path) -> None:
         self.daemons: list[Daemon] = []
@@ -101,7 +101,7 @@ def test_a_hunt_on_dask_finds_the_same_although_a_worker_is_killed(
 def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
     cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The last test here, as nobody starts the scheduler again."""
+    """This test must be the last in the module, because it kills the shared scheduler."""
     there = Daemon(
         python_command("harness", *HUNT, "--scheduler", cluster.address, "--results", str(tmp_path))
     )

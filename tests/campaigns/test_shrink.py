@@ -39,7 +39,7 @@ def test_shrunk_result_still_fails_and_is_minimal(needed: str, left: str) -> Non
 
 
 class ScriptedTrials:
-    """Trials that fail when `needs` says so, without a run."""
+    """Stands in for the shrinker's trial runs: a candidate fails if `needs` returns true for it."""
 
     def __init__(self, needs: Callable[[Candidate], bool]) -> None:
         self.needs, self.count = needs, 0
@@ -74,6 +74,7 @@ SHARDS = [
 
 
 def shrunk(needs: Callable[[Candidate], bool]) -> tuple[Candidate, int]:
+    """Shrink `LARGE_CANDIDATE` while `needs` holds. Return the result and the number of trials."""
     trials = ScriptedTrials(needs)
     found = OperationRanking(operations=LARGE.operations or (), min_count=4, end_s=None)
     first = initial_operations(trials, LARGE, found)
@@ -107,7 +108,7 @@ def test_options_shards_and_nodes_that_matter_stay() -> None:
 
 
 def test_fault_follows_its_renamed_node_when_shards_are_removed() -> None:
-    """n5 is the second node of its shard, which stays alone."""
+    """n5 is the second node of its shard, so it becomes n2 when only that shard remains."""
 
     def needs(part: Candidate) -> bool:
         nodes, victims = part.spec.node_count, {f.arguments["victim"] for f in part.faults}
@@ -139,7 +140,7 @@ def test_clients_that_matter_stay() -> None:
 
 
 def test_a_client_keeps_a_number_that_matters() -> None:
-    """Of four clients the last two stay with a primary that is cut off."""
+    """The last two of every four clients are sticky: they stay with a partitioned primary."""
     part, _ = shrunk(lambda part: any(each.client % 4 > 1 for each in part.operations or ()))
     assert [each.client for each in part.operations or ()] == [2]
     assert part.spec.concurrency == 3
@@ -188,7 +189,7 @@ def test_shrunk_run_shows_the_same_violation(
     assert "invalid" in out
     assert small.report.exists()
     assert run_command(["replay", str(small.path)]) == 0
-    # The command that it prints repeats it.
+    # The recorded command reproduces the shrunk run.
     again = record.command.split()[1:]
     assert run_command([*again, "--results", str(tmp_path / "again")]) == 1
     repeated = (tmp_path / "again" / "latest" / "history.jsonl").read_bytes()
@@ -197,7 +198,7 @@ def test_shrunk_run_shows_the_same_violation(
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
-    """Else a bug would shrink to a run without the option that keeps the data."""
+    """Otherwise a real bug could shrink to a run without persistence, which fails by design."""
     judged = simulate(
         tmp_path, fault("power-all", 0.7, 1.0), target="redis-model", time_limit_s=2,
         workload="set", rate=100, options={"appendonly": "no"}, seed=seed,

@@ -42,7 +42,7 @@ def test_errors_come_back(two: Executor) -> None:
 
 
 def die_once(mark: str) -> str:
-    """Kill this process, unless an earlier one has left a mark."""
+    """Kill this process on the first call. The directory `mark` records that call."""
     try:
         os.mkdir(mark)
     except FileExistsError:
@@ -101,7 +101,7 @@ def test_a_command_in_flight_at_the_end_receives_sigint(tmp_path: Path) -> None:
 
 
 def test_worker_exits_with_its_parent() -> None:
-    """However that ends, and whatever it does."""
+    """The worker must exit even if it is busy and its parent is killed with SIGKILL."""
     call = "import os, time; os.write(2, b'%d\\n' % os.getpid()); time.sleep(60)"
     text = (
         "from harness.campaigns.workers import isolated, workers\n"

@@ -20,7 +20,7 @@ from harness.history.recorded import Recorded
 
 
 class SlowToEnd:
-    """Its finalizer swallows whatever is raised meanwhile."""
+    """An object with a slow `__del__`. Python discards any exception that is raised in there."""
 
     def __del__(self) -> None:
         until = time.monotonic() + 0.03
@@ -37,15 +37,18 @@ def use_up(seconds: float) -> None:
 
 
 def test_an_interrupt_that_a_finalizer_swallows_is_silently_repeated() -> None:
-    """pytest fails the test if it is told."""
+    """The swallowed interrupt must not reach `sys.unraisablehook`, or pytest fails the test."""
     for hundredths in range(4, 7):
         with pytest.raises(BudgetExceeded, match="time"):
             use_up(hundredths / 100)
 
 
 def looked_at(step: int, work: Callable[[], object]) -> bool:
-    """Do some work, and let the timer fire after one of its calls, or as a function begins: there
-    Python looks at signals. Return whether there was such a step."""
+    """Call `work`, and invoke the limit's SIGALRM handler at the given step.
+
+    A step is the start of a Python function or the return from a C function, which is where Python
+    handles signals. Return whether `work` reached that step.
+    """
     steps = 0
 
     def look(frame: FrameType, event: str, _: object) -> None:
@@ -69,14 +72,14 @@ def looked_at(step: int, work: Callable[[], object]) -> bool:
 
 @pytest.fixture
 def by_hand(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The timer itself does not fire."""
+    """Keep the real timer from firing, so that the test decides when to interrupt."""
     monkeypatch.setattr(budget, "POLL_INTERVAL_S", 1_000.0)
     monkeypatch.setattr(budget, "REPEAT_INTERRUPT_S", 1_000.0)
 
 
 @pytest.mark.usefixtures("by_hand")
 def test_a_limit_ends_with_its_context_wherever_it_interrupts() -> None:
-    """One that stood for ever would end later checks, which have limits of their own or none."""
+    """A limit that stayed installed would abort later checks, which have other limits or none."""
 
     def work() -> None:
         with enforce_limits(0, None):
@@ -96,7 +99,7 @@ def test_a_limit_ends_with_its_context_wherever_it_interrupts() -> None:
 
 @pytest.mark.usefixtures("by_hand")
 def test_an_interrupted_checker_gives_the_same_verdict_when_run_again() -> None:
-    """`--model all` asks one judge for every level, each within its part of the time."""
+    """`--model all` reuses one checker for all isolation levels, each with its own time budget."""
     steps = [["w", "x", 1], ["w", "y", 1]], [["r", "x", 1], ["r", "y", None]], [["r", "y", 1]]
     events = [
         Op(2 * i + j, 2 * i + j, kind, i, "txn", value)

@@ -28,7 +28,7 @@ def test_a_single_violation_is_reported_in_the_singular(count: int, kind: str, t
 
 
 def test_the_primary_is_named_only_in_rows_of_a_replaced_node() -> None:
-    """The first answers of a new primary come before it is seen as one."""
+    """A new primary replies before a poll sees its role, and must not be shown as replaced."""
     second = 10**9
     seen = [("n1", 0, "primary"), ("n2", 0, "replica"), ("n2", 5, "primary")]
     roles = [NodeRole(since=at * second, node=node, role=role) for node, at, role in seen]

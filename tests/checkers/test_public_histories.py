@@ -20,13 +20,15 @@ from harness.models.transactions import Transactions
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
+# Maps the format names of the manifest to the names in `FORMATS`.
 OURS = {
     "edn-jepsen": "edn", "edn-jepsen (no :process/:f)": "edn", "json": "json",
     "jepsen-log-text": "jepsen-log", "edn-per-line :key field": "kv",
 }  # fmt: skip
-# It reads a value that was never written; "valid" upstream, as Elle infers no order from that.
+# This history reads a value that was never written, so it is invalid here. The manifest lists it as
+# valid, because Elle infers no order from such a read.
 GARBAGE = "elle-cli/histories/elle/rw-register.json"
-# No operation in them succeeded, so the verdict is unknown.
+# No operation succeeded in these histories, so their verdict is unknown.
 WITHOUT_SUCCESS = ("mongodb-v0-ack-rollback-9", "mongodb-v0-ack-rollback-10")
 
 

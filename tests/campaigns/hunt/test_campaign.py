@@ -67,7 +67,7 @@ class SeedOnlyGenerator:
 
 
 def outcome(spec: Spec) -> Outcome:
-    """A third of the runs violate something."""
+    """Return an outcome that is invalid for every third seed of `SeedOnlyGenerator`."""
     wrong = spec.seed // 1000 % 3 == 0
     return Outcome(spec=spec, verdict=not wrong, violations=[LOST] if wrong else [], cpu_s=1.0)
 
@@ -80,6 +80,15 @@ def hunt(
     found: HuntState | None = None,
     **asked,
 ) -> HuntState:
+    """Run a hunt whose runs have scripted outcomes, and return its final state.
+
+    Args:
+        count: The number of workers.
+        answer: Returns the outcome for a spec.
+        seed: The seed of the random delays, which determine the order of completion.
+        found: The state of an earlier hunt to resume.
+        **options: Fields of `HuntOptions` for a new hunt.
+    """
     if found is None:
         asked = {"runs": 30, "shrinks": False, **asked}
         found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **asked))
@@ -145,7 +154,7 @@ def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
 
 
 def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
-    """c9740fa9 wrote no ids, and had one group for each kind."""
+    """Release c9740fa9 stored no violation ids, and had one group for each kind of violation."""
     signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
     before = hunt(tmp_path, answer=fail_with_signatures(*signatures, with_ids=False), runs=8)
     stored = json.loads((tmp_path / STATE.name).read_text())
@@ -202,7 +211,7 @@ def test_guided_runs_are_deterministic_when_last_scenarios_are_rejected(tmp_path
 
 
 def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> None:
-    """Its last line is torn, and one of the runs before has not ended."""
+    """The last line of the hunt's log is truncated, and an earlier run is missing from the log."""
     whole, killed = tmp_path / "whole", tmp_path / "killed"
     hunt(whole)
     hunt(killed, runs=12)

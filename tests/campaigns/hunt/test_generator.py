@@ -19,7 +19,7 @@ from harness.running.assembly import assemble
 from harness.spec import APPLICATION, Spec
 
 MANY = 400
-FIRST = 110  # Enough specifications to include all the scenarios that a hunt tries first.
+FIRST = 110  # Enough specs to include all the scenarios that a hunt tries first.
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
@@ -30,12 +30,12 @@ def generate_specs(target: str, count: int, **given: Any) -> list[Spec]:
 
 @functools.cache
 def many(target: str) -> list[Spec]:
-    """Return the first `MANY` draws without fixed settings; tests share them."""
+    """Return the first `SAMPLE_SIZE` specs of a hunt with no fixed settings."""
     return generate_specs(target, MANY)
 
 
 def possible_faults(target: str) -> set[str]:
-    """Return the faults that some simulated shards of a target can have."""
+    """Return the faults that are available for the simulated target, with one or more shards."""
     several = {"shards": "3"} if target == "memorydb" else {}
     found = set()
     for options in ({}, several):
@@ -128,7 +128,7 @@ def test_same_seed_generates_the_same_specs() -> None:
 
 
 def test_no_two_partitions_share_a_cycle() -> None:
-    """One of them would mostly be skipped, and the run would prove nothing."""
+    """One of the two partitions would usually be skipped, and the run would be inconclusive."""
     for spec in many("memorydb")[: FIRST + 60]:
         assert spec.storm or spec.nemesis.count("partition") < 2
 

@@ -19,8 +19,11 @@ from harness.spec import Spec
 
 
 def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
-    """Write a hunt of four runs, and return its page. Two of the three invalid runs form a group
-    that was minimized; the target does not guarantee what the third violated."""
+    """Write a hunt of four runs, and return the path of its page.
+
+    Three runs are invalid. Two of them form a group that was minimized. The third violated only a
+    property that the target does not guarantee.
+    """
     group = Group(claim="copies", kind="differ", folder="copies-differ", headline=headline,
                   command="harness run --seed 7", number=1, spent_s=1.5, times=2,
                   shrunk=True)  # fmt: skip
