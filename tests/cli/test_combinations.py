@@ -1,4 +1,4 @@
-"""Each command works with each way to name a system, or refuses it with a true reason."""
+"""Each command accepts each option that selects a system, or rejects it with the reason."""
 
 from __future__ import annotations
 
@@ -82,19 +82,19 @@ def harness(
 
 @dataclass
 class System:
-    """The arguments that name a system, and a check that this very system was used."""
+    """The arguments that select a system under test, and a probe of whether it was used."""
 
     arguments: tuple[str, str]
     was_used: Callable[[], bool]
 
     @property
     def workload(self) -> tuple[str, ...]:
-        """`set` has no rare operation that one second of load could miss."""
+        """The workload arguments: `set` has no rare operation that a 1 s run could miss."""
         return () if self.arguments[0] == "--application" else ("--workload", "set")
 
     @property
     def limits(self) -> tuple[str, ...]:
-        """An application ends by itself."""
+        """The time and rate limits; none for an application, which exits when it is done."""
         return ONE_SECOND if self.workload else ()
 
 
@@ -104,7 +104,7 @@ def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> 
     used = folder / "used"
 
     def script(name: str, command: str) -> str:
-        """Return a program that records its start, unless it is only asked for its version."""
+        """Return a wrapper script that records its start, unless it is run with --version."""
         path = folder / name
         record = f'[ "$1" = --version ] || touch {shlex.quote(str(used))}'
         path.write_text(f'#!/bin/sh\n{record}\nexec {command} "$@"\n')
@@ -188,7 +188,7 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
 @pytest.mark.real
 @pytest.mark.parametrize("option", options_of("hunt", WORKS))
 def test_hunt(option: str, system: System, harness: Harness) -> None:
-    """Without faults, as a random fault may have no effect within a second."""
+    """The hunt has no faults, because a random fault may have no effect within a second."""
     code, output = harness(
         "hunt", *system.arguments, *system.workload, *system.limits, "--nemesis", "none",
         "--seed", "1", "--runs", "1", "--at-once", "1",
@@ -203,7 +203,7 @@ def test_hunt(option: str, system: System, harness: Harness) -> None:
 def test_a_hunt_generates_runs_that_suit_the_system(
     option: str, system: System, harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Faults and workloads are left to the hunt. Its runs are planned, but not started."""
+    """The hunt chooses the faults and workloads. Its runs are planned, but not started."""
     specs: list[Spec] = []
 
     def plan_only(found: HuntState, folder: Path, draws: SpecGenerator, _: object) -> mock.Mock:
@@ -238,7 +238,7 @@ def test_matrix(option: str, system: System, harness: Harness) -> None:
 @pytest.mark.real
 @pytest.mark.parametrize("option", options_of("up", WORKS))
 def test_up(option: str, system: System, harness: Harness) -> None:
-    # In a process of its own, which exits and leaves the database running.
+    # `up` needs its own process, because it exits and leaves the database running.
     up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]
     started = subprocess.run(up, capture_output=True, text=True, check=False)
     assert started.returncode == 0, started.stderr

@@ -31,8 +31,10 @@ Harness = Callable[..., Outcome]
 
 
 def heed_ctrl_c() -> None:
-    """Restore the handlers of SIGINT, which background jobs of a shell ignore, and of SIGHUP, which
-    `nohup` ignores; their children do, too."""
+    """Restore the default handling of SIGINT and SIGHUP in a child process.
+
+    A shell's background jobs ignore SIGINT, `nohup` ignores SIGHUP, and children inherit both.
+    """
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
@@ -53,8 +55,8 @@ def as_process(folder: Path, *args: str, env: Mapping[str, str] | None = None) -
 def harness(
     nothing_left: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> Iterator[Harness]:
-    """The command line in this process, which saves the start of an interpreter."""
-    monkeypatch.setattr(sys, "path", [*sys.path])  # commands add the folder, for a user's modules
+    """Runs a command line in this process, which avoids the cost of starting an interpreter."""
+    monkeypatch.setattr(sys, "path", [*sys.path])  # commands add the working directory to the path
     monkeypatch.setattr(text, "PLAIN_EVERY_S", math.inf)  # no progress lines on a busy machine
 
     def call(*args: str) -> Outcome:
@@ -371,7 +373,8 @@ def test_a_signal_stops_everything_and_what_was_recorded_is_reported(
         assert (newest(nothing_left) / "report.html").exists()
         assert not (newest(nothing_left) / "data").exists()
         code, out, _ = harness("check", str(newest(nothing_left)))
-        assert code in (1, 2) or (phase, code) == ("end", 0), out  # all that is judged was there
+        # A signal at the very end may leave a complete history, which is valid.
+        assert code in (1, 2) or (phase, code) == ("end", 0), out
         assert "Traceback" not in out
 
 

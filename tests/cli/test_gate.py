@@ -38,7 +38,13 @@ claim = "linearizable"
 
 
 class Situation(NamedTuple):
-    """`junit`: how many test cases failed, were in error, were skipped."""
+    """The arguments of a run, and the outputs that are expected of it.
+
+    Attributes:
+        code: The exit code.
+        junit: The numbers of JUnit test cases that failed, had an error, and were skipped.
+        why: Text that the JUnit file must contain.
+    """
 
     args: Sequence[str]
     code: int
@@ -92,6 +98,7 @@ SCHEMA = xmlschema.XMLSchema(ROOT / "tests" / "support" / "junit.xsd")
 
 
 def counts(path: Path) -> tuple[int, int, int]:
+    """Validate a JUnit file, and return its numbers of failures, errors and skipped cases."""
     SCHEMA.validate(path)
     suite = ET.parse(path).getroot()[0]
     failures, errors, skipped = (int(suite.get(n, -1)) for n in ("failures", "errors", "skipped"))
@@ -137,7 +144,7 @@ def test_a_crash_of_the_harness_does_not_leave_the_file_of_the_last_job(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert run_command(["run", *VALID, "--quiet", "--junit", "j.xml"]) == 0
-    monkeypatch.setattr(pipeline, "run", None)  # the command itself fails to call it
+    monkeypatch.setattr(pipeline, "run", None)  # calling None crashes the command
     assert run_command(["run", *VALID, "--junit", "j.xml"]) == 255
     assert counts(folder / "j.xml") == (0, 1, 0)
     assert run_command(["run", "--nodes", "x:y:z", "--junit", "j.xml"]) == 254
@@ -196,7 +203,7 @@ def test_a_full_disk_behind_standard_output_is_one_line(folder: Path) -> None:
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
     assert done.returncode == 255
-    *_, last = done.stderr.splitlines()  # after progress, on a slow machine
+    *_, last = done.stderr.splitlines()  # a slow machine prints progress lines first
     assert last == "harness: cannot write to standard output: No space left on device"
     assert counts(folder / "j.xml") == (0, 0, 0)
 
@@ -213,7 +220,7 @@ def test_the_exit_code_is_that_of_all_files_if_only_the_first_line_is_read(folde
 
 @pytest.mark.real
 def test_runs_continue_after_stdout_is_closed(folder: Path) -> None:
-    """The reader of a pipe may leave, as `head` does: the other runs are made all the same."""
+    """The reader of a pipe may exit, as `head` does; the remaining runs still execute."""
     command = [sys.executable, "-m", "harness", "run", *LOSES, "--test-count", "2", "--quiet",
                "--junit", "j.xml"]  # fmt: skip
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
@@ -224,7 +231,7 @@ def test_runs_continue_after_stdout_is_closed(folder: Path) -> None:
 
 
 def test_operations_that_were_given_up_count_as_slow() -> None:
-    """Those that succeed are answered before the time-out of 50 ms."""
+    """All successful operations complete within the timeout of 50 ms."""
     pauses = ["--target", "redis-model", "--nodes", "1", "--env", "simulated", "--nemesis", "pause",
               "--rate", "60", "--time-limit", "6", "--interval", "1", "--timeout", "0.05",
               "--seed", "3", "--quiet"]  # fmt: skip

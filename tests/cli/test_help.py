@@ -63,7 +63,7 @@ def test_full_help_has_every_option_once(name: str, capsys: pytest.CaptureFixtur
 def test_every_option_belongs_to_a_group(name: str) -> None:
     grouped = command_of(name).grouped_options()
     assert [option.opts for option in grouped.get(UNGROUPED, ())] == []
-    assert len(grouped.get("Options", ())) <= 7, "so many options need groups"
+    assert len(grouped.get("Options", ())) <= 7, "more than 7 options must be split into groups"
 
 
 def test_every_command_belongs_to_one_group(capsys: pytest.CaptureFixture[str]) -> None:

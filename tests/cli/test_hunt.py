@@ -1,4 +1,4 @@
-"""`harness hunt`: what it prints, keeps and refuses."""
+"""`harness hunt`: its output, its stored files and its usage errors."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     copied.write_text(test.read_text())
     assert not passes(copied)
     copied.write_text(test.read_text().replace(f'    bug="{BUG}",\n', ""))
-    assert passes(copied), "the bug is mended"
+    assert passes(copied), "the regression test passes without the bug"
 
     assert run_command(["hunt", "--resume", "--runs", "2"]) == 1
     stored = json.loads((hunt / "hunt.json").read_text())
@@ -86,7 +86,7 @@ def test_nothing_is_found_where_nothing_is_wrong(
 def test_a_hunt_of_redis_runs_real_servers(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Without `--env`, as documented: the hunt once chose the simulator, which can't run Redis."""
+    """Without `--env`, the hunt must not choose the simulator, which cannot run Redis."""
     given = ["--workload", "set", "--nemesis", "none", "--time-limit", "2", "--rate", "200"]
     assert run_command(["hunt", "--target", "redis", *given, "--seed", "1", "--runs", "1"]) == 0
     assert "1 valid" in capsys.readouterr().out

@@ -82,7 +82,7 @@ def test_a_matrix_may_be_a_file(folder: Path, capsys: pytest.CaptureFixture[str]
 def test_a_run_without_a_verdict_is_worse_than_any(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """One test runs and the other does not; then a run of the first one is killed."""
+    """First one combination fails to start; then a run loses its results, as if it was killed."""
     short = ("--", "--env", "simulated", "--time-limit", "1")
     assert run_command(["matrix", "--target", "memorydb", *short]) == 0
     both = ["--target", "memorydb", "--target", "mars", "--json"]

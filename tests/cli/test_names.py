@@ -1,4 +1,4 @@
-"""Names on the command line: completed by the shell, and guessed where they are misspelt."""
+"""Shell completion of names on the command line, and suggestions for misspelt names."""
 
 from __future__ import annotations
 

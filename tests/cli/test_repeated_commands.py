@@ -1,4 +1,4 @@
-"""The command that a run prints repeats it: the same specification comes out of it."""
+"""The command that a run prints for its reproduction parses to the same specification."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from harness.errors import UsageError
 from harness.spec import Spec
 from tests.support.exploration import amount
 
-# Parameters of `harness run` that are not of the specification.
+# Parameters of `harness run` that are not part of the specification.
 NON_SPEC_PARAMETERS = (
     "test_count",
     "repeat",
@@ -34,7 +34,7 @@ NON_SPEC_PARAMETERS = (
 
 
 def parsed(words: list[str]) -> tuple[Spec, str | None]:
-    """Return the specification and the password that options give."""
+    """Parse the options of `harness run`, and return the specification and the password."""
     group = cli.make_context("harness", ["run"])
     context = run_options.make_context("run", words, parent=group)
     params: dict[str, Any] = dict(context.params)
