@@ -1,4 +1,4 @@
-"""Regression tests for explanations: stale or lost, duplicates, causes, and vocabulary."""
+"""Tests how violations are explained: stale read or lost write, duplicates, causes and terms."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ def linearizable(model: str, recorded):
 def test_a_value_is_lost_only_if_no_later_read_returns_it(
     model, write, read, empty, full, events
 ) -> None:
-    # The counterexample has the last read, and one read of a register does not prove a loss.
+    # The counterexample ends at the last read. For a register, that one read is not enough to prove
+    # a loss, unless the node restarted.
     gone = "stale-read" if model == "register" and not events else "lost-write"
     for last, id in ((full, "stale-read"), (empty, gone)):
         rows = [row(*write, 1, 2), row(read, empty, 10, 11), row(read, last, 20, 21)]

@@ -1,4 +1,4 @@
-"""The headline, timeline and impact summary of each type of violation agree with the history."""
+"""Tests that the headline, timeline and impact summary of each violation match the history."""
 
 from __future__ import annotations
 
@@ -39,11 +39,12 @@ PROMOTED = 9000, Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
 
 
 def row(f: str, value: Any, call: int, ret: int, node: str = "n1", type: str = "ok") -> Row:
+    """Return an operation on key 0, invoked at `call` and completed at `ret`, both in ms."""
     return Row(f, type, [0, value], [0, value], call, ret, node=node)
 
 
 def history(rows: list[Row], *events: tuple[int, Any]) -> Recorded:
-    """Return a history whose operations are meant for whoever is the primary."""
+    """Return a history with the given events, whose operations are all addressed to the primary."""
     recorded = overlapping(rows)
     for op in recorded.history:
         op.node = None if op.type == "invoke" else op.node
@@ -53,8 +54,11 @@ def history(rows: list[Row], *events: tuple[int, Any]) -> Recorded:
 def results_with_finding(
     claim: str, type: ViolationType, recorded: Recorded, first=0, wrong=1, **fields
 ):
-    """Return results with one finding that spans all operations. `first` and `wrong` select its
-    first operation and its incorrect reply.
+    """Return results with one violation whose counterexample consists of all operations.
+
+    Args:
+        first: The index of the operation that the incorrect reply contradicts.
+        wrong: The index of the operation with the incorrect reply.
     """
     findings, pairs = Findings(recorded), recorded.pairs
     findings.report(
@@ -65,7 +69,7 @@ def results_with_finding(
 
 
 def processes_marked_wrong(results: Results, recorded: Recorded) -> list[str]:
-    """Return the processes whose operations the first picture shows as wrong."""
+    """Return the processes whose operations the report's first diagram marks as incorrect."""
     first = explained(results, recorded)[0].explained[0]
     return [each.process for each in first.operations if each.kind == "stuck"]
 

@@ -1,4 +1,4 @@
-"""A run's headline names the anomaly, the key, and any fault or promotion in between."""
+"""Tests that a run's headline names the anomaly, the key, and the fault or promotion behind it."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ CUT = {"grudge": {"n1": ["n2"], "n2": ["n1"]}}
 
 
 def check_history(recorded: Recorded, claims: dict[str, Verdict] | None = None) -> Results:
+    """Return results with headlines for the given verdicts, or else for a register check."""
     found = claims or {"linearizable": Linearizable(Register()).check(recorded)}
     valid = next(iter(found.values())).valid
     results = Results(valid=valid, why="", expect="valid", claims=found)
@@ -32,7 +33,7 @@ def check_history(recorded: Recorded, claims: dict[str, Verdict] | None = None) 
 
 
 def with_events(recorded: Recorded, *events: tuple[int, Any]) -> Recorded:
-    """Return a history with events at times in ms, each as an operation at that place."""
+    """Return the history with its nemesis events replaced by `events`, given as (ms, event)."""
     ops = [op for op in recorded.history if op.process != "nemesis"]
     for ms, what in events:
         ops += operations(what, None, 0, ms * MS)
@@ -153,7 +154,7 @@ def test_the_size_of_a_loss_is_reported_once() -> None:
 
 
 def test_a_value_that_was_written_again_is_not_older() -> None:
-    """A read of 34 is right here; it is the comparison with 25 that lacks the write of 26."""
+    """The read of 34 is correct. The violation is the CAS from 25, which missed the write of 26."""
     asked = [("write", 24), ("cas", [24, 25]), ("write", 26), ("cas", [25, 33]), ("cas", [33, 34])]
     rows = [Row(f, "ok", [1, value], [1, value], 10 * i, 10 * i + 5)
             for i, (f, value) in enumerate(asked)]  # fmt: skip
@@ -164,7 +165,8 @@ def test_a_value_that_was_written_again_is_not_older() -> None:
 
 
 def test_headline_names_the_value_of_the_first_counterexample() -> None:
-    """Two values of a transaction are gone, and the proof is about the second."""
+    """Both appends of a transaction are lost, but the dependency cycle involves only one of
+    them."""
     wrote = [["append", 0, 1], ["append", 2, 5]]
     seen = [["r", 0, []], ["r", 2, []]]
     asked = [[what, key, None] for what, key, _ in seen]
@@ -180,7 +182,7 @@ def test_headline_names_the_value_of_the_first_counterexample() -> None:
     assert f"key {edge['key']} without {edge['later']}" in verdict.why
     assert f"key {edge['key']}: n1 acknowledged the write of {edge['later']}" in found.headline
     first = verdict.evidence["witnesses"][0]["operations"][0]
-    assert first["value"] == [["append", "7/0", 1], ["append", "7/2", 5]], "one name on a page"
+    assert first["value"] == [["append", "7/0", 1], ["append", "7/2", 5]], "key names must agree"
 
 
 @pytest.mark.parametrize(

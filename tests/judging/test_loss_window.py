@@ -1,4 +1,4 @@
-"""The loss window of a queue element, inferred from the replies to other operations."""
+"""Tests the interval in which a queue element was lost, as inferred from later replies."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ MS = 1_000_000
 
 
 def recorded(*rows: tuple[int, str, Any]) -> Recorded:
-    """Return a history of operations that take 1 ms each, as (begin in ms, f, answer)."""
+    """Return a history of 1 ms operations, given as (start in ms, function, completion value)."""
     made = History()
     for process, (at, f, value) in enumerate(rows):
         asked = value if f == "push" else None
@@ -31,7 +31,7 @@ def recorded(*rows: tuple[int, str, Any]) -> Recorded:
 def test_a_reply_shows_whether_an_element_was_still_in_its_queue(
     answer: tuple[str, Any], gone: int
 ) -> None:
-    """0 was pushed before 1, which is lost, and 2 after it."""
+    """Element 1 is lost. Element 0 was pushed before it, and element 2 after it."""
     its = recorded(
         (0, "push", 0), (10, "push", 1), (20, "push", 2), (30, *answer), (90, "read", [])
     )

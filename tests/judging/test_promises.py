@@ -1,4 +1,8 @@
-"""Anomalies under a fault for which the target guarantees nothing are only measured."""
+"""Tests the guarantees that a target declares for each fault.
+
+Under a fault for which the target guarantees nothing, anomalies are measured but are not
+violations.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +27,8 @@ from tests.support.claims import record
 
 
 def run_with_power_loss(folder: Path, other: str, at_s: float = 0.5):
-    """Check a run of the Redis model in which a power failure loses writes, with one other
-    fault.
-    """
+    """Check a run in which a power loss at 2 s loses writes, and the fault `other` starts at
+    `at_s`."""
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=4,
                 nodes=1, options={"appendonly": "yes", "appendfsync": "no"})  # fmt: skip
     faults = (PlannedFault(at_s=at_s, fault=other, arguments={}, until_s=at_s + 0.5),
@@ -55,7 +58,7 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
     )
     assert (results.claims["set"].valid, results.claims["set"].judged) == (False, False)
     monkeypatch.undo()
-    assert pipeline.judge(Run(tmp_path / "run")).results.valid == "unknown", "it is recorded"
+    assert pipeline.judge(Run(tmp_path / "run")).results.valid == "unknown", "guarantees are stored"
 
 
 def test_a_violation_before_the_fault_still_counts(tmp_path: Path, monkeypatch) -> None:
@@ -64,7 +67,7 @@ def test_a_violation_before_the_fault_still_counts(tmp_path: Path, monkeypatch) 
 
 
 def test_a_fault_without_an_effect_excuses_nothing(tmp_path: Path) -> None:
-    """Nothing is synced here, so no sync fails."""
+    """With `appendfsync no` the server never syncs, so the `failing-sync` fault has no effect."""
     assert not promises.BY_FAULT["failing-sync"].binds
     assert run_with_power_loss(tmp_path, "failing-sync").valid is False
 
@@ -108,6 +111,7 @@ def test_no_target_guarantees_anything_under_a_command_of_the_users(target: str)
 
 
 def roles(*states: tuple[str | None, str]) -> RolesSeen:
+    """Return an event in which n1 goes through the given (role, replication history) states."""
     return RolesSeen(changes=[NodeRole(since=0, node="n1", role=r, history=h) for r, h in states])
 
 

@@ -1,4 +1,4 @@
-"""Every statement of a headline is true of the history, for random violations of every model."""
+"""Tests that every statement in a headline is true, for random violations of every model."""
 
 from __future__ import annotations
 
@@ -26,12 +26,13 @@ from tests.support.model_cases import CASES
 HISTORIES_PER_CASE = amount(30, 100)
 HISTORIES_PER_WORKLOAD = amount(4)
 NODES = "n1", "n2", "n3"
-# A failed comparison that does not return the value has no form in the history of a run.
+# Skip the cases in which a failed compare-and-set does not return the value that it found, because
+# a run's history cannot represent them.
 MODELS = [name for name in CASES if "keeps-to-itself" not in name]
 
 
 def to_history_value(value):
-    """Return a value of a model as a history has it."""
+    """Convert a model's value to its form in a history, with lists and dicts instead of tuples."""
     assert value is not DIFFERED
     if isinstance(value, tuple) and value and value[0] in [("amount", n) for n in range(4)]:
         return dict(value)
@@ -39,7 +40,7 @@ def to_history_value(value):
 
 
 def corrupted(row: Row, rng: random.Random) -> Row:
-    """Return an operation that failed although it took effect, or whose result is changed."""
+    """Return a corrupted operation: a write marked as failed, or a read with a wrong result."""
     key, value = row.answered
     if row.f not in ("read", "get"):
         return row._replace(type="fail") if row.f != "txn" else row
@@ -90,7 +91,7 @@ def random_events(rng: random.Random, end_ms: int):
 
 
 def false_headline_statements(recorded: Recorded, claims) -> list:
-    """Return the false statements of the headline of each claim."""
+    """Return (false statement, headline) for the headline of each violated property."""
     results = with_headlines(Results(valid=False, why="", expect="valid", claims=claims), recorded)
     found = []
     for violation in {each.claim: each for each in reversed(results.violations)}.values():
@@ -102,6 +103,7 @@ def false_headline_statements(recorded: Recorded, claims) -> list:
 
 
 def invalid_runs(name: str, rng: random.Random):
+    """Yield random histories of a model that are not linearizable, each with its verdict."""
     for _ in range(200 * HISTORIES_PER_CASE):
         recorded = random_run(name, rng)
         verdict = Linearizable(CASES[name][0]).check(recorded)
@@ -121,6 +123,8 @@ def test_headlines_of_a_model_are_true(name: str) -> None:
 
 
 def invalid_claims(workload: str, rng: random.Random):
+    """Yield corrupted copies of a correct run, each with the verdicts of the violated
+    properties."""
     right = recorded_run(workload, 1, 0.3)
     record = right.record
     made = make_workload(
@@ -130,7 +134,8 @@ def invalid_claims(workload: str, rng: random.Random):
         record.prefix,
         promises=recorded_guarantees(record),
     )
-    # Shrinking a long history of a queue takes seconds, and `MODELS` has short ones.
+    # Minimizing a counterexample in a long queue history takes seconds. The tests of `MODELS` cover
+    # queues with short histories.
     skipped = UNJUDGED | {"sessions"} | ({"linearizable"} if workload == "queue" else set())
     kinds = [kind for kind in OF_WORKLOADS.get(workload, KINDS) if kind != "an answer dropped"]
     for _ in range(200 * HISTORIES_PER_WORKLOAD):
@@ -145,7 +150,7 @@ def invalid_claims(workload: str, rng: random.Random):
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_headlines_of_a_workload_are_true(workload: str) -> None:
-    """This covers the checkers without a model, and the models lease, expiring and redis."""
+    """Covers the checkers that use no model, and the `lease`, `expiring` and `redis` models."""
     runs = list(islice(invalid_claims(workload, random_for(workload)), HISTORIES_PER_WORKLOAD))
     assert len(runs) == HISTORIES_PER_WORKLOAD
     assert [each for run in runs for each in false_headline_statements(*run)] == []

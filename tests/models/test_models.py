@@ -19,6 +19,7 @@ from harness.models.unique_ids import UniqueIds
 from harness.models.unordered_queue import UnorderedQueue
 
 NO = INCONSISTENT
+# Each case is (model, state, function, value, whether the outcome is known, expected next state).
 STEPS = [
     (Register(), None, "write", 1, True, 1),
     (Register(), 1, "read", 1, True, 1),

@@ -32,6 +32,7 @@ def is_linearizable_by_brute_force(entries: list[Entry]) -> bool:
 
 
 def steps(e: Entry, inside: tuple[int, ...]) -> list[tuple[int, ...]]:
+    """Return every queue content that the operation can produce from the given content."""
     if e.f == "enqueue":
         return [tuple(sorted((*inside, e.value)))]
     if e.known and e.value is None:
@@ -70,7 +71,7 @@ def test_verdicts_match_brute_force_search() -> None:
 
 
 def test_a_long_history_takes_no_search() -> None:
-    """50 clients at once, with operations that find the queue empty: too many orders to try."""
+    """With 50 concurrent clients and empty dequeues, a search would have too many orders to try."""
     entries, at = [], 0
     for first in range(0, 20_000, 50):
         for i in range(first, first + 50):

@@ -1,4 +1,4 @@
-"""Every built-in fault is a complete definition, and is used only through that definition."""
+"""Tests that every built-in fault has a complete definition, and is used only through it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from harness.nemesis.compound import CompoundFaultState
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Effect
 
-# Fields that templates can use in addition to the recorded ones, and the fields behind them.
+# Template fields that are not recorded, each mapped to the recorded field that it derives from.
 DERIVED = {"victim": "node", "links": "node", "partition": "grudge"}
 EXAMPLES = {
     "grudge": {"n1": ["n2"]},
@@ -41,7 +41,7 @@ def test_a_definition_is_complete(name: str) -> None:
     assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
     details = {field: EXAMPLES.get(field, 7) for field in fault.records}
     assert not describe_fault_action(name, details).what.startswith("the fault ")
-    if "deferred" not in fault.tags:  # otherwise the trigger supplies fields
+    if "deferred" not in fault.tags:  # a deferred fault gets further fields when it is triggered
         used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}
         assert {DERIVED.get(field, field) for field in used} <= set(fault.records)
 
