@@ -15,32 +15,33 @@ from typing import Any
 
 from targets.engine.protocol import Outcome
 
-# Yields what an engine returned, and is sent the outcome.
+# A unit of work. It yields each engine call's result, possibly an awaitable, and is sent the
+# resolved `Outcome`.
 Steps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
 
 
 class EngineWorkQueue:
     """Serializes work on an engine, which orders outcomes and isolates transactions.
 
-    With a synchronous engine, work completes within `do` and the lane is never busy.
+    With a synchronous engine, work completes within `run_steps` and the queue is never busy.
     """
 
     def __init__(self, failed: Callable[[BaseException], Any]) -> None:
-        """`failed`: called with the exception that asynchronous work has raised."""
+        """Create the queue. `failed` is called with any exception from asynchronous work."""
         self.busy = False
         self._failed = failed
         self._waiting: list[Callable[[], None]] = []
         self._task: asyncio.Task[None] | None = None
 
     def do(self, steps: Steps) -> None:
-        """Start some work; the lane must not be busy."""
+        """Start a unit of work. The queue must not be busy."""
         step = _advance(steps)
         if step is not None:
             self.busy = True
             self._task = asyncio.get_running_loop().create_task(self._finish(steps, step))
 
     def when_free(self, work: Callable[[], None]) -> None:
-        """Call `work` now, or when the lane is free again."""
+        """Call `work` now, or when the queue is no longer busy."""
         if self.busy:
             self._waiting.append(work)
         else:
@@ -48,7 +49,7 @@ class EngineWorkQueue:
 
     @contextlib.asynccontextmanager
     async def exclusive(self) -> AsyncIterator[None]:
-        """Wait until the lane is free, and keep it busy within the context."""
+        """Wait until the queue is free, and keep it busy for the duration of the context."""
         while self.busy:
             free: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting.append(lambda free=free: free.done() or free.set_result(None))  # type: ignore[misc]
@@ -72,11 +73,12 @@ class EngineWorkQueue:
         self.busy = False
         waiting, self._waiting = self._waiting, []
         for work in waiting:
+            # An earlier callback may have made the queue busy again.
             self.when_free(work)
 
 
 def _advance(steps: Steps, outcome: Outcome | None = None) -> Awaitable[Outcome] | None:
-    """Run to the next outcome that has to be awaited, and return it; None at the end."""
+    """Run `steps` until it yields an awaitable, and return that; None if it has finished."""
     try:
         step = next(steps) if outcome is None else steps.send(outcome)
         while isinstance(step, Outcome):

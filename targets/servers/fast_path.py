@@ -3,16 +3,16 @@
 An event loop calls Python for every read and write, between system calls that leave the CPU caches
 cold, which costs more than the command itself. The fast path reads all ready sockets in one call,
 serves GETs from the engine's own dict, and passes the other commands to Python as one list. It
-holds their replies, and sends all that a commit releases in one call.
+holds their replies, and sends all the replies that a commit releases in one call.
 
-It does so only for idle ("resting") connections, whose `Session` has nothing in progress. For other
-connections it is an ordinary transport, so command semantics are implemented only once.
+It does so only for idle connections, whose `Session` has nothing in progress. For other connections
+it is an ordinary transport, so command semantics are implemented only once.
 
 While only writes arrive that wait for a batch anyway, it polls once per millisecond, like interrupt
 coalescing in a network card: waking up for a few writes costs more than executing them.
 
 Valkey was also measured as the engine behind such a fast path (docs/memorydb.md). Most of the time
-goes to the kernel and the log, which it would not save.
+goes to the kernel and the log, which Valkey would not save.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from harness.redis.resp import Command
 from targets.servers.session import Session
 from targets.servers.statistics import Statistics
 
-AVAILABLE = hasattr(_core, "Front")  # where there is epoll
+AVAILABLE = hasattr(_core, "Front")  # the native fast path requires epoll
 DOZE_S = 0.001
 REQUEST_BYTES = 16 << 10  # maximum size of a command parsed by the native core
 
@@ -44,13 +44,14 @@ class FastPathHandler(Protocol):
     """The part of a server that the fast path uses."""
 
     def may_answer(self) -> bool:
-        """Return whether the requests that have arrived may be answered from the data."""
+        """Return whether the fast path may currently serve reads from the local data."""
         ...
 
     def take(self, news: Sequence[tuple[Any, Any]], replies: Replies) -> bool:
-        """Handle the result of the core's `poll`, or pass items to their transport's `hear`.
+        """Handle the (session, event) pairs that the core's `poll` returned.
 
-        Return whether all items are writes in a batch that is still waiting for more.
+        Events that the server does not handle itself go to the transport's `deliver_event`. Returns
+        whether all events were writes in a batch that is still waiting for more.
         """
         ...
 
@@ -66,7 +67,13 @@ class NativeFastPath:
         server: FastPathHandler,
         statistics: Statistics,
     ) -> None:
-        """`values`, `expiring`, `dirty`: see the core."""
+        """Create the native core, and register it with the event loop.
+
+        Args:
+            values: The engine's data by key, with strings as bytes.
+            expiring: The keys that have a TTL.
+            dirty: The keys with uncommitted changes.
+        """
         self.core = core = _core.Front(values, expiring, dirty)
         self._server = server
         self._statistics = statistics
@@ -80,6 +87,7 @@ class NativeFastPath:
         class Handing(asyncio.Protocol):
             def connection_made(self, transport: Any) -> None:
                 try:
+                    # Duplicate the descriptor, so that the connection outlives asyncio's transport.
                     fd = socket.dup(transport.get_extra_info("socket").fileno())
                     Transport(core, socket.socket(fileno=fd), factory(), transport)
                 finally:
@@ -140,6 +148,10 @@ class Transport(asyncio.Transport):
         """Deliver an event from the core's `poll` to the session.
 
         This first clears the idle state, which the session may have set again since the poll.
+
+        Args:
+            news: One or more parsed commands; raw bytes, which are empty at end of input; True if
+                buffered output was sent; or False if the connection is broken.
         """
         if self._closed:
             return
@@ -159,7 +171,7 @@ class Transport(asyncio.Transport):
             self.fail(e)
 
     def fail(self, error: Exception) -> None:
-        """End the connection for an error of its session, as an event loop does."""
+        """Report an exception from the session and abort the connection, as asyncio does."""
         self._loop.call_exception_handler({"message": "a session failed", "exception": error})
         self.abort()
 
@@ -174,11 +186,12 @@ class Transport(asyncio.Transport):
     # --- fast path extensions
 
     def rest(self, protocol: int) -> None:
+        """Mark the connection as idle with RESP version `protocol`, or as busy with 0."""
         if not self._closed:
             self._core.rest(self._fd, protocol)
 
     def recall(self) -> None:
-        """Give the session the reply that the core holds for it."""
+        """Move the reply that the native core holds, if any, into the session's reply queue."""
         held = None if self._closed else self._core.recall(self._fd)
         if held is not None:
             self._session.send(*held)
@@ -189,7 +202,7 @@ class Transport(asyncio.Transport):
     def last_get_ns(self) -> int:
         return 0 if self._closed else self._core.last_get_ns(self._fd)
 
-    # --- a transport
+    # --- the asyncio.Transport interface
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         left = 0 if self._closed else self._core.write(self._fd, bytes(data))

@@ -7,7 +7,7 @@ from typing import Any
 
 
 def option(default: Any, text: str) -> Any:
-    """Return the field of an option. `text`: its description."""
+    """Return a dataclass field for an option, with `text` as its description."""
     return field(default=default, metadata={"text": text})
 
 

@@ -17,8 +17,11 @@ DEFAULT = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60"
 
 
 class OutputLimit(NamedTuple):
-    """A client is disconnected if it has more than `hard` bytes of unsent replies, or more than
-    `soft` bytes for `seconds`; 0 bytes: no limit."""
+    """The output buffer limit of one client class. A size of 0 means no limit.
+
+    A client is disconnected if its unsent replies exceed `hard` bytes, or exceed `soft` bytes for
+    more than `seconds`.
+    """
 
     hard: int
     soft: int
@@ -39,8 +42,12 @@ class OutputLimit(NamedTuple):
 
 @lru_cache(maxsize=100)
 def output_limits(text: str, others: str = DEFAULT) -> Mapping[str, OutputLimit]:
-    """Return the limits by class of client. `text`: groups of a class, two sizes and a number of
-    seconds; `others`: the same, for classes that are missing. Raises ValueError."""
+    """Parse client-output-buffer-limit into limits by client class. Raises ValueError.
+
+    Args:
+        text: Groups of four values: class, hard limit, soft limit and seconds.
+        others: Limits in the same format, for the classes that `text` omits.
+    """
     words = text.lower().split()
     if not words or len(words) % 4:
         raise ValueError(
@@ -68,7 +75,7 @@ def format_output_limits(limits: Mapping[str, OutputLimit]) -> str:
 
 
 def size_of(word: str) -> int:
-    """Return a number of bytes, as Redis' configuration gives it."""
+    """Parse a size in the syntax of redis.conf, such as `256mb`. Raises ValueError."""
     found = _SIZE.fullmatch(word)
     if found is None or found[2] not in _UNITS:
         raise ValueError(f"'{printable(word.encode())}' is not a number of bytes, such as 256mb")

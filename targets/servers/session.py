@@ -23,13 +23,13 @@ from targets.servers.statistics import Statistics
 # together. The remaining work continues in the next turn, first come, first served.
 #
 # Detecting the end of a turn takes a timer, which costs a good part of a request. So no timer is
-# set while a slice lasts, over however many turns. Work that arrives after the slice has ended
-# waits for the next turn, in which a new slice begins.
+# set while a slice lasts, even if it spans several turns. Work that arrives after the slice has
+# ended waits for the next turn, in which a new slice begins.
 
 SLICE_NS = 10_000_000
 SHARE_NS = 1_000_000  # a session's time quantum while others are waiting
 
-# Works until `SessionScheduler.over`, and returns whether there is more to do.
+# Executes commands until `SessionScheduler.should_yield`, and returns whether work remains.
 Work = Callable[[], bool]
 
 
@@ -40,7 +40,8 @@ class SessionScheduler:
         self._spent_ns = spent_ns
         self._end_ns = self._share_end_ns = 0
         self._waiting: deque[Work] = deque()
-        self._timer: asyncio.TimerHandle | None = None  # until the next turn, if it is awaited
+        # set while the next slice is scheduled or running
+        self._timer: asyncio.TimerHandle | None = None
 
     def over(self) -> bool:
         """Return whether the slice or the current session's quantum is used up."""
@@ -48,7 +49,7 @@ class SessionScheduler:
         return now >= self._end_ns or (now >= self._share_end_ns and bool(self._waiting))
 
     def run_or_enqueue(self, work: Work) -> None:
-        """Call `work` now, or in the next turn if the slice is over or others wait already."""
+        """Call `work` now, or in the next turn if the slice is over or other work is queued."""
         now = self._spent_ns()
         if self._timer is None and now < self._end_ns:
             self._share_end_ns = now + SHARE_NS
@@ -90,10 +91,15 @@ S_contra = TypeVar("S_contra", contravariant=True)
 
 
 class Server(Protocol[S_contra]):
-    """A server, as its sessions use it.
+    """The part of a server that its sessions use.
 
-    Positions are those of a log or file: a reply may be sent when everything up to its position is
-    committed. `committed`: the last such position. `parked`: the number of waiting replies.
+    A position is an offset in a log or file. A reply may be sent once everything up to its position
+    is committed.
+
+    Attributes:
+        committed: The last committed position.
+        parked: The number of replies that are waiting for a commit.
+        turns: The scheduler that shares CPU time among the sessions.
     """
 
     committed: int
@@ -106,16 +112,19 @@ class Server(Protocol[S_contra]):
         ...
 
     def begin(self, session: S_contra) -> None:
-        """The connection was opened."""
+        """Register a session whose connection has just opened."""
         ...
 
     def end(self, session: S_contra) -> None:
-        """The connection was closed."""
+        """Release the state of a session whose connection has closed."""
         ...
 
     def handle(self, session: S_contra, todo: deque[Command]) -> None:
-        """Execute commands and remove them from `todo`, until the session is blocked or full, the
-        turn is over, or none are left. Calls `reply` or `block` once for each."""
+        """Execute commands from the front of `todo`, and remove them.
+
+        Stops when the session is blocked or has too many unsent replies, its time is used up, or no
+        commands are left. Calls the session's `reply` or `block` once for each command.
+        """
         ...
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None:
@@ -124,7 +133,7 @@ class Server(Protocol[S_contra]):
 
 
 class NativeTransport(Protocol):
-    """A transport of the native fast path; see `front`."""
+    """The extra methods of a transport of the native fast path; see `fast_path`."""
 
     def rest(self, protocol: int) -> None: ...
 
@@ -160,7 +169,7 @@ class Session(asyncio.Protocol):
     )  # fmt: skip
 
     def __init__(self, server: Server[Any], number: int, *, trusted: bool = True) -> None:
-        """`trusted`: clients need no password."""
+        """Create a session. `trusted` is true if the client need not authenticate."""
         self.number = number
         self.transport: asyncio.Transport
         self.front: NativeTransport | None = None
@@ -174,28 +183,31 @@ class Session(asyncio.Protocol):
         self.closing = False
         self.blocked = False
         self.largest = 0  # upper bound on the size of any command so far
-        self.out: list[bytes] = []  # replies of the next write
-        self.diverted: list[Any] | None = None  # the replies of commands within EXEC
-        self.diverted_position = 0  # the position that those replies wait for
+        self.out: list[bytes] = []  # encoded replies for the next socket write
+        # inside EXEC, collects replies instead of sending them
+        self.diverted: list[Any] | None = None
+        self.diverted_position = 0  # the position that the collected replies must wait for
         self._input: deque[bytes] = deque()  # unparsed input
-        self._behind = 0  # its size
-        self._postponed = False  # blocked by a command that is executed later
+        self._behind = 0  # total size of `_input`
+        self._postponed = False  # whether it is blocked by a command that will be retried
         self._reading = True
-        self._waits = False  # whether it is scheduled or running
-        self._unread = False  # the transport buffers more than UNSENT_BYTES_MAX
-        self.out_bytes = 0  # in `out`
+        self._waits = False  # whether execution is scheduled or running
+        self._unread = False  # whether the transport has more than UNSENT_BYTES_MAX buffered
+        self.out_bytes = 0  # total size of `out`
         self._parked_bytes = 0
-        self.soft_since: float | None = None  # since when it exceeds its soft limit
+        self.soft_since: float | None = None  # when the soft output limit was first exceeded
         self._server = server
         self._requests = RequestParser(trusted=trusted)
         self._todo: deque[Command] = deque()
+        # (position, encoded reply) pairs that wait for a commit
         self._parked: deque[tuple[int, bytes]] = deque()
+        # True while commands execute; replies are then gathered and written together.
         self._busy = False
 
     # --- the transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)  # uvloop's does not derive from it
+        self.transport = cast(asyncio.Transport, transport)  # uvloop's is not a subclass
         self.transport.set_write_buffer_limits(high=UNSENT_BYTES_MAX, low=UNSENT_BYTES_MAX // 4)
         self._server.begin(self)
 
@@ -229,7 +241,7 @@ class Session(asyncio.Protocol):
             self._control_reading()
 
     def commands_received(self, commands: list[Command], most_bytes: int) -> None:
-        """Execute commands that the front has parsed."""
+        """Execute commands parsed by the native fast path, each of at most `most_bytes`."""
         if not self.closing:
             self.largest = max(self.largest, most_bytes)
             self._todo += commands
@@ -273,7 +285,7 @@ class Session(asyncio.Protocol):
 
     @property
     def full(self) -> bool:
-        """Whether its commands wait until it has fewer unsent replies."""
+        """Whether so many replies are unsent that further commands must wait."""
         return (
             self._unread or self.out_bytes >= WRITE_BYTES or self._parked_bytes > UNSENT_BYTES_MAX
         )
@@ -285,7 +297,7 @@ class Session(asyncio.Protocol):
             self._server.turns.run_or_enqueue(self._run)
 
     def _run(self) -> bool:
-        """Execute commands until this turn is over; return whether there are more."""
+        """Execute commands until the session must yield; return whether more are ready."""
         server, todo = self._server, self._todo
         more, self._busy = False, True
         try:
@@ -326,7 +338,7 @@ class Session(asyncio.Protocol):
         commands = requests.feed(data)
         if requests.error is not None:
             if commands:
-                self._input.appendleft(b"")  # the error comes after their replies
+                self._input.appendleft(b"")  # report the error after these commands' replies
             else:
                 self.reply(Error(f"ERR Protocol error: {requests.error}"))
                 self.close()
@@ -334,7 +346,7 @@ class Session(asyncio.Protocol):
         return bool(commands)
 
     def _flush_output(self) -> None:
-        """Send what is in `out`."""
+        """Write the replies gathered in `out` to the transport."""
         if not self.out:
             return
         data = b"".join(self.out)
@@ -384,6 +396,7 @@ class Session(asyncio.Protocol):
                 self._flush_output()
             return
         if parked:
+            # Replies must stay in order, so none may wait for less than its predecessor.
             parked.append((max(position, parked[-1][0]), data))
         else:
             parked.append((position, data))
@@ -394,6 +407,7 @@ class Session(asyncio.Protocol):
             self.check_limit()
 
     def _committed_to(self, position: int) -> None:
+        """Send the parked replies whose positions are now committed."""
         parked, count, size = self._parked, 0, 0
         while parked and parked[0][0] <= position:
             data = parked.popleft()[1]
@@ -415,17 +429,17 @@ class Session(asyncio.Protocol):
 
     @property
     def parked(self) -> int:
-        """The number of replies that wait for their positions, here or in the front."""
+        """The number of replies that wait for a commit, here or in the native fast path."""
         return len(self._parked) + (self.front is not None and self.front.held_bytes() > 0)
 
     @property
     def postponed(self) -> bool:
-        """Whether it is blocked by a command that is executed later."""
+        """Whether the session is blocked by a command that will be retried."""
         return self._postponed
 
     @property
     def unexecuted_bytes(self) -> int:
-        """The bytes that have arrived and are no commands yet."""
+        """The number of received bytes that have not been parsed into commands yet."""
         return self._behind + self._requests.buffered
 
     def block(self) -> None:
@@ -439,8 +453,11 @@ class Session(asyncio.Protocol):
         self.block()
 
     def unblock(self) -> None:
-        """Continue with the commands that have arrived meanwhile. They run from the event loop, not
-        within the caller, as sessions may unblock each other in long chains."""
+        """Resume executing the commands that arrived while the session was blocked.
+
+        They run from the event loop, not within the caller, because sessions may unblock each other
+        in long chains.
+        """
         self.blocked = self._postponed = False
         asyncio.get_running_loop().call_soon(self.schedule_execution)
 

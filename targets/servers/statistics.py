@@ -7,8 +7,8 @@ from itertools import accumulate
 
 from harness.redis.resp import Error
 
-SAMPLES = 16  # of `tick`, over which rates are averaged
-ERRORS_MAX = 128  # distinct codes
+SAMPLES = 16  # samples over which the command rate is averaged
+ERRORS_MAX = 128  # limit on the distinct error codes that are counted
 
 
 class Calls:
@@ -27,7 +27,7 @@ class Calls:
         self.ns = self.rejected = self.failed = 0
 
     def add(self, count: int, ns: int) -> None:
-        """Count calls that took some time together."""
+        """Record `count` calls that took `ns` nanoseconds in total."""
         self.ns += ns
         self.by_bits[(ns // count).bit_length()] += count
 
@@ -71,7 +71,7 @@ class Statistics:
         self.expired += 1
 
     def tick(self, now: float) -> None:
-        """Take a sample at a time of the loop's clock, in seconds."""
+        """Sample the command count for `commands_per_second`. `now` is in seconds."""
         self._samples.append((now, self.commands))
 
     @property

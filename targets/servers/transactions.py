@@ -24,7 +24,12 @@ def exec_abort_error(error: Error) -> Error:
 
 
 class Transaction(NamedTuple):
-    """A transaction for EXEC. `touched`: a watched key has changed, so EXEC replies nil."""
+    """A transaction that is ready for EXEC.
+
+    Attributes:
+        aborted: Whether a command was rejected while queuing, so that EXEC fails.
+        touched: Whether a watched key has changed, so that EXEC replies nil.
+    """
 
     commands: Sequence[Command]
     watched: Sequence[bytes]
@@ -33,9 +38,13 @@ class Transaction(NamedTuple):
 
 
 class Transactions:
-    """The transactions of a server's sessions. A watched key counts as changed when it expires,
-    unless it had expired before it was watched. `watchers`: sessions by the keys that they
-    watch."""
+    """The MULTI and WATCH state of a server's sessions.
+
+    A watched key counts as changed when it expires, unless it had expired before it was watched.
+
+    Attributes:
+        watchers: For each watched key, the sessions that watch it, by session number.
+    """
 
     def __init__(self, keys: KeySpace) -> None:
         self._keys = keys
@@ -49,8 +58,10 @@ class Transactions:
         return OK
 
     def queue(self, session: Session, command: Command, error: Error | None) -> Any:
-        """Queue a command, or, if it can't be executed, abort the transaction; return the reply.
-        MULTI and WATCH inside MULTI are errors that do not abort it."""
+        """Queue a command, or abort the transaction if `error` is set; return the reply.
+
+        MULTI and WATCH inside MULTI are errors that do not abort the transaction.
+        """
         assert session.queued is not None
         if error is None:
             session.queued.append(command)
@@ -60,7 +71,7 @@ class Transactions:
         return error
 
     def take(self, session: Session, time_ms: int) -> Transaction:
-        """End a session's transaction, for EXEC to execute it."""
+        """Remove a session's transaction and return it, for EXEC to execute."""
         touched = session.touched or any(
             not expired_before and self._keys.is_expired(key, time_ms)
             for key, expired_before in session.watched.items()
@@ -100,8 +111,10 @@ class Transactions:
         session.touched = False
 
     def touch(self, keys: Iterable[bytes]) -> None:
-        """Note that keys were written. The deletion of a key that had expired before it was watched
-        is not a change."""
+        """Mark the transactions that watch these written keys, so that their EXEC replies nil.
+
+        Deleting a key that had already expired when it was watched does not count as a change.
+        """
         for key in keys:
             for session in self.watchers.get(key, {}).values():
                 if session.watched[key] and key not in self._keys:

@@ -1,4 +1,4 @@
-"""The model as a target: how its nodes are started, simulated or as real processes."""
+"""The Redis model as a target, whose nodes run in the simulation or as real processes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from targets.replicated.redis_model.node import Node
 from targets.replicated.redis_model.settings import Settings
 from targets.servers.options import describe_options
 
-# Defaults that suit runs of seconds; vanilla servers get the same two.
+# Defaults that suit short runs. Real Redis servers get the same two settings.
 SHORT_RUNS = {"repl-ping-replica-period": "1", "min-replicas-max-lag": "2"}
 
 # The properties that asynchronous replication violates when the primary changes.
@@ -31,7 +31,7 @@ LOST_IN_FAILOVERS = frozenset(
 )
 # The properties that hold even if writes are lost.
 GUARANTEED_CHECKS = frozenset({"copies", "replies", "waited", "converged", "recovers", "coverage"})
-# The faults that stop its processes.
+# The faults that terminate a node's process.
 TERMINATING_FAULTS = frozenset(
     {
         "kill",
@@ -85,7 +85,7 @@ class RedisModel(OperatorFailover):
             "min-replicas-max-lag": ("1", "10"),
             "repl-ping-replica-period": ("0.1", "3"),
         },
-        # It has neither COMMAND nor SUBSCRIBE.
+        # The model implements neither COMMAND nor SUBSCRIBE, which these workloads need.
         lacks=frozenset({"commands", "dialogues", "messages"}),
         weaknesses=(
             Weakness(faults=frozenset({"failover"}), keeps=GUARANTEED_CHECKS),
@@ -164,7 +164,8 @@ class RedisModel(OperatorFailover):
         return ProcessSpec(name=node, node=node, argv=argv, main=main)
 
     async def lag(self) -> dict[str, int]:
-        if self.env.simulated:  # a request would change the simulated run of this seed
+        # Read the nodes' state directly, because sending INFO would change the simulated run.
+        if self.env.simulated:
             nodes = self._simulated.items()
             self._replication = {
                 name: node.replication()
