@@ -47,7 +47,11 @@ ANOMALIES: dict[str, tuple[str, list[list[tuple[str, bool | int]]]]] = {
 
 
 def anomaly_events(transactions: list[list[tuple[str, bool | int]]], writes: str) -> list[Any]:
-    """Return the events of an anomaly: all invocations, then all completions."""
+    """Return the events of an anomaly: all invocations, then all completions.
+
+    Args:
+        writes: The write type: `append` for lists or `w` for registers.
+    """
     seen = {True: [1], False: []} if writes == "append" else {True: 1, False: None}
     done = [
         [["r", key, seen[what]] if isinstance(what, bool) else [writes, key, what]

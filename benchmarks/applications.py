@@ -63,6 +63,7 @@ def wait_for_resource_usage(process: subprocess.Popen[bytes]) -> tuple[float, fl
 
 
 def server_cpu_s(commands: int, connections: int, folder: Path) -> float:
+    """Run the shop workload directly against redis-server; return the server's CPU seconds."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
     options = ["--bind", address[0], "--port", str(address[1]), "--save", "", "--dir", str(folder)]
@@ -77,6 +78,7 @@ def server_cpu_s(commands: int, connections: int, folder: Path) -> float:
 
 
 def measure(commands: int, connections: int, folder: Path) -> None:
+    """Print one table row: the CPU time that the harness adds, and its peak memory."""
     server_s = server_cpu_s(commands, connections, folder)
     spent = folder / "shop-cpu"
     program = [sys.executable, __file__, "--commands", str(commands)]

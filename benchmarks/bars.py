@@ -29,8 +29,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-# Ratios by `python benchmarks/bars.py --rounds 15`, each with the release or commit that had it.
-# An earlier release can run this file too, with `--only`, because each part imports its own code.
+# The baseline ratios, measured by `python benchmarks/bars.py --rounds 15`, each with the release or
+# commit that achieved it. An earlier release can run this file too, with `--only`, because each
+# group of benchmarks imports only the code that it needs.
 FIGURES = {
     "GET": (1.1, "d13a406"),
     "SET": (2.5, "d13a406"),
@@ -58,7 +59,7 @@ class BenchmarkPair:
 
 
 def cpu_time_of(work: Work) -> float:
-    """Return the processor time that work takes in this process."""
+    """Return the CPU seconds that `work` takes in this process."""
     gc.collect()  # Keep garbage from earlier work out of the measurement.
     began = time.process_time()
     work()
@@ -88,7 +89,7 @@ def server_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[
 
 
 def server_cpu_time(server: Any, *, command: str, depth: int, requests: int) -> float:
-    """Return the time that a server needs for requests of redis-benchmark."""
+    """Return the CPU seconds that a server spends on a run of redis-benchmark."""
     node = server.processes[-1].pid  # The node starts last, after the log replicas.
     before = process_cpu_seconds(node)
     subprocess.run(
@@ -116,7 +117,7 @@ def python_baseline(count: int) -> None:
 
 
 async def asyncio_baseline(count: int) -> None:
-    """Let two tasks of asyncio wake each other."""
+    """Pass `count` messages back and forth between two asyncio tasks."""
     there: asyncio.Queue[int] = asyncio.Queue()
     back: asyncio.Queue[int] = asyncio.Queue()
 

@@ -47,6 +47,7 @@ def _cpu_times() -> tuple[float, float]:
 
 
 def measure(processes: int | None, seconds: float) -> str:
+    """Run a workload and describe its throughput. None runs the clients in the harness."""
     spec = Spec(workload="counter", nodes=1, rate=0, time_limit_s=seconds,
                 concurrency=CLIENTS_PER_PROCESS * (processes or 1),
                 client_processes=processes)  # fmt: skip

@@ -35,7 +35,7 @@ Errors = set[tuple[str, str]]
 
 
 def possible_errors(model: CommandModel) -> Errors:
-    """Return the errors that commands can give. All refuse a wrong number of arguments (ERR)."""
+    """Return the errors that commands can return. All reject a wrong argument count with ERR."""
     names, rng = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))], random.Random(1)
     found: Errors = set()
     for command in filter(lambda c: model.supports_name(c.words), read_docs(*model.command_docs())):

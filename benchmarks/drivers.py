@@ -27,7 +27,7 @@ from harness.running.resolving import resolved
 from harness.spec import Spec
 
 PRIMARY = {"victim": "primary"}
-DURABLE = {"appendonly": "yes", "appendfsync": "always"}  # only a failover loses writes
+DURABLE = {"appendonly": "yes", "appendfsync": "always"}  # so that only a failover loses writes
 BEGINS_S = 2.0
 # How long the primary stays down. The `redis` target has no failover and waits for the restart.
 KILLED_S = {"redis": 2.0, "sentinel": 7.0, "cluster": 7.0}
@@ -83,7 +83,8 @@ def format_table_cell(results: Results) -> str:
         "lost": kept.get("violations", {}).get(WRITE_LOST, 0),
     }
     seconds = callers["longest_s"]
-    waited = f"{seconds:.1f} s" if seconds >= 0.05 else "< 0.5 s"  # shorter waits are no outage
+    # a shorter wait does not count as an outage
+    waited = f"{seconds:.1f} s" if seconds >= 0.05 else "< 0.5 s"
     return ", ".join([waited, *(f"{n} {what}" for what, n in counts.items() if n)])
 
 

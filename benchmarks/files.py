@@ -27,7 +27,7 @@ NAMES = ("read", "write", "cas")
 
 
 def events(history: Columns) -> Iterator[Op]:
-    """Yield the events of some operations, a microsecond apart."""
+    """Yield the invocations and completions of a register history, a microsecond apart."""
     found: list[Op | None] = [None] * (2 * len(history))
     for process, call, ret, f, a in zip(
         history.process.tolist(), history.call.tolist(), history.ret.tolist(), history.f.tolist(),
@@ -51,7 +51,7 @@ def format_edn(op: Op) -> bytes:
 
 
 def write(path: Path, operations: int, stale_at: float | None) -> None:
-    """Write operations on a register, in the format that the file's name says."""
+    """Write a register history as EDN or JSON Lines, depending on the file's suffix."""
     with path.open("wb") as file:
         for op in events(registers(operations, 20, stale_at=stale_at)):
             file.write(format_edn(op) if path.suffix == ".edn" else encode(op) + b"\n")
@@ -73,7 +73,7 @@ def time_check(path: Path, model: str, expected: int) -> tuple[float, float]:
 
 
 def measure(name: str, path: Path, model: str, expected: int, rounds: int) -> None:
-    """Print what the check of a file costs."""
+    """Print the median CPU time and memory of checking a file, with exit code `expected`."""
     costs = [time_check(path, model, expected) for _ in range(rounds)]
     took, memory = (statistics.median(column) for column in zip(*costs, strict=True))
     print(f"{name}, {path.stat().st_size / 1e6:.0f} MB: {took:.2f} s, {memory:.0f} MB of memory",

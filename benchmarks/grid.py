@@ -1,10 +1,10 @@
-"""The limits of checking five-valued registers with compare-and-set.
+"""Measure how far the checker scales on five-valued registers with compare-and-set.
 
     python benchmarks/grid.py [--longest 1000000] [--seeds 1]
 
-Clients are always busy; 1 % and 5 % of the writes have an unknown outcome. Each cell: the time of a
-check with the default budget on one thread, the growth of the process, and the verdict; with
-several seeds, those of the slowest. Needs `.[bench]`.
+Clients are always busy; 1 % and 5 % of the writes have an unknown outcome. Each table cell shows
+the time of a single-threaded check with the default budget, the memory growth, and the verdict.
+With several seeds it shows the slowest run. Needs `.[bench]`.
 """
 
 from __future__ import annotations

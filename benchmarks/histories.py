@@ -1,10 +1,7 @@
-"""Histories whose verdicts are known by construction, as columns, for the checkers' benchmarks.
+"""Generates histories with known verdicts, as NumPy columns, for the checker benchmarks.
 
 A linearizable store is simulated: each operation takes effect at one instant within its interval.
-Clients are always busy, or think for a while. A share `unknown` of the operations that write has an
-unknown outcome: half of them take effect, some late, and their client continues as a new process.
-`stale_at`: one read, after that share of the reads, returns a value that had been overwritten
-before it was called. The families are those of published benchmarks and of Porcupine's own.
+The families of histories are those of published benchmarks and of Porcupine's own.
 """
 
 from __future__ import annotations
@@ -27,8 +24,8 @@ class Columns:
 
     Attributes:
         call: The zero-based index of the invocation event.
-        ret: The index of the completion event, or OPEN if the outcome is unknown.
-        a: The value written, read or compared. NOTHING is the initial value.
+        ret: The index of the completion event, or `NEVER_COMPLETED` if the outcome is unknown.
+        a: The value written, read or compared. `NO_VALUE` is the initial value.
         b: The value that a compare-and-set writes.
         swapped: Whether the compare-and-set succeeded.
     """
@@ -62,7 +59,19 @@ def registers(
     phantom_at: float | None = None,
     seed: int = 1,
 ) -> Columns:
-    """Generate `n` register operations over `values` distinct values, or unique ones if None."""
+    """Generate a history of `n` register operations.
+
+    Args:
+        values: The number of distinct values, or None to make every written value unique.
+        writes: The fraction of operations that are writes.
+        swaps: The fraction of operations that are compare-and-sets.
+        unknown: The fraction of writing operations with an unknown outcome. Half of them take
+            effect, some late, and their client continues as a new process.
+        think: The mean pause between a client's operations; 0 keeps clients always busy.
+        stale_at: After this fraction of the reads, one read returns a value that was overwritten
+            before the read was invoked.
+        phantom_at: After this fraction of the reads, one read returns a value never written.
+    """
     rng = np.random.default_rng(seed)
     each = n // clients + 1
     shape = (clients, each)
@@ -121,7 +130,7 @@ class ContainerHistory:
     """A queue, stack or heap history as arrays, with one row per operation in invocation order.
 
     Attributes:
-        value: The value inserted or removed; NOTHING if the container was empty.
+        value: The value inserted or removed; `NO_VALUE` if the container was empty.
         goes_next: Which value a removal returns: first, last or least.
     """
 
@@ -212,8 +221,11 @@ def _apply(
     unique: bool,
     rng: np.random.Generator,
 ) -> None:
-    """Apply operations one after the other. With unique values, 60 % of the comparisons are with
-    the value before the present one, and so mostly fail."""
+    """Apply the operations in `order`, filling in read results and compare-and-set outcomes.
+
+    With unique values, 60 % of the compare-and-sets expect the value before the current one, and so
+    mostly fail.
+    """
     state: dict[int, int] = {}
     before: dict[int, int] = {}
     stale = rng.random(len(order)) < 0.6
@@ -240,6 +252,7 @@ def _apply(
 
 
 def _positions(call: np.ndarray, ret: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Replace invocation and completion times by their ranks among all events."""
     n = len(call)
     times = np.concatenate([call, ret])
     order = np.argsort(times, kind="stable")
@@ -249,7 +262,7 @@ def _positions(call: np.ndarray, ret: np.ndarray) -> tuple[np.ndarray, np.ndarra
 
 
 def _make_stale(history: Columns, at: float) -> None:
-    """Let one read, of a key that was written often, return an overwritten value."""
+    """Make one read return an overwritten value, after the fraction `at` of all reads."""
     reads = np.flatnonzero((history.f == READ) & (history.ret != OPEN))
     for i in reads[int(len(reads) * at) :]:
         writes = (

@@ -41,8 +41,14 @@ FIVE_VALUE_CAS: dict[str, Any] = {"values": 5, "writes": 0.3, "swaps": 0.3}
 
 @dataclass
 class Case:
-    """One history to check. `goal_ms`: the time to stay within. `porcupine_s`: Porcupine's recorded
-    time; None if it did not finish within 20 s and 8 GB."""
+    """One history to check.
+
+    Attributes:
+        make: Generates the history.
+        goal_ms: The target time of the check.
+        porcupine_s: Porcupine's recorded time; None if it exceeded 20 s or 8 GB.
+        quick: Whether `--quick` includes the case.
+    """
 
     name: str
     make: Callable[[], Columns | ContainerHistory]
@@ -114,8 +120,13 @@ DISCIPLINES = {"first": 0, "last": 1, "least": 2}
 
 @dataclass
 class CheckMeasurement:
-    """Result of one check. `verdict`: 1 linearizable, 0 not, -1 undecided. `mb`: peak growth of
-    the process."""
+    """The result and cost of one check.
+
+    Attributes:
+        verdict: 1 if linearizable, 0 if not, -1 if undecided.
+        how: The methods that the native checker reports.
+        mb: The peak memory growth of the process.
+    """
 
     verdict: int
     how: str
@@ -166,7 +177,7 @@ def measure(
     rounds: int = 5,
     configurations: int = 20_000_000,
 ) -> CheckMeasurement:
-    """Return the median of `rounds` checks."""
+    """Check a history `rounds` times; return the verdict, median time and memory growth."""
     check = prepare_check(history, threads, configurations)
     ctypes.CDLL(None).malloc_trim(0)  # exclude memory from making the history
     Path("/proc/self/clear_refs").write_text("5")  # reset the peak
