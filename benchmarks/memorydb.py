@@ -77,7 +77,11 @@ def has_uvloop(python: str) -> bool:
 
 
 def start_servers(folder: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
-    """Start the servers."""
+    """Start the servers to compare, and return them by name.
+
+    Args:
+        earlier: A Python interpreter with an earlier release to include, or None.
+    """
     found = dict(
         zip(
             ("redis", "memorydb"),
@@ -145,7 +149,10 @@ async def median_latency_ms(connection: Any, *commands: tuple[Any, ...]) -> floa
 
 
 async def measure_with_slow_log(folder: Path) -> None:
-    """Print latencies of reads of clean keys and of writes, with the log near and 20 ms away."""
+    """Print read and write latencies with a local log and with a 20 ms round trip to the log.
+
+    The reads use a key without uncommitted writes, while another client keeps writing.
+    """
     env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=folder / "slow"))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0))
     try:

@@ -38,7 +38,7 @@ BEFORE_S = 4.0
 
 
 class RequestTiming(NamedTuple):
-    """A request: when it began and how long it took, in seconds; and whether it was a write."""
+    """The start time and duration of a request, in seconds, and whether it was a write."""
 
     at: float
     took: float
@@ -46,7 +46,7 @@ class RequestTiming(NamedTuple):
 
 
 class Clients:
-    """Rate-limited cluster clients that record the timing of each request in `seen`."""
+    """Rate-limited cluster clients that record the timing of each request in `timings`."""
 
     def __init__(self, addresses: Sequence[Address], keys: Sequence[str]) -> None:
         self.seen: list[RequestTiming] = []
@@ -92,8 +92,11 @@ async def connect_to_node(address: Address) -> RedisConnection:
 async def measure(
     name: str, count: int, addresses: Sequence[Address], move: Callable[[], Awaitable[None]]
 ) -> None:
-    """Fill the slots with `count` keys, and move them under load. `move`: returns when the move has
-    ended."""
+    """Fill the slots with `count` keys, migrate them under load, and print one table row.
+
+    Args:
+        move: Starts the migration and returns when it has finished.
+    """
     keys: list[str] = []
     number = 0
     while len(keys) < count:
@@ -110,6 +113,7 @@ async def measure(
     over = time.monotonic()
     await asyncio.sleep(1)
     await clients.stop()
+    # The first second is a warm-up and is left out of the baseline.
     before = [s for s in clients.seen if began - BEFORE_S + 1 <= s.at < began]
     during = [s for s in clients.seen if began <= s.at < over]
     p99 = [percentile([s.took for s in seen if s.write], 0.99) for seen in (before, during)]

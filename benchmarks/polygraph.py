@@ -27,7 +27,7 @@ class Polygraph:
     """
 
     def __init__(self, sessions: Sequence[Sequence[Any]]) -> None:
-        self._known: list[set[int]] = []  # successors
+        self._known: list[set[int]] = []  # each transaction's known successors
         self._writers: dict[int, list[int]] = {}
         self._readers: dict[tuple[int, int], list[int]] = {}  # by key and writer
         transactions = [steps for group in sessions for steps in group]
@@ -51,7 +51,7 @@ class Polygraph:
                       for a, b in combinations(group, 2)]  # fmt: skip
 
     def decide(self) -> bool:
-        """Return whether there is an order without a cycle."""
+        """Return whether some order of the writes makes the dependency graph acyclic."""
         if not self._prune_forced_orders():
             return False
         place = {t: i for i, t in enumerate(self._topological_order(self._known))}
@@ -83,6 +83,7 @@ class Polygraph:
             order = self._topological_order(self._known)
             if len(order) < len(self._known):
                 return False
+            # Compute the transitive closure, as one bit set of reachable transactions each.
             reached = [0] * len(self._known)
             for t in reversed(order):
                 for after in self._known[t]:
@@ -91,6 +92,10 @@ class Polygraph:
         return True
 
     def _is_fixed(self, reached: Sequence[int], key: int, a: int, b: int) -> bool:
+        """If one order of the writers `a` and `b` closes a cycle, add the other order's edges.
+
+        Returns whether the order was forced.
+        """
         for first, second in ((a, b), (b, a)):
             if any(reached[y] >> x & 1 for x, y in self._edges(key, first, second)):
                 for x, y in self._edges(key, second, first):

@@ -51,6 +51,7 @@ class _TimedCore:
 
     def check(self, *args: Any) -> Any:
         began = time.perf_counter()
+        # The last argument is the thread count; use one thread.
         result = self._check(*args[:-1], 1)
         self.seconds += time.perf_counter() - began
         return result

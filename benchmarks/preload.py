@@ -23,7 +23,7 @@ from harness.environments.ports import Ports
 from harness.environments.preload.control import DATA, library
 from harness.redis.binaries import find_server
 
-# The command, how many are sent at once, and appendfsync.
+# Each case has a command, a pipeline depth and an appendfsync policy.
 CASES = [("GET", 1, "everysec"), ("SET", 1, "everysec"), ("SET", 16, "everysec"),
          ("SET", 1, "always")]  # fmt: skip
 

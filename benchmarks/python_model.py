@@ -36,7 +36,7 @@ class PythonRegisterModel:
 
 
 def to_columns(history: Columns) -> columns.Columns:
-    """Return reads and writes as columns, as a reader of files would."""
+    """Convert a generated history to the checker's columns, as a file reader would produce."""
     return columns.Columns(
         call=array("q", history.call.tolist()),
         ret=array("q", history.ret.tolist()),

@@ -1,9 +1,9 @@
-"""How long a node takes to recover a million keys, from a snapshot and the tail of the log.
+"""Measure how long a node takes to recover a million keys from a snapshot and the log's tail.
 
     python benchmarks/recovery.py [keys]
 
-Real processes: three AZs, a node, the snapshotter. For comparison: the same node without snapshots,
-from the whole log.
+Three log replicas, a node and the snapshotter run as real processes. For comparison, the same node
+also recovers from the whole log, without snapshots.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ VALUE_BYTES = 100
 
 
 class Shard:
-    """The processes of a shard by name, on ports of this machine."""
+    """Starts and kills the processes of one shard on this machine, by name."""
 
     def __init__(self, where: Path) -> None:
         self._where = where

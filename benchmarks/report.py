@@ -146,7 +146,7 @@ def measure_report_writing(folder: Path) -> dict[str, float]:
 
 
 def measure_in_browser(page: Path) -> dict[str, float]:
-    """Open a page in a browser, and use it; return how long that took."""
+    """Open a report in Chromium and perform the user actions; return their timings."""
     options = webdriver.ChromeOptions()
     options.binary_location = str(shutil.which("chromium"))
     for argument in ("headless=new", "no-sandbox", "disable-gpu", "disable-dev-shm-usage",

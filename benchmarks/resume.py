@@ -33,7 +33,7 @@ RETRYABLE_ERRORS = (ConnectFailed, rx.RedisError, OSError, TimeoutError)
 
 
 async def write(target: Any, nodes: list[str]) -> None:
-    """Write; retry until one of these nodes accepts it."""
+    """Send a write to each of the nodes in turn, until one accepts it."""
     while True:
         for node in nodes:
             connection = target.open_to(node, "c1")
@@ -49,7 +49,7 @@ async def write(target: Any, nodes: list[str]) -> None:
 
 
 async def leader(env: Any) -> str:
-    """Return the AZ that was the last to log that it leads the log."""
+    """Return the log replica (AZ) that most recently logged that it is the leader."""
     lines = []
     for az in AZS:
         log = env._run_dir / "logs" / env.processes[az] / f"{az}.log"
@@ -60,6 +60,7 @@ async def leader(env: Any) -> str:
 
 
 async def measure_az_failure(env: Any, target: Any, how: str, rounds: int) -> list[float]:
+    """Kill or partition one log replica per round; return each write stall in ms."""
     took = []
     for i in range(rounds):
         primary = target.topology().shards[0].primary
@@ -84,6 +85,7 @@ async def measure_az_failure(env: Any, target: Any, how: str, rounds: int) -> li
 
 
 async def measure_primary_failure(env: Any, target: Any, how: str, rounds: int) -> list[float]:
+    """Kill or partition the primary in each round; return each write stall in ms."""
     took = []
     for _ in range(rounds):
         await target.settle(20)

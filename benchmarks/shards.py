@@ -28,7 +28,7 @@ PIPELINED = {1: 1, 16: 6}  # Maps the pipeline depth to a multiplier for the req
 
 
 async def rate(shards: int, pipeline: int, requests: int) -> float:
-    """Return writes a second."""
+    """Start a cluster with `shards` shards, and return its writes per second."""
     with tempfile.TemporaryDirectory() as folder:
         env = LocalEnvironment(EnvironmentOptions(nodes=shards, run_dir=Path(folder)))
         target = MemoryDB(env, TargetOptions(options={"shards": str(shards), "snapshots": "0"}))

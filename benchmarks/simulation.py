@@ -1,10 +1,10 @@
-"""The speed of the simulation relative to real time, and the cost of redis-py's client in it.
+"""Measure the simulation's speed relative to real time, and the cost of redis-py in it.
 
     python benchmarks/simulation.py [--rounds 5] [--seconds 30]
 
-Three nodes of redis-model, 20 clients, the workload `register` without faults; checking is not
-timed. Rounds alternate between redis-py's connection, as the harness uses it, and a client of a
-few lines on asyncio's streams; the medians are compared.
+Runs the `register` workload without faults on three redis-model nodes with 20 clients; checking is
+not timed. Rounds alternate between redis-py's connection, as the harness uses it, and a minimal
+client on asyncio streams, and the medians are compared.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ CLIENTS = 20
 
 
 class BareConnection:
-    """A RESP client on streams, for the replies of the model only."""
+    """A minimal RESP client on asyncio streams, which parses only the model's replies."""
 
     asking = fenced = False  # Workloads expect these attributes of `RedisConnection`.
 
@@ -80,7 +80,7 @@ class BareConnection:
 
 
 class BareModel(RedisModel):
-    """redis-model with bare clients."""
+    """The redis-model target, with minimal RESP clients instead of redis-py."""
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> Any:
         return BareConnection(self.env.address(node, seen_from=client_host))

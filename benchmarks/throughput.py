@@ -1,12 +1,13 @@
-"""Throughput of the harness against a bare loop of redis-py's asyncio client.
+"""Compare the harness's throughput with a bare loop of redis-py's asyncio client.
 
-One redis-server, concurrency 20, no faults, alternating rounds:
-  bare      20 tasks, each with its own `redis.asyncio.Redis`, GET and SET in turn, directly
-  mix       the same, with the commands of the workload `register` instead
-  harness   the workload `register` through generator, interpreter, history file and fault proxy
-  direct    harness clients without the proxy, to show the cost of the proxy
+Rounds of four variants alternate against one redis-server, with concurrency 20 and no faults:
 
-Prints operations a second, the median of the rounds, and the ratios.
+- bare: 20 tasks, each with its own `redis.asyncio.Redis`, alternate GET and SET without a proxy.
+- mix: like `bare`, but with the commands of the `register` workload.
+- harness: the `register` workload through generator, interpreter, history file and fault proxy.
+- direct: harness clients without the proxy, to show the cost of the proxy.
+
+Prints the median operations per second of each variant, and their ratios.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ async def measure_bare_client(address: tuple[str, int], duration: float, mixed: 
 
 
 class DirectRouter:
-    """Routes to the server's own port, past the proxy."""
+    """Connects clients to the server's own port, bypassing the fault proxy."""
 
     def __init__(self, target: Any) -> None:
         self._target = target
@@ -91,6 +92,7 @@ class DirectRouter:
 
 
 async def harness(target: Any, folder: Path, duration: float, direct: bool, round: int) -> float:
+    """Run the `register` workload; return the successful operations per second."""
     env = target.env
     workload = make_workload(
         Spec(concurrency=CONCURRENCY),
