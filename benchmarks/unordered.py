@@ -81,7 +81,7 @@ class Store:
         self._written = itertools.count(1)
 
     def sessions(self) -> list[list[list[Any]]]:
-        """Return the steps of each transaction, by session."""
+        """Execute the workload; return the steps of each committed transaction, by session."""
         shape, rng = self._shape, self._rng
         by_session: list[list[list[Any]]] = [[] for _ in range(shape.sessions)]
         versions: dict[int, list[tuple[int, int | None]]] = {}  # (commit time, value) pairs by key
@@ -106,6 +106,7 @@ class Store:
         return by_session
 
     def _step(self) -> tuple[bool, int]:
+        """Return whether a step is a read, and its key, sampled from the Zipf distribution."""
         at = self._rng.random() * self._weights[-1]
         return self._rng.random() < self._shape.reads, bisect.bisect_left(self._weights, at)
 
@@ -133,7 +134,7 @@ class Store:
 
 
 def operations(sessions: list[list[list[Any]]]) -> Iterator[Op]:
-    """Yield the transactions of one session after the other."""
+    """Yield the invocations and completions of all transactions, one session at a time."""
     index = itertools.count()
     for process, entries in enumerate(sessions):
         for steps in entries:

@@ -1,6 +1,6 @@
-"""The catalogue of anomalies: examples, what the checkers say of them, and pictures.
+"""The catalogue of anomalies: example histories, the checkers' verdicts, and pictures.
 
-`docs/generate.py` writes `anomalies.md` and the pictures from it.
+`docs/generate.py` writes `anomalies.md` and the pictures from this catalogue.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from harness.history import History, Op
 from harness.report.drawings import bars, cycle, picture
 from harness.report.template import TEMPLATES, VIEWER
 
-# The rules for pictures, and the colours.
+# Matches the CSS rules that a standalone picture needs: its styles and the colour variables.
 USED = re.compile(r"^(?::root|\.picture) [^{>]*\{[^}]+\}", re.MULTILINE)
 
 
@@ -26,7 +26,7 @@ KINDS = graph.KINDS | {graph.KEYTIME: "realtime of a key"}
 
 
 class Did(NamedTuple):
-    """An operation: from which event to which one, and its outcome."""
+    """An operation, with the indices of its invocation (`call`) and completion (`end`)."""
 
     process: int
     call: int
@@ -37,9 +37,14 @@ class Did(NamedTuple):
 
 
 class Example(NamedTuple):
-    """`name`: as the checker tells it, if it tells one. `judged_by`: an isolation level, a model of
-    consistency, or `linearizable`. The last of the operations is the one that shows the anomaly.
-    `file`: of the picture, where another example has the same name."""
+    """An example history that shows one anomaly.
+
+    Attributes:
+        name: The anomaly's name, as the checker reports it if it reports one.
+        judged_by: An isolation level, a consistency model, or `linearizable`.
+        operations: The history. The last operation reveals the anomaly.
+        file: The picture's file name, needed if another example has the same `name`.
+    """
 
     name: str
     title: str
@@ -54,7 +59,7 @@ class Example(NamedTuple):
 
     @property
     def anchor(self) -> str:
-        """Return the anchor of its entry."""
+        """The Markdown anchor of the example's heading."""
         return f"{self.title}: {self.name}".lower().replace(" ", "-").replace(":", "")
 
     def history(self) -> History:
@@ -77,7 +82,8 @@ class Example(NamedTuple):
         return isolation.check(history, self.judged_by)
 
     def drawing(self) -> str:
-        """Return a file with the operations, and the cycle if there is one."""
+        """Return an SVG file that shows the operations, and the dependency cycle if there is
+        one."""
         pairs = {pair.invoke.index: pair for pair in self.history().pairs()}
         last = self.operations[-1]
         edges = [edge for its in witnesses(self.verdict().evidence) for edge in its.edges]
@@ -89,7 +95,7 @@ class Example(NamedTuple):
 
 
 def _stacked(drawings: Sequence[picture.Drawing]) -> str:
-    """Return a file with drawings, each below the one before."""
+    """Return a standalone SVG file with the drawings stacked vertically."""
     css = "".join(file.read_text() for file in (TEMPLATES / "page.css", VIEWER / "witness.css"))
     wide, high, parts = max(each.needed for each in drawings), 0, []
     for each in drawings:
@@ -103,7 +109,7 @@ def _stacked(drawings: Sequence[picture.Drawing]) -> str:
 
 
 def txn(process: int, call: int, end: int, *steps: Sequence[Any], outcome: str = "ok") -> Did:
-    """Return a transaction of steps (what, key, value)."""
+    """Return a transaction, given its steps as (function, key, value)."""
     return Did(process, call, end, "txn", [list(step) for step in steps], outcome)
 
 
@@ -304,7 +310,7 @@ OBJECTS = (
 
 
 def section(examples: Sequence[Example]) -> Callable[[], str]:
-    """Return what writes the entries of some examples."""
+    """Return a function that generates the Markdown entries of the examples."""
 
     def entries() -> Iterator[str]:
         for each in examples:
@@ -328,7 +334,7 @@ def _codes(names: Iterable[str]) -> str:
 
 
 def levels() -> Iterator[tuple[str, ...]]:
-    """Yield a row for each level of isolation."""
+    """Yield a table row for each isolation level."""
     strict = [isolation.check(each.history(), "strict-serializable") for each in TRANSACTIONS]
 
     def titles(level: str, limit: str) -> str:
@@ -349,11 +355,11 @@ def levels() -> Iterator[tuple[str, ...]]:
 
 
 def _sentence(example: Example, verdict: Verdict) -> str:
-    """Return what the checker says of the example's anomaly."""
+    """Return the checker's explanation of the example's anomaly."""
     named = {each["name"]: each["why"] for each in verdict.evidence.get("anomalies", ())}
     return str(named.get(example.name, verdict.why)).partition("; the strongest")[0]
 
 
 def drawings() -> dict[str, str]:
-    """Return the pictures by the names of their files."""
+    """Return the SVG picture of each example, by file name."""
     return {f"{each.slug}.svg": each.drawing() for each in (*TRANSACTIONS, *OBJECTS)}

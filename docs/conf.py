@@ -1,4 +1,4 @@
-"""Builds the documents as pages: `python -m sphinx -W docs build/site`. Links are checked."""
+"""The Sphinx configuration: `python -m sphinx -W docs build/site` also checks the links."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ OUTSIDE = re.compile(r"\[([^]]+)\]\(\.\./[^)]+\)")
 
 
 def setup(app: Sphinx) -> None:
-    """Links to files of the repository that are no pages become their text."""
+    """Replace links to repository files outside docs/ by their text."""
 
     def without_links(app: Sphinx, name: str, source: list[str]) -> None:
         source[0] = OUTSIDE.sub(r"\1", source[0])

@@ -1,9 +1,9 @@
-"""Writes what the code determines in the documents: tables, examples, the catalogue of anomalies.
+"""Regenerates the documentation that is derived from code: tables, examples and anomalies.
 
     python docs/generate.py
 
-Such a part stands between `<!-- generated: NAME -->` and `<!-- end -->`. All targets must be
-available on the machine (see `harness doctor`).
+Each generated part stands between `<!-- generated: NAME -->` and `<!-- end -->`. All targets must
+be available on the machine (see `harness doctor`).
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ def fault_effects() -> str:
 
 def violations() -> str:
     def meaning(type: ViolationType) -> str:
-        """Return the wording of several violations, or the heading where there is no other."""
+        """Return the plural description of a violation type, or else its heading."""
         if type.many != type.id:
             return type.many
         heading = re.sub(r" (on|of) \{\{ on \}\}", "", type.heading) or "A guarantee is broken"
@@ -108,8 +108,11 @@ def faults_outside_all() -> str:
 
 
 def places_of_faults() -> str:
-    """Return ticks for the targets and environments of each fault, equal rows and columns as one. A
-    fault is possible in each ticked environment that a ticked target can run in."""
+    """Return a table that ticks the targets and environments that support each fault.
+
+    Equal rows and equal columns are merged. A fault is possible in each ticked environment in which
+    a ticked target can run.
+    """
     found, missing = find_deployments()
     if missing.keys() - found.keys():
         raise SystemExit(f"targets that are not available here: {', '.join(missing)}")
@@ -134,7 +137,7 @@ def places_of_faults() -> str:
 
 
 def _grouped(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
-    """Return the names, those with equal values together."""
+    """Group the names that have equal values."""
     groups: dict[tuple[bool, ...], list[str]] = {}
     for name, value in values.items():
         groups.setdefault(tuple(value), []).append(name)
@@ -142,7 +145,7 @@ def _grouped(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
 
 
 def promises() -> str:
-    """Return each promise with the faults that it is for, of those that the target can have."""
+    """Return a table of each target's guarantees, with the supported faults that they cover."""
     found, _ = find_deployments()
     rows: dict[tuple[str, str], list[str]] = {}
     for name, shown in (("cluster", "Redis, Valkey"), ("memorydb", "`memorydb`")):
@@ -199,7 +202,7 @@ def environment_options() -> str:
 
 
 def _shared(options: Mapping[str, Mapping[str, str]]) -> list[list[str]]:
-    """Return a row for each option; those that have the same one share it."""
+    """Return a table row per option. Targets or environments with an equal option share a row."""
     rows: dict[tuple[str, str], list[str]] = {}
     for name, its in options.items():
         for option in its.items():
@@ -219,7 +222,10 @@ def options() -> str:
 
 
 def code_of(name: str) -> Callable[[], str]:
-    """Return what makes the code of an example, which `tests/test_extensions.py` runs."""
+    """Return a function that formats an example from tests/extensions as a code block.
+
+    `tests/test_extensions.py` runs these examples.
+    """
     file = ROOT / "tests" / "extensions" / name
     return lambda: f"```python\n{file.read_text()}```\n"
 
@@ -247,7 +253,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
 
 
 def generated(text: str) -> str:
-    """Return a document with its tables written anew."""
+    """Return a document's text with all its generated parts rewritten."""
     return MARK.sub(lambda m: f"{m[1]}{TABLES[m[2]]()}{m[3]}", text)
 
 

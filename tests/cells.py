@@ -1,9 +1,9 @@
-"""Runs every kind of fault in every environment on every target, and prints their effects.
+"""Runs every fault in every environment on every target, and prints a table of the effects.
 
     python -m tests.cells FOLDER [ENVIRONMENT…] > cells.md
 
-It needs what CI has: root, nftables, Debian's dockerd, sshd. Environments run side by side, which
-takes about half an hour.
+It needs the same as CI: root, nftables, Debian's dockerd and sshd. The environments run in
+parallel, which takes about half an hour.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def main() -> None:
 
 
 def measure_environment(place: EnvironmentSetup, folder: Path) -> list[str]:
-    """Run every fault in an environment, and return what each cell says."""
+    """Run every fault in an environment, and return the text of each table cell."""
     cells = []
     for fault in (*FAULTS, *OF_LOG):
         targets = TARGETS if fault not in OF_LOG else TARGETS[-1:]
@@ -71,7 +71,7 @@ def measure_environment(place: EnvironmentSetup, folder: Path) -> list[str]:
 
 
 def measure_fault(place: EnvironmentSetup, target: str, fault: str, folder: Path) -> str:
-    """Run one kind of fault, and return how many of its injections had an effect."""
+    """Run one fault on one target, and return `effective/injected` as a table cell."""
     options = [*place.options[target], *(DURABLE if place.durable and target != "memorydb" else ())]
     argv = [
         *place.prefix, sys.executable, "-m", "harness", "run", "--target", target,
@@ -126,7 +126,7 @@ def start_compose_project(engine: Engine, target: str) -> str:
 
 
 def memorydb_commands(nodes: int) -> dict[str, Sequence[str]]:
-    """Return the commands of the reference's processes, by service."""
+    """Return the command line of each process of the MemoryDB reference, by compose service."""
     start = [str(Path(sys.executable).resolve()), "-m", "targets.memorydb_py"]
     azs = [word for i in (1, 2, 3) for word in ("--az", f"az{i}=az{i}:7000")]
     known = [word for i in range(1, nodes + 1) for word in ("--node", f"n{i}=n{i}:6379")]

@@ -27,7 +27,8 @@ os.environ["HARNESS_TESTS"] = str(os.getpid())
 # A full garbage collection visits thousands of test items, so collect less often.
 gc.set_threshold(50_000, 20, 100)
 pytest_plugins = ("tests.support.deadline", "tests.support.left_out")
-# The same examples each time, except at night. A busy machine is no failure.
+# Hypothesis uses the same examples in every run, except in exploratory (nightly) runs. Time limits
+# are off, so that a busy machine does not fail a test.
 settings.register_profile(
     "harness",
     derandomize=not EXPLORING,
@@ -40,18 +41,19 @@ settings.register_profile(
 settings.load_profile("harness")
 
 ROOT = Path(__file__).resolve().parents[1]
-# Histories of other projects. They are not part of this one, and their tests skip without them.
+# Histories from other projects. They are not in this repository, and the tests that need them are
+# skipped if they are missing.
 SHARED_HISTORIES = Path(
     os.environ.get("HARNESS_PUBLIC_HISTORIES") or ROOT.parent / "shared" / "histories"
 )
 NO_PUBLIC_HISTORIES = f"no public histories in {SHARED_HISTORIES}: set HARNESS_PUBLIC_HISTORIES"
-# Files of tools: caches, virtual environments, build results.
+# Name prefixes of the folders that tools create: caches, virtual environments and build output.
 TOOLS = ("__pycache__", ".git", ".venv", ".pytest_cache", ".hypothesis", ".mypy_cache",
          ".ruff_cache", "build", "dist", "nightly-")  # fmt: skip
 
 
 def files_of(root: Path) -> set[str]:
-    """Return the files of a tree, relative to its root, without those of tools."""
+    """Return the files under `root` as relative paths, skipping the folders that tools create."""
     found = set()
     for folder, folders, files in os.walk(root):
         folders[:] = [f for f in folders if not f.startswith(TOOLS) and "egg-info" not in f]
@@ -104,7 +106,7 @@ def pytest_report_header() -> list[str]:
 
 
 def require(present: object, reason: str) -> None:
-    """Skip the test where a part is missing, but fail in CI, which must have it."""
+    """Skip the test if a prerequisite is missing; in CI, which must have it, fail instead."""
     if present:
         return
     if os.environ.get("CI"):
@@ -120,8 +122,10 @@ INSTALL = {
 
 
 def server(*names: str) -> Path:
-    """Return the binary of `redis-7.0`, `redis-6.2` or `valkey-9.1`: of the first that is there.
-    Skip the test without one."""
+    """Return the binary of the first installed server among `names`, or skip the test.
+
+    The names are `redis-7.0`, `redis-6.2` and `valkey-9.1`.
+    """
     found = {}
     for path in _servers():
         with contextlib.suppress(UsageError):
@@ -163,7 +167,7 @@ def redis_server() -> Path:
 
 
 def processes_of(folder: Path) -> list[str]:
-    """Return the processes that have a folder in their command line or as working directory."""
+    """Return the processes whose command line or working directory contains `folder`."""
     found = []
     for entry in Path("/proc").glob("[0-9]*"):
         try:
@@ -178,7 +182,7 @@ def processes_of(folder: Path) -> list[str]:
 
 @pytest.fixture
 def nothing_left(tmp_path: Path) -> Iterator[Path]:
-    """A folder; after the test no process may run in it, and no fault proxy may be left."""
+    """A temporary folder. Fails the test if a process in it or a fault proxy is left running."""
     before = _proxies()
     yield tmp_path
     for _ in range(100):
@@ -206,7 +210,7 @@ def _proxies() -> set[str]:
 
 @pytest.fixture(scope="session")
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chrome]:
-    """A Chromium without a window."""
+    """A headless Chromium, shared by all tests of the session."""
     from selenium import webdriver
 
     chromium, driver = shutil.which("chromium"), shutil.which("chromedriver")

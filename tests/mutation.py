@@ -1,18 +1,23 @@
-"""How good the tests are: breaks the sources in many small ways, and counts what tests notice.
+"""Mutation testing: makes many small changes to the sources and counts those that tests detect.
 
     python -m tests.mutation FOLDER --count 100 --seed 1
 
-It draws mutants (`support/mutate.py`) from all packages of `harness` and `targets`, the same number
-from each as far as possible. Each is tried alone first, with the tests of `make test` that run its
-line, the quickest first, for `ALONE_S` of tests. Those that are left are tried together: all of
-them are in the sources while the rest of `make test` runs, and then what `make test-all` has
-besides. Of a test that fails the mutants that it notices are found by halves. Trying each alone
-with all tests takes a night, as most of what is left nobody notices. The price: one mutant may hide
-another. A test that fails without a mutant, too, does not count.
+Mutants (`support/mutate.py`) are sampled evenly from all packages of `harness` and `targets`, and
+tested in two stages:
 
-It works in a copy of the tree, in FOLDER, which also keeps what each test runs: with the same
-folder again, only mutants are tried. What child processes run belongs to the test that started
-them.
+1. Each mutant is tested alone, with the tests of `make test` that cover its line, quickest first,
+   for up to `SINGLE_MUTANT_BUDGET_S`.
+2. The surviving mutants are applied together while the rest of `make test` runs, and then the
+   additional tests of `make test-all`. When a test fails, bisection finds the mutants that it
+   detects.
+
+Running all tests for each mutant would take a night, because no test detects most of the survivors.
+The price of combining mutants is that one may hide another. A test that also fails without a mutant
+does not count.
+
+The work is done in a copy of the tree in FOLDER, which also stores each test's line coverage, so a
+second run with the same folder only tests mutants. Lines that a child process runs count for the
+test that started the process.
 """
 
 from __future__ import annotations
@@ -51,12 +56,12 @@ context = ${{PYTEST_CURRENT_TEST-}}
 ALONE_S = 20
 TEST_S = 120  # a test that takes longer counts as failed
 HANGS_S = 150  # pytest counts as hung if no test finishes for this long
-FAILURES = 8  # after which those that are left are looked at
-FIRST = "tests/conftest.py"  # stands for a failure to import it
+FAILURES = 8  # pytest stops after this many failures, which are then bisected
+FIRST = "tests/conftest.py"  # reported as the failed test if pytest cannot start
 
 
 class FileMutant(NamedTuple):
-    """A mutant in a file. `tests`: those of `make test` that run its line."""
+    """A mutant in a file, with the tests of `make test` that cover its line."""
 
     path: Path
     mutant: Mutant
@@ -69,11 +74,12 @@ class SourceTreeCopy:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.tree = folder / "tree"
-        self.log = folder / "log"  # what the last tests printed
+        self.log = folder / "log"  # the output of the last pytest run
         self.outcomes = folder / "outcomes"
-        self.hung = False  # whether the last tests had to be ended
+        self.hung = False  # whether the last pytest run hung and was killed
 
     def make(self) -> None:
+        """Copy the sources and the native extension, and create the virtual environment."""
         listed = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
         names = subprocess.run(listed, cwd=ROOT, capture_output=True, text=True, check=True).stdout
         for name in filter(None, names.split("\0")):
@@ -89,20 +95,21 @@ class SourceTreeCopy:
         installed = Path(sysconfig.get_path("purelib"))
         own = venv / installed.relative_to(sys.prefix)
         start = "import coverage; coverage.process_startup()"
-        # The file that leads to the installed sources is not read there.
+        # Python does not process the .pth files in `installed`, so imports find the copy instead of
+        # the original sources.
         (own / "copy.pth").write_text(f"{self.tree}\n{installed}\n{start}\n")
         (self.folder / "settings").write_text(SETTINGS.format(folder=self.folder))
 
     @contextlib.contextmanager
     def broken(self, by: Collection[FileMutant]) -> Iterator[None]:
-        """Have some mutants in the sources."""
+        """Apply the mutants to the copied sources for the duration of the context."""
         sources = {each.path: each.path.read_bytes() for each in by}
         times = {path: path.stat() for path in sources}
         for path, source in sources.items():
             changed, begins = source, len(source)
             its = sorted((b.mutant for b in by if b.path == path), key=lambda m: -m.start)
             for mutant in its:
-                if mutant.end <= begins:  # else it is around the last one
+                if mutant.end <= begins:  # skip a mutant that overlaps the one just applied
                     changed, begins = mutant.of(changed), mutant.start
             path.write_bytes(changed)
         try:
@@ -113,8 +120,11 @@ class SourceTreeCopy:
                 os.utime(path, ns=(times[path].st_atime_ns, times[path].st_mtime_ns))
 
     def failing(self, tests: Sequence[str], by: Collection[FileMutant], *options: str) -> list[str]:
-        """Return those of some tests that fail with some mutants. One that never ends has failed,
-        too: a loop may catch the exception of `--timeout`, and the test then passes, or goes on."""
+        """Return the tests that fail with the mutants applied.
+
+        A test that hangs or exceeds the timeout also counts as failed: a loop may catch the
+        exception of `--timeout`, and the test then passes or keeps running.
+        """
         listed = self.folder / "tests"
         listed.write_text("\n".join(tests))
         with self.broken(by):
@@ -124,12 +134,12 @@ class SourceTreeCopy:
         return failed + hangs
 
     def tests(self, marked: str) -> list[str]:
-        """Return the tests with some marks."""
+        """Return the ids of the tests that match a pytest marker expression."""
         self.pytest("--collect-only", "-m", marked)
         return [line for line in self.log.read_text().splitlines() if "::" in line]
 
     def pytest(self, *options: str | Path, measured: bool = False) -> dict[str, tuple[str, float]]:
-        """Return the outcome and the seconds of each test that has run."""
+        """Run pytest; return each finished test's outcome and seconds. `measured` adds coverage."""
         self.outcomes.write_text("")
         self.hung = False
         env = {
@@ -172,7 +182,11 @@ class SourceTreeCopy:
 
 
 class LineCoverage:
-    """Which tests of `make test` run a line. `seconds`: of tests that pass."""
+    """The tests of `make test` that cover each line.
+
+    Attributes:
+        seconds: The duration of each test that passed.
+    """
 
     def __init__(self, copy: SourceTreeCopy) -> None:
         folder = copy.folder
@@ -190,7 +204,7 @@ class LineCoverage:
         self._data.read()
 
     def of(self, path: Path) -> dict[int, frozenset[str]]:
-        """Return the tests by line of a file."""
+        """Return the passing tests that cover each line of a file."""
         return {
             line: frozenset({name.partition(" (")[0] for name in names} & self.seconds.keys())
             for line, names in self._data.contexts_by_lineno(str(path)).items()
@@ -198,7 +212,7 @@ class LineCoverage:
 
 
 def sample_mutants(tree: Path, runs: LineCoverage, rng: random.Random) -> Iterator[FileMutant]:
-    """Yield mutants from one package after the other, at most one of a line."""
+    """Yield random mutants from the packages in turn, at most one per line."""
     packages = defaultdict(list)
     for top in ("harness", "targets"):
         for path in sorted((tree / top).rglob("*.py")):
@@ -219,8 +233,10 @@ def sample_mutants(tree: Path, runs: LineCoverage, rng: random.Random) -> Iterat
 
 
 def find_killing_test(copy: SourceTreeCopy, broken: FileMutant, runs: LineCoverage) -> str | None:
-    """Return a test that fails with a mutant, and passes without it; None if there is none among
-    the quickest."""
+    """Return a test that fails with the mutant and passes without it, or None.
+
+    Only the quickest tests that cover the mutant's line are tried.
+    """
     taken, spent = [], 0.0
     for test in sorted(broken.tests, key=runs.seconds.__getitem__):
         spent += runs.seconds[test]
@@ -232,7 +248,7 @@ def find_killing_test(copy: SourceTreeCopy, broken: FileMutant, runs: LineCovera
 
 
 class MutantResults:
-    """The outcomes of mutants that were tried alone, kept in a file."""
+    """A file that caches, for each tested mutant, the test that detected it, or None."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -255,7 +271,7 @@ class MutantResults:
 def run_combined_mutants(
     copy: SourceTreeCopy, left: Sequence[FileMutant], tests: Sequence[str]
 ) -> Iterator[tuple[FileMutant, str]]:
-    """Yield each mutant that tests notice while all are in the sources, with such a test."""
+    """Apply all surviving mutants together; yield each detected mutant with its failing test."""
     found: dict[FileMutant, str] = {}
     options = ("--numprocesses=auto", f"--maxfail={FAILURES}")
     remaining = list(tests)
@@ -266,9 +282,10 @@ def run_combined_mutants(
         again = []
         for test in failed:
             if copy.failing([test], [], "--numprocesses=0"):
-                continue  # it fails without them, too
+                continue  # the test also fails without mutants
             suspects = [each for each in listed if each not in found]
-            # Each halving starts pytest, so begin with the few mutants whose lines the test runs.
+            # Each bisection step starts pytest, so try the few mutants on lines that the test
+            # covers first.
             reached = [each for each in suspects if test in each.tests]
             by = bisect_mutants(copy, reached, test) or bisect_mutants(copy, suspects, test)
             found |= dict.fromkeys(by, test)

@@ -1,4 +1,4 @@
-"""The addresses of servers as people write them; a password is shown nowhere."""
+"""Parsing of server addresses and URLs, which must never reveal a password."""
 
 from __future__ import annotations
 
@@ -87,6 +87,7 @@ SECRET = "xq7"
 
 
 def error_of(text: str) -> str:
+    """Return the error message for parsing `text` as addresses, or "" if it is valid."""
     try:
         parse_server_addresses(text)
     except UsageError as e:
