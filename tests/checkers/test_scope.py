@@ -43,6 +43,8 @@ class Keyed:
 
 
 class Acts(Keyed):
+    """A workload that reports how many commands of each kind took effect."""
+
     def __init__(self, effects: Mapping[str, int]) -> None:
         self._effects = effects
 
@@ -67,6 +69,7 @@ def noted(recorded: Recorded, *events: EventPayload) -> Recorded:
 
 
 def cut(fault: str, links: Sequence[str], number: int = 0, **did: Any) -> list[EventPayload]:
+    """Return the begin and end events of a fault that blocked 10 bytes on each of the links."""
     effect = {"bytes_held": 10 * len(links), "by_link": dict.fromkeys(links, 10)}
     return [
         FaultBegan(fault=fault, number=number, did=did),
@@ -79,7 +82,11 @@ def found(recorded: Recorded, workload: Any = None) -> Scope:
 
 
 def failovers(*rows: Row, changes: Sequence[tuple[int, str | None]]) -> list[int]:
-    """Return how many writes were at risk in each failover; `changes`: when, in ms, and to whom."""
+    """Return the number of writes that were at risk in each failover.
+
+    Args:
+        changes: The changes of the primary, each as (time in ms, new primary or None).
+    """
     seen = Primaries(changes=[(ms * MS, "s1", node) for ms, node in changes])
     return [each.at_risk for each in found(noted(overlapping(rows), seen)).failovers or []]
 
@@ -186,7 +193,7 @@ def test_what_a_replaced_primary_still_acknowledges_is_at_risk() -> None:
     assert failovers(*late, changes=[*BEFORE, (5500, "n1")]) == [0, 0]
 
 
-# --- what was named
+# --- Nodes, commands and limits that the user requested
 
 
 def test_an_untested_node_that_the_user_listed_makes_the_run_unknown() -> None:
@@ -203,13 +210,14 @@ def test_an_untested_node_that_the_user_listed_makes_the_run_unknown() -> None:
     assert results.valid == UNKNOWN
     assert "n2 (10.0.0.2:6379) is listed in --nodes, but was not tested" in results.why
     asked = RolesSeen(changes=[NodeRole(since=0, node="n2", role="primary")])
-    results = judge(noted(run, asked), given)  # as in a cluster, where no key is there
+    # n2 is queried but serves no operation, like a cluster node that owns none of the keys.
+    results = judge(noted(run, asked), given)
     assert results.valid is True
     assert "n2 (10.0.0.2:6379) is listed in --nodes, but was only queried" in results.warnings[0]
     compared = ReplicasCompared(keys=1, held=1, primary="n1", replicas=["n2"])
     assert judge(noted(run, compared), given).valid is True
     named_one = replace(given, spec=record(addresses=at["n1"]).spec)
-    assert judge(run, named_one).valid is True  # the other one was found, not named
+    assert judge(run, named_one).valid is True  # n2 was discovered, not listed
 
 
 def test_a_workload_without_any_effect_was_not_tested() -> None:
@@ -268,14 +276,15 @@ def test_what_the_model_does_not_know_of_a_server_is_in_the_verdict(
 
 
 def test_a_rate_that_was_never_reached_is_reported() -> None:
-    """Where the clients were held up for a while only, it was."""
+    """There is no warning if the clients reached the rate and stalled only later."""
     sent = [write("a", at, at + 1) for at in range(0, 3000, 10)]  # 100 a second
     run = noted(overlapping(sent), Ended())
     given = {rate: record(workload="register", rate=rate) for rate in (90, 5000, 500)}
     assert judge(run, given[90]).warnings == []
     (why,) = judge(run, given[5000]).warnings
     assert "--rate 5000 was not reached: the harness sent at most 100 operations per second" in why
-    assert judge(run, given[500]).warnings == []  # the usual rate, for which nobody asked
+    # 500 is the default rate, so the user did not request it.
+    assert judge(run, given[500]).warnings == []
     held_up = [write("a", at, at + 1) for at in (*range(0, 1200, 10), *range(2000, 9000, 500))]
     assert judge(noted(overlapping(held_up), Ended()), given[90]).warnings == []
 

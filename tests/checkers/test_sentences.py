@@ -15,7 +15,7 @@ from harness.registry import load
 
 
 def judged(model: str, *operations: tuple[Any, ...]) -> Verdict:
-    """Judge operations (process, f, value[, outcome]) that follow each other."""
+    """Check a sequential history of operations (process, f, value[, outcome]) against a model."""
     made = History()
     for process, f, value, *outcome in operations:
         reads = f in ("read", "pop", "size")
@@ -44,7 +44,7 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
 @pytest.mark.parametrize(
     ("model", "operations", "why"),
     [
-        # Who read 3 saw the effect of both swaps.
+        # The client that read 3 saw the effect of both compare-and-set operations.
         ("monotonic-reads", [(2, "write", 1), *SWAPS, (3, "read", 3), (3, "read", 1)],
          "client 3 read 1 from the object after it had read 3"),
         ("causal", [*SWAPS, (2, "read", 3)], "read 1 from the object, which was never written"),
@@ -73,12 +73,12 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
          [(0, "append", 1), (1, "read", [1]), (1, "append", 2), (2, "read", [1, 2]),
           (2, "append", 3), (3, "read", [2, 3])],
          "without 1, which client 1 had seen before it appended 2"),
-        # Whose transactions are in the order of a process, is said once.
+        # The explanation mentions the order within a client only once.
         ("strong-session-serializable",
          [txn(1, ["append", "x", 1]), txn(1, ["append", "x", 2]), txn(0, ["r", "x", [1, 2]]),
           *ORDERED, txn(0, ["r", "x", [1]])],
          r"^(?!(.*executed them in that order){2})"),
-        # Weaker levels tell what it is: `serializable` holds.
+        # The anomaly is named by checking weaker levels: `serializable` holds here.
         ("causal", [txn(0, ["r", "x", None], ["w", "x", 1]), txn(0, ["r", "x", 1], ["w", "x", 2]),
                     txn(0, ["r", "x", 1])], r"not causal \(G-single-process, stale read\)"),
         ("strict-serializable",

@@ -87,7 +87,7 @@ def test_enough_successes_and_effective_faults_are_coverage() -> None:
         ([], {"minimum": {"read": 1}}, "no read operation succeeded"),
         (fault("kill", False), {"faults": ["kill"]}, "kill had no effect (1 injected)"),
         ([], {"faults": ["pause"]}, "pause had no effect (0 injected)"),
-        (  # why healing failed, not why another one was skipped
+        (  # reports why healing failed, not why another kill was skipped
             [*fault("kill", False, 1, skipped="no node is running"), *fault("kill", False, 2)[:2],
              ("invoke", NEMESIS, "stop-kill", {"number": 2}),
              ("info", NEMESIS, "stop-kill", {"number": 2}, "n1 does not start")],
@@ -130,7 +130,7 @@ def test_a_run_without_coverage_is_unknown(ops, options, reason) -> None:
 
 
 def answered(*errors: str | None) -> list[tuple]:
-    """Return reads that fail with these errors; None: one succeeds."""
+    """Return one read for each error. A read whose error is None succeeds."""
     return [
         op
         for i, error in enumerate(errors)
@@ -139,7 +139,7 @@ def answered(*errors: str | None) -> list[tuple]:
 
 
 def test_an_unknown_run_names_its_most_frequent_error() -> None:
-    """Those of different ports are one."""
+    """Errors that differ only in a port number count as the same error."""
     errors = ["connect: port 1", "timeout", "timeout", "connect: port 25", "connect: port 3", None]
     for given in ({"minimum": {"read": 2}}, {"min_ok": 2}):
         why = coverage(*answered(*errors), **given).why
@@ -219,7 +219,7 @@ def test_availability_measures_windows_and_recoveries() -> None:
         ("invoke", NEMESIS, "heal"), ("info", NEMESIS, "heal"),
     ]  # fmt: skip
     verdict = Availability().check(history(*ops))
-    # From the first attempt, and not from the last success.
+    # The window starts at the first failed attempt, not at the last success.
     assert verdict.evidence["windows"][1] == {"from": 2 * SECOND, "to": 7 * SECOND}
     assert verdict.evidence["recoveries"] == [{"after": "kill", "time": 4 * SECOND, "ms": 3000.0}]
 
@@ -239,7 +239,7 @@ def test_the_rate_does_not_count_the_time_of_healing() -> None:
 
 @pytest.mark.parametrize("lost", [True, False])
 def test_settings_explain_lost_data_and_nothing_else(lost: bool) -> None:
-    """Here they can't explain that a replica never follows again."""
+    """Running without persistence does not explain a replica that never follows again."""
     rows = [("add", "ok", [1, 7], [1, 7])]
     recorded = sequential_history(*rows, final=[(1, [] if lost else [7])])
     at = len(recorded.history)

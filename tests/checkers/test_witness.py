@@ -1,4 +1,4 @@
-"""The witnesses of all checkers share one format, and survive a round trip through evidence."""
+"""Counterexamples of all checkers share one format, and survive being stored as JSON."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from harness.models.register import Register
 
 
 def history(*operations: tuple[int, str, Any]) -> History:
-    """Return operations that follow each other."""
+    """Return a sequential history of successful operations (process, f, value)."""
     made = History()
     for process, f, value in operations:
         for kind in ("invoke", "ok"):
@@ -26,7 +26,7 @@ def history(*operations: tuple[int, str, Any]) -> History:
 
 
 def stored(verdict: Verdict) -> list[Witness]:
-    """Return the witnesses of a verdict that was written and read."""
+    """Encode a verdict's evidence as JSON, decode it, and return its counterexamples."""
     return witnesses(msgspec.json.decode(msgspec.json.encode(verdict.evidence)))
 
 
@@ -56,7 +56,7 @@ def test_a_witness_of_linearizability_has_orders_and_stands_as_it_was_in_evidenc
 def test_a_witness_of_a_model_of_consistency_names_its_operations() -> None:
     made = history((0, "write", 1), (0, "write", 2), (1, "read", 2), (1, "read", 1))
     (witness,) = stored(consistency.check(made, "causal"))
-    assert 6 in witness.operations  # the read of what had been overwritten
+    assert 6 in witness.operations  # the read of the overwritten value
 
 
 def test_a_valid_history_has_no_witness() -> None:

@@ -27,9 +27,9 @@ OTHER_VALUES = (
     None, True, 0, 3, -1, 2.5, 2**70, "", "3", "text", [], [None], [1, 2], [1, "a", None], [[1]],
     {}, {"a": 1}, json.loads("[" * 150 + "]" * 150),
 )  # fmt: skip
-# Signs of an internal error that was caught.
+# Output that reveals an internal error, even if the error was caught.
 FORBIDDEN = ("Traceback", "no counterexample", "unusual history", "checkers disagree")
-# (f, invoked with, completed with), for the models that `CASES` lacks.
+# Example operations as (f, argument, result), for the models that `CASES` lacks.
 EXAMPLES = {
     "lease": [("acquire", ["a", None], ["a", 1]), ("release", "a", ["a", True]),
               ("acquire", ["b", None], ["b", 2])],
@@ -93,7 +93,7 @@ def paths(value: Any) -> Iterator[tuple[Any, ...]]:
 
 
 def corrupt(events: list[Event], rng: random.Random) -> None:
-    """Replace one part of a result, and mostly the same part of its invocation."""
+    """Replace one part of a result, and usually also the same part of its invocation."""
     at = rng.choice([i for i, event in enumerate(events) if event["type"] != "invoke"])
     done = events[at]
     invocation = next(e for e in reversed(events[:at]) if e["process"] == done["process"])
@@ -147,7 +147,8 @@ def test_a_wrong_type_gets_a_verdict_or_an_error(
             "the length '2' is not a number",
         ),
         ("priority-queue", [("insert", 1), ("insert", "a")], "operation 2, insert a"),
-        # Elements that can't be compared, and that meet only in another order or outcome.
+        # These elements cannot be compared, but that happens only in another linearization or with
+        # another outcome.
         (
             "priority-queue",
             [("insert", 1), ("remove-min", None, 1), ("insert", "a"), ("remove-min", None, "b")],
@@ -210,7 +211,7 @@ def test_an_element_that_is_a_list_gets_a_counterexample(
     result: Any,
     element: Any,
 ) -> None:
-    """Minimizing drops the results of writes, and must not take the element for a pair then."""
+    """After minimization drops a write's result, a list element must not be read as a pair."""
     path, value = tmp_path / "history.json", [element, result]
     path.write_text(jsonl((0, "ok", "read", None, []), (0, "ok", f, value, value)))
     code, output = run_check(path, capsys, "--model", model, "--no-independent")

@@ -1,4 +1,4 @@
-"""Models of consistency by their definitions: every order of a few operations is tried."""
+"""A brute-force oracle for consistency models, which tries every order of a few operations."""
 
 from __future__ import annotations
 
@@ -14,9 +14,17 @@ MODELS: Final = ("sequential", "causal-convergence", "causal-memory", "causal", 
 
 
 class Step(NamedTuple):
-    """An operation that took effect. `wrote`: its version of the key, if any. `seen`: what it read,
-    if it did: all versions of a list (`whole`), the last one of a register. Others of its process
-    come after it only if it `completed`."""
+    """An operation that took effect.
+
+    Attributes:
+        place: The position in the history.
+        completed: Whether the outcome is known. Only then do later operations of the process come
+            after this operation.
+        wrote: The version that the operation wrote, or None.
+        seen: The versions that the operation read, or None if it did not read: all versions of a
+            list, or the last version of a register.
+        whole: Whether `seen` is a whole list.
+    """
 
     place: int
     process: int | str
@@ -27,21 +35,24 @@ class Step(NamedTuple):
     whole: bool = False
 
     def precedes(self, other: Step) -> bool:
-        """Whether it is before another one in the order of their process."""
+        """Return whether this step comes before `other` in process order."""
         return self.completed and self.process == other.process and self.place < other.place
 
     def explained_by(self, writes: Iterable[Step]) -> bool:
-        """Whether it would read what it did where these writes are visible, in their order."""
+        """Return whether this step's read is correct if exactly `writes` are visible, in order."""
         versions = tuple(write.wrote for write in writes if write.key == self.key)
         return self.seen is None or self.seen == (versions if self.whole else versions[-1:])
 
 
-Relation = Mapping[Step, Collection[Step]]  # to each step those that are before it, or visible
+# Maps each step to the steps that precede it or are visible to it.
+Relation = Mapping[Step, Collection[Step]]
 
 
 def allows(model: str, history: History) -> bool:
-    """Whether a model allows a history of [key, value]. What has an unknown outcome took effect or
-    did not, whichever explains the rest."""
+    """Return whether a model allows a history whose values are [key, value].
+
+    Every subset of the writes with an unknown outcome is tried as having taken effect.
+    """
     pairs = [pair for pair in history.pairs() if pair.type != "fail"]
     steps = [_step(place, pair) for place, pair in enumerate(pairs)]
     certain = [step for step in steps if step.completed]
@@ -96,8 +107,12 @@ def _explained(model: str, steps: Sequence[Step]) -> bool:
 
 
 def _causal(past: Mapping[Step, set[Step]]) -> bool:
-    """Causal consistency after Bouajjani et al. (2017): what precedes an operation has an order
-    that respects causality and explains it. `past` has causality directly."""
+    """Decide causal consistency as defined by Bouajjani et al. (2017).
+
+    The causal past of each operation must have an order that respects causality and explains the
+    operation's result. `past` holds the direct causal predecessors of each step.
+    """
+    # Extend `past` to its transitive closure. A step in its own past is a causal cycle.
     while any(_add(past[step], past[s]) for step in past for s in tuple(past[step])):
         pass
     if any(step in earlier for step, earlier in past.items()):
@@ -112,8 +127,11 @@ def _causal(past: Mapping[Step, set[Step]]) -> bool:
 
 
 def _causal_memory(past: Mapping[Step, set[Step]]) -> bool:
-    """Causal memory after Ahamad et al. (1995): for each process there is an order of all writes
-    and its own reads that respects causality, which `past` has directly."""
+    """Decide causal memory as defined by Ahamad et al. (1995).
+
+    For each process, there must be an order of all writes and that process's reads that respects
+    causality. `past` holds the direct causal predecessors of each step.
+    """
     while any(_add(past[step], past[s]) for step in past for s in tuple(past[step])):
         pass
     if any(step in earlier for step, earlier in past.items()):
@@ -135,8 +153,12 @@ def _causal_memory(past: Mapping[Step, set[Step]]) -> bool:
 
 
 def _convergent(past: Mapping[Step, set[Step]]) -> bool:
-    """Causal convergence, which is causal consistency after Biswas and Enea (2019), of transactions
-    of one operation. `past`: what is before each step in its process, and what it read from."""
+    """Decide causal convergence: a single order of all writes must explain every read.
+
+    This is causal consistency as defined by Biswas and Enea (2019), for transactions of one
+    operation. `past` maps each step to the earlier steps of its process and the writes that it read
+    from.
+    """
     while any(_add(past[step], past[s]) for step in past for s in tuple(past[step])):
         pass
     return any(
@@ -155,13 +177,16 @@ def _is_prefix(read: Step, order: Iterable[Step]) -> bool:
 
 
 def _guaranteed(model: str, steps: Sequence[Step], sources: Relation) -> bool:
-    """A guarantee after Terry et al. (1994): each read sees a set of writes, the smallest one that
-    has what it returned and what the guarantee adds, and all sets have one order."""
+    """Decide a session guarantee as defined by Terry et al. (1994).
+
+    Each read sees the smallest set of writes that contains the writes it returned and the writes
+    that the guarantee requires. A single order of the writes must explain all reads.
+    """
     reads = [step for step in steps if step.seen is not None]
     sees = {read: {*sources[read]} for read in reads}
 
     def read_before(write: Step) -> set[Step]:
-        """What the process of a write had seen; a compare-and-set has read before it writes."""
+        """Return the writes that the writer had seen, including the read of a compare-and-set."""
         return {s for r in reads if r.precedes(write) or r == write for s in sees[r]}
 
     def added(read: Step) -> set[Step]:
@@ -176,7 +201,8 @@ def _guaranteed(model: str, steps: Sequence[Step], sources: Relation) -> bool:
 
     while any(_add(sees[read], added(read)) for read in reads):
         pass
-    before = {write: {*sources[write]} for write in _writes(steps)}  # by a compare-and-set
+    # A compare-and-set comes after the write that it read.
+    before = {write: {*sources[write]} for write in _writes(steps)}
     for write, earlier in before.items():
         if model == "monotonic-writes":
             earlier.update(w for w in before if w.precedes(write))
@@ -200,7 +226,7 @@ def _add(steps: set[Step], more: Collection[Step]) -> bool:
 
 
 def _orders(before: Relation, placed: tuple[Step, ...] = ()) -> Iterator[tuple[Step, ...]]:
-    """All total orders that contain a relation; none if it has a cycle."""
+    """Yield all total orders that extend a relation. A cyclic relation has none."""
     if len(placed) == len(before):
         yield placed
     for step, earlier in before.items():

@@ -1,4 +1,4 @@
-"""Small histories of clients of replicas that lag, lose writes, merge them, or lie."""
+"""Generates small histories from replicas that lag, lose or merge writes, or reply incorrectly."""
 
 from __future__ import annotations
 
@@ -12,9 +12,14 @@ SERVERS: Final = 3
 
 
 class Replicas:
-    """Servers with a log of writes each. `merging`: all take writes, and get those of others in any
-    order; else only the first one does, and others copy its log. `sorting`: versions of a key are
-    in the order in which they were made, not in that of their arrival."""
+    """Simulated servers, each with its own log of writes.
+
+    Attributes:
+        merging: If true, every server accepts writes and receives the writes of the other servers
+            in any order. Otherwise only the first server accepts writes, and the others copy its
+            log.
+        sorting: Whether versions of a key are ordered by creation instead of by arrival.
+    """
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -27,7 +32,7 @@ class Replicas:
         return (versions if key.startswith("list") else versions[-1]) if versions else None
 
     def do(self, server: int, f: str, key: str, value: Any) -> Any:
-        """Return the value of the completion."""
+        """Execute an operation on a server, and return the value of its completion."""
         if f == "read":
             return self.read(server, key)
         if f == "cas":
@@ -40,7 +45,7 @@ class Replicas:
         return [value, None] if f == "append" and self.rng.random() < 0.5 else value
 
     def replicate(self) -> None:
-        """Give a server some of what another one has."""
+        """Copy some of the missing writes from one server to another."""
         source, target = self.rng.sample(range(SERVERS), 2)
         if not self.merging:
             source, target = 0, target or source
@@ -53,12 +58,25 @@ class Replicas:
             log.sort(key=lambda write: write[1])
 
     def fail_over(self) -> None:
-        """Lose what one replica has not got. Others may keep it."""
+        """Replace the primary's log with that of a random replica, which may lose writes.
+
+        The other replicas may still have the lost writes.
+        """
         self.logs[0] = [*self.logs[self.rng.randrange(1, SERVERS)]]
 
 
 class Clients:
-    """Processes that read from their server, the first one, or any. Some reads are replaced."""
+    """Simulated clients that produce a random history.
+
+    A client normally uses its own server, but writes to the first server unless the replicas merge.
+
+    Attributes:
+        roaming: The probability that an operation goes to a random server instead.
+        wrong_read_probability: The probability that a read returns a random result.
+        unknown: The probability that an operation has an unknown outcome.
+        late: Operations with an unknown outcome that may still take effect.
+        open: The completion of each process's pending operation, which is not yet recorded.
+    """
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng

@@ -1,4 +1,4 @@
-"""Models of consistency: by their definitions, and known violations."""
+"""The consistency checkers, compared with a brute-force oracle and tested on known violations."""
 
 from __future__ import annotations
 
@@ -40,8 +40,9 @@ def of_registers(*operations: tuple) -> History:
 CAUSAL = {
     "memory": [(0, "write", "x", 1), (1, "write", "x", 2), (0, "read", "x", 2),
                (1, "read", "x", 1)],
-    # Who sees y sees all that client 0 wrote; x may still be 2 if all agree on that order, but
-    # client 1 had read z before client 0 wrote it.
+    # Client 1 reads y, so it sees all writes of client 0. It may still read 2 from x if all clients
+    # order that write last. Causal memory forbids that order, because client 1 wrote x before it
+    # read z, which client 0 had not yet written.
     "convergence": [(1, "write", "x", 2), (1, "read", "z", None), (0, "write", "z", 1),
                     (0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1),
                     (1, "read", "x", 2)],
@@ -51,8 +52,7 @@ CAUSAL = {
 
 
 def varied(seed: int) -> History:
-    """Return a history like one of CAUSAL: some operations are of another process, and some reads
-    return something else."""
+    """Return one of `CAUSAL_EXAMPLES` with random changes to its processes and read results."""
     rng = random.Random(seed)
     drawn = [list(operation) for operation in rng.choice([*CAUSAL.values()])]
     for each in rng.choices(drawn, k=rng.randrange(4)):
@@ -76,7 +76,8 @@ def test_causal_models_are_those_of_the_definitions(seeds: range) -> None:
         verdicts[expected] += 1
     neither, one, other = (False, False, True), (True, False, True), (False, True, True)
     assert verdicts.keys() >= {neither, one, other, (True,) * 3, (False,) * 3}, verdicts
-    assert all(causal for *stronger, causal in verdicts if any(stronger))  # both imply it
+    # Both stronger models imply `causal`.
+    assert all(causal for *stronger, causal in verdicts if any(stronger))
 
 
 def history(*operations: tuple) -> History:
@@ -105,7 +106,7 @@ WRITES = (0, "append", 1), (0, "append", 2)
          "client 2 read [2] from x, without 1, which client 1 had seen before it appended 2"),
         ([(0, "write", 1), (1, "write", 2), (2, "read", 2), (2, "read", 1), (2, "read", 2)],
          {"monotonic-reads"}, "client 2 read 2 from x after it had read 1 from x"),
-        # It took effect, so it had read 1, which nobody wrote.
+        # The compare-and-set took effect, so it must have read 1, which was never written.
         ([(1, "cas", [1, 4], "info"), (0, "read", 4)], set(consistency.MODELS[4:]),
          "read 1 from x, which was never written"),
         ([*WRITES, (1, "read", [1, 2]), (2, "read", [1])], set(), ""),
@@ -118,7 +119,7 @@ def test_violations_are_explained(operations: list, broken: set[str], why: str) 
     guarantees = consistency.MODELS[4:]
     assert {name for name in guarantees if verdicts[name].valid is False} == broken
     assert all(why in verdicts[name].why for name in broken)
-    # `causal` allows each read an order of its own.
+    # `causal` is not checked, because it allows a different order of writes for each read.
     assert all(verdicts[name].valid is (not broken) for name in consistency.MODELS[:3])
 
 

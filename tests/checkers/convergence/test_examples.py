@@ -125,7 +125,7 @@ def test_keys_are_checked_separately() -> None:
 
 
 def written(tmp_path: Path, f: str, *reads: object) -> str:
-    """Return a file in which 1 and 2 are added, and then read."""
+    """Write a history that adds 1 and 2 and then has the given reads. Return its path."""
     path = tmp_path / "h.jsonl"
     results = ((1, "ok", "read", None, each) for each in reads)
     path.write_text(jsonl((0, "ok", f, 1), (0, "ok", f, 2), *results))

@@ -22,7 +22,8 @@ def subsets(items: list) -> list[tuple]:
 
 
 def generate(rng: Random, *, is_set: bool) -> tuple[History, set[int]]:
-    """Return a history of three clients whose reads are sometimes wrong, and its marked reads."""
+    """Return a history of three clients with some wrong reads, and the indexes of its final
+    reads."""
     history, marks, applied, late = History(), set(), [], []
     todo = [rng.choice(["add", "add", "read"]) for _ in range(rng.randint(1, 6))]
     todo += ["final"] * rng.randint(0, 3) + ["add"] * (rng.random() < 0.1)
@@ -137,7 +138,7 @@ def test_verdicts_agree_with_brute_force(model: str) -> None:
             else:
                 assert any(all(a in chosen for a in acknowledged) for chosen in found), seed
         elif marks and quiescent and agree and not proof and any(a.type == "ok" for a in adds):
-            # What remains undecided is an element that only a read after the final reads saw.
+            # The only undecided case is an element that was first read after the final reads.
             assert is_set, seed
             assert any(_more(r, finals[0]) for r in reads), seed
         if verdict.valid is False:
