@@ -84,7 +84,7 @@ def shown_by(print_it: Callable[[], None]) -> list[str]:
 
 
 def closing(lines: list[str]) -> str:
-    """Return the text below the last rule, which must be a block that fits on the screen."""
+    """Return the text below the last horizontal rule, and assert that it fits on the screen."""
     block = lines[len(lines) - lines[::-1].index(RULE) :]
     assert 0 < len(block) < 20
     assert all(line.startswith(" " * screen.INDENT) for line in block[1:])
@@ -92,6 +92,7 @@ def closing(lines: list[str]) -> str:
 
 
 def words(lines: list[str]) -> str:
+    """Join lines with single spaces, so that assertions do not depend on line wrapping."""
     return " ".join(" ".join(lines).split())
 
 
@@ -287,7 +288,7 @@ def test_a_hunt_shows_the_progress_of_minimizing(
 
 @pytest.fixture
 def ctrl_c(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], None]]:
-    """Return a function that presses Ctrl-C, however quickly it is called again."""
+    """Return a function that presses Ctrl-C. Presses in quick succession all count."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     monkeypatch.setattr(interrupts, "SAME_PRESS_S", -1)
     yield lambda: signal.raise_signal(signal.SIGINT)

@@ -15,6 +15,7 @@ cache = {}
 
 
 def connected(*first):
+    """Open a connection, send the setup commands `first`, and return a function to send more."""
     own, reader = (
         socket.create_connection((url.hostname, url.port)),
         hiredis.Reader(encoding="utf-8"),
@@ -27,6 +28,7 @@ def connected(*first):
                 reader.feed(own.recv(1 << 16))
             if not isinstance(reply, list):
                 return reply
+            # A list is an invalidation message, whose second element names the keys.
             for key in reply[1] if sys.argv[1] == "heeds" else ():
                 cache.pop(key, None)
 

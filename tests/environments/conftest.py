@@ -1,4 +1,4 @@
-"""Places for nodes: a Docker engine and hosts with sshd, each in network namespaces of its own."""
+"""Fixtures for environment tests: a Docker engine and SSH hosts in network namespaces."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ WHOLE_PLAN = str(Path(__file__).with_name("whole_plan.py"))
 
 @dataclass
 class RunResult:
-    """The outcome of `harness run`. `results` is the parsed results.json, or None if it is
-    missing.
+    """The outcome of a harness command.
+
+    Attributes:
+        folder: The folder of the run, or None if the command printed no report path.
+        results: The parsed results.json; empty if `folder` is None.
     """
 
     code: int
@@ -35,10 +38,11 @@ class RunResult:
     results: dict = field(default_factory=dict)
 
     def complaints(self) -> list[str]:
-        """Return the lines of stderr without those of progress, which a slow start prints."""
+        """Return the lines of stderr, except for the progress lines that a slow start prints."""
         return [line for line in self.err.splitlines() if not PROGRESS.match(line)]
 
     def effects(self, fault: str) -> int:
+        """Return how many injections of the fault had an effect."""
         counts = self.results["claims"]["coverage"]["evidence"]["faults"]
         return counts.get(fault, {}).get("effective", 0)
 
@@ -47,7 +51,12 @@ def harness(
     folder: Path, *options: str, prefix: Sequence[str] = (), env: dict[str, str] | None = None,
     command: str = "run", timeout: float = 250,
 ) -> RunResult:  # fmt: skip
-    """Run the command line as a user does, with its results below a folder."""
+    """Run a harness command in a subprocess, with its results stored below `folder`.
+
+    Args:
+        prefix: A command that wraps the subprocess, e.g. to enter a network namespace.
+        env: Additional environment variables.
+    """
     program = ("-P", WHOLE_PLAN) if "--plan" in options else ("-m", "harness")
     argv = [*prefix, sys.executable, *program, command, *options]
     if command == "run":
@@ -71,10 +80,12 @@ Refused = Callable[..., tuple[int, str]]
 def refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> Refused:
-    """`harness run` in this process, with options that it rejects: it returns the exit code and
-    the only line of error."""
+    """A function that runs `harness run` in this process with invalid options.
+
+    The function returns the exit code and the single line of the error message.
+    """
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", [*sys.path])  # commands add the folder, for a user's modules
+    monkeypatch.setattr(sys, "path", [*sys.path])  # commands add the working directory to the path
 
     def run(*options: str) -> tuple[int, str]:
         code = run_command(["run", *options])
@@ -86,7 +97,7 @@ def refused(
 
 @pytest.fixture(scope="session")
 def namespaces() -> None:
-    """Network namespaces and nftables."""
+    """Require root on Linux, and the tools for network namespaces and nftables."""
     try:
         require(sys.platform == "linux" and os.geteuid() == 0, "namespaces need root on Linux")
         shell.require("nft", "nsenter", "ip", "tc")

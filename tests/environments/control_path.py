@@ -1,9 +1,9 @@
-"""Cuts every link of a run in an environment, and shows that the control path is cut by nothing.
+"""Partitions every link of a run, and verifies that the control path still works.
 
     python -m tests.environments.control_path ENVIRONMENT FOLDER [OPTION=VALUE …]
 
-Options are those of `Place`. It is a program, as some environments work in another network
-namespace only.
+The options are the fields of `Place`. This is a separate program because some environments work
+only inside another network namespace.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ async def check(env, target) -> None:
         await target.control.ask("n1", "SET", "control", "path")
         await asyncio.sleep(1)
         role = await target.control.role("n1")
-        assert [int(offset) for _, _, offset in role[2]] == before, "a replica still follows"
+        assert [int(offset) for _, _, offset in role[2]] == before, "replication continues"
         await target.promote("n2")
-        assert await target.control.is_primary("n2"), "an operator does not reach n2"
+        assert await target.control.is_primary("n2"), "the control path does not reach n2"
         assert await env.logs() is not None
         stats = await env.network.stats()
         assert sum(stats[pair]["held_total"] for pair in (("n1", "n2"), ("n2", "n1"))) > 0
@@ -55,7 +55,7 @@ async def check(env, target) -> None:
         await client.close()
     await target.repoint(env.nodes)
     await target.settle(20)
-    assert await target.control.ask("n1", "GET", "control") is None, "n1 has not followed n2"
+    assert await target.control.ask("n1", "GET", "control") is None, "n1 did not resync from n2"
 
 
 async def main(env, target) -> None:

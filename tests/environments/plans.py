@@ -14,6 +14,7 @@ AZS, REPLICAS = ["az1", "az2", "az3"], ["replica 1", "replica 2"]
 
 
 def split(kind: str, one: str, others: list[str]) -> dict[str, object]:
+    """Return the arguments of a partition that isolates `one` from `others` in both directions."""
     return {"kind": kind, "grudge": {one: others, **{other: [one] for other in others}}}
 
 
@@ -32,6 +33,7 @@ ARGUMENTS = {
     "partition-az": split("az", "az1", AZS[1:]),
     "partition-one-way": {"kind": "one-way", "grudge": {each: ["primary"] for each in REPLICAS}},
 }  # fmt: skip
+# The time before the first fault, of each fault, between faults, and after the last fault.
 FIRST_S, LENGTH_S, GAP_S, LAST_S = 0.8, 0.9, 0.2, 0.8
 
 

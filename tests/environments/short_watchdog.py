@@ -1,6 +1,6 @@
-"""The command line, with watchdogs on SSH hosts that give up on a silent harness sooner.
+"""Runs the command line with a shorter heartbeat timeout for the watchdogs on SSH hosts.
 
-python -m tests.environments.short_watchdog run OPTIONS
+Usage: python -m tests.environments.short_watchdog run OPTIONS
 """
 
 from harness.__main__ import main

@@ -1,4 +1,4 @@
-"""One port for all callers: the proxy finds out which process has connected."""
+"""When processes share a proxy port, the proxy identifies the process that connected."""
 
 from __future__ import annotations
 
@@ -29,7 +29,11 @@ time.sleep(20)
 
 @contextlib.contextmanager
 def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[subprocess.Popen]:
-    """A process group that sends as many bytes to a port when its input is closed."""
+    """Start a process group that sends `size` bytes to `port` once its stdin is closed.
+
+    Args:
+        launcher: Start the sender as the child of a shell, so that it is not the group leader.
+    """
     argv = [sys.executable, "-c", SENDS, str(port), str(size)]
     if launcher:
         argv = ["sh", "-c", '"$@"; true', "sh", *argv]
@@ -42,7 +46,7 @@ def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[subproce
 
 
 async def reaches(proxy: ProxyControl, pair: tuple[str, str], **wanted: int) -> None:
-    """Wait until the statistics of a link are these."""
+    """Wait until the statistics of a link have the `wanted` values."""
     for _ in range(1000):
         stats = (await proxy.stats())[pair]
         if stats.items() >= wanted.items():

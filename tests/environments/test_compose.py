@@ -1,4 +1,4 @@
-"""Compose projects with Sentinels, also where the engine is out of reach."""
+"""Runs against Compose projects: with Sentinels, and with an unreachable container network."""
 
 from __future__ import annotations
 
@@ -45,8 +45,10 @@ def server(binary: Path, *more: str) -> list[str]:
 
 
 def with_sentinels(engine: Engine, folder: Path) -> None:
-    """Start a primary, two replicas, three Sentinels, and a cache that they do not watch. They call
-    each other by address: looking for the name of a dead container would hold them up."""
+    """Start a primary, two replicas, three Sentinels, and a cache that no Sentinel monitors.
+
+    The services connect by IP address, because resolving a dead container's name would block them.
+    """
     (folder / "sentinel.conf").write_text("port 26379\n")
     binary = find_server("redis")
     files = {**server_files(binary), "/etc/sentinel.conf": folder / "sentinel.conf"}
@@ -75,8 +77,10 @@ def with_sentinels(engine: Engine, folder: Path) -> None:
 
 
 def run_outside_engine_network(engine: Engine, folder: Path, made: str, *options: str) -> RunResult:
-    """Run the documented command outside of the engine's network. In the place of the project's
-    image stands one with the files of this machine."""
+    """Run the documented `docker run` command from outside the engine's network.
+
+    The project's image is replaced by an image into which this machine's directories are mounted.
+    """
     words = shlex.split(RUN_ON_ENGINE_HOST.replace("$PWD", str(folder)))[:-1]
     words = [word.replace("/var/run/docker.sock:", f"{engine.socket}:") for word in words]
     for path in Path("/").iterdir():
@@ -101,14 +105,14 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     before = snapshot(client=client)
     options = (*SHORT, "--compose-project", "watched", "--time-limit", "6", "--plan", "plan.json")
     ran = harness(tmp_path, *options, prefix=engine.prefix, env=engine.env)
-    assert ran.code in (0, 1), ran.out + ran.err  # what had not reached a replica may be lost
+    assert ran.code in (0, 1), ran.out + ran.err  # unreplicated writes may be lost
     assert "ignoring container watched-cache-1, which no Sentinel monitors" in ran.err
     assert "--target sentinel" in ran.out
     assert "1 failover" in ran.out
     for claim in ("recovers", "copies", "coverage"):
         assert ran.results["claims"][claim]["valid"] is True, ran.out
     assert differences(before, snapshot(client=client)) == {}
-    # Sentinels that were not selected act all the same.
+    # Sentinels can still fail over a primary when their containers are not selected.
     alone = ("--compose-project", "watched", "--label", "com.docker.compose.service=redis")
     ran = harness(tmp_path, *alone, "--target", "sentinel", prefix=engine.prefix, env=engine.env)
     assert ran.code == 254
@@ -120,8 +124,10 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
 def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     engine: Engine, tmp_path: Path, tls: bool
 ) -> None:
-    """By the documented command. The tests of the shop reach the containers by the harness. Their
-    certificate is that of another address."""
+    """Uses the documented command; the shop's tests connect to the containers via the harness.
+
+    With TLS, the servers' certificate is issued for a different address.
+    """
     binary = find_server("redis")
     files, secured, trusting = server_files(binary), [], []
     if tls:

@@ -1,4 +1,4 @@
-"""The links of a run whose processes have real addresses."""
+"""Partitions by kernel firewall rules, between processes that have their own addresses."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from harness.errors import EnvironmentFailed
 
 
 class ForeignQueue:
-    """A host whose queue somebody else has configured."""
+    """A fake shell of a host whose tc queueing discipline was configured by someone else."""
 
     def __init__(self) -> None:
         self.scripts: list[str] = []

@@ -1,4 +1,4 @@
-"""Options that environments declare: what is read from the declarations, also of a package."""
+"""Command-line options that environments declare, including those of installed packages."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ racks = tests.extensions.racks_options:OPTIONS
 
 @pytest.fixture
 def installed(tmp_path: Path) -> Path:
-    """A folder on whose path a package with the environment `racks` is installed."""
+    """A folder for PYTHONPATH that holds an installed package with the environment `racks`."""
     info = tmp_path / "racks-1.0.dist-info"
     info.mkdir()
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: racks\nVersion: 1.0\n")
@@ -56,7 +56,7 @@ def test_an_installed_environment_has_options_that_no_central_file_knows(install
     assert stored["environment"]["addresses"] == {"n1": "a", "n2": "b", "n3": "c", "n4": "d"}
     again = shlex.split(stored["command"])
     assert again[again.index("--env") :] == ["--env", "racks", "--racks", "a,b,c,d"]
-    # Where the package is gone, its runs still open.
+    # The run can still be read where the package is not installed.
     assert Run(installed / "results" / "latest").read_record().command == stored["command"]
     ran = harness(installed, "run", "--racks", "a,b", "--nodes", "5")
     assert (ran.returncode, ran.stderr) == (
@@ -82,7 +82,7 @@ def test_a_command_line_is_parsed_without_the_environments() -> None:
 
 
 def test_the_list_of_commands_is_printed_without_a_specification() -> None:
-    """Whose class needs all declarations, and so the entry points of all packages."""
+    """`Spec` needs all option declarations, and so would load every package's entry points."""
     code = "import sys, harness.cli as c; c.run_command(['--help']); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert "harness.cli.commands" in done.stdout.split()
@@ -129,7 +129,7 @@ def test_wrong_declarations_break_no_command(installed: Path) -> None:
 
 
 def test_environment_choice_prefers_containers_and_running_servers() -> None:
-    """Whatever is given together."""
+    """Tries every combination of the deployment options."""
     values = {"image": "i", "compose_project": "p", "labels": ("a=b",), "hosts": "h",
               "service": "s", "upload": True}  # fmt: skip
     for count in range(len(values) + 1):

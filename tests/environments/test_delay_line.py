@@ -14,7 +14,7 @@ from harness.environments.network.shaping import Delay
 from tests.environments.test_firewall import N1, N2, Pair, pair  # noqa: F401
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
-# Prints the number of each datagram that comes, and how long it took.
+# Prints the sequence number and the latency of each datagram that arrives.
 RECEIVER = """
 import json, socket, sys, time
 own = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
@@ -39,11 +39,13 @@ for number in range(50):
 
 
 def send_through_line(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
+    """Send 50 datagrams through the delay line; return [number, latency] for each arrival."""
+
     def python(which: int, *more: str) -> list[str]:
         return ["ip", "netns", "exec", pair.names[which], sys.executable, "-c", *more]
 
     before = pair.run(0, "ip rule; ip -6 rule; ip -o link | cut -d: -f2")
-    assert pair.reaches(0, address) or pair.reaches(0, address)  # so that neighbours are known
+    assert pair.reaches(0, address) or pair.reaches(0, address)  # fills the neighbour cache
     pair.run(0, shaping.delay_line_script("harness_t", sys.executable, [delay]))
     try:
         with subprocess.Popen(python(1, RECEIVER), stdout=subprocess.PIPE) as receiver:

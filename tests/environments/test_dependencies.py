@@ -1,4 +1,4 @@
-"""What a server needs on another machine."""
+"""The files that must be copied to run a server on another machine."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 def test_the_compiled_core_is_there_when_the_command_was_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """`harness` itself looks for the package in one folder, `python -m harness` in all."""
+    """The `harness` script finds the package in one folder; `python -m harness` searches all."""
     monkeypatch.setattr(harness, "__spec__", PathFinder.find_spec("harness", [str(ROOT)]))
     core = [
         path for path in package_files() if path.startswith(f"{PACKAGES}/harness/native/_core.")
