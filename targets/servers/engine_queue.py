@@ -23,7 +23,7 @@ Steps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
 class EngineWorkQueue:
     """Serializes work on an engine, which orders outcomes and isolates transactions.
 
-    With a synchronous engine, work completes within `run_steps` and the queue is never busy.
+    With a synchronous engine, work completes within `do` and the queue is never busy.
     """
 
     def __init__(self, failed: Callable[[BaseException], Any]) -> None:

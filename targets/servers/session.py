@@ -29,7 +29,7 @@ from targets.servers.statistics import Statistics
 SLICE_NS = 10_000_000
 SHARE_NS = 1_000_000  # a session's time quantum while others are waiting
 
-# Executes commands until `SessionScheduler.should_yield`, and returns whether work remains.
+# Executes commands until `SessionScheduler.over`, and returns whether work remains.
 Work = Callable[[], bool]
 
 
