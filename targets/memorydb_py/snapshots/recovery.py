@@ -84,8 +84,7 @@ async def recover(
 
 
 def validate_snapshot(found: Snapshot, n: int, version: int) -> None:
-    """Raise `Malformed` unless a snapshot is at position `n` and its engine version is at most
-    `version`."""
+    """Raise `Malformed` if a snapshot is not at position `n` or needs a newer engine."""
     if found.id.n != n:
         raise Malformed(f"its position is {found.id}")
     if found.version > version:
