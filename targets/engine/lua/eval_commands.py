@@ -17,7 +17,8 @@ COMMANDS: Commands = Commands()
 
 NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 NOT_BUSY = "NOTBUSY No scripts in execution right now."
-RUN_FLAGS = "noscript stale skip_monitor no_mandatory_keys"  # of commands that run a script
+# the COMMAND INFO flags of every command that runs a script
+RUN_FLAGS = "noscript stale skip_monitor no_mandatory_keys"
 
 
 def script_sha(text: bytes) -> bytes:
@@ -88,6 +89,7 @@ def _run(call: Call, text: bytes, cmd: Command, *, read_only: bool = False) -> A
 def _by_sha(call: Call, cmd: Command) -> bytes:
     if len(cmd[1]) != 40:
         raise Error(NO_SCRIPT)
+    # As in Redis, an invalid numkeys is reported before a missing script.
     arguments(cmd)
     text = call.state.scripts.get(cmd[1].lower())
     if text is None:

@@ -1,5 +1,6 @@
--- Wraps the Lua functions that can run for long in C, so that they charge for their work first.
--- Takes the maximum steps of a pattern in C, spend, and the results of patterns.lua.
+-- Wraps the Lua functions that can run for long in C, so that they charge for their work first. The
+-- arguments of this chunk are the most steps that a pattern may take in C, `spend` from bounds.lua,
+-- and the functions that patterns.lua returns.
 
 local steps_max, spend, find_pattern, match_pattern, find_long, foreach, foreachi = ...
 local string, table, type, error, pcall, unpack = string, table, type, error, pcall, unpack
@@ -8,7 +9,7 @@ local byte, sub, find, gsub, rep, format = string.byte, string.sub, string.find,
   string.rep, string.format
 local maxn, insert, remove, concat, sort = table.maxn, table.insert, table.remove, table.concat,
   table.sort
-local BYTES = 16 -- cost as much as one instruction
+local BYTES = 16  -- processing this many bytes costs as much as one instruction
 
 -- Raise a C function's error at the location of the calling script.
 local function complain(name, why)
@@ -19,6 +20,7 @@ local function complain(name, why)
   error(place .. gsub(why, "'%?'", "'" .. name .. "'"), 0)
 end
 
+-- Call a C function with invalid arguments, in order to raise its own error message.
 local function refuse(name, f, ...)
   local _, why = pcall(f, ...)
   complain(name, why)
@@ -76,7 +78,7 @@ function table.concat(...)
   if type(list) ~= 'table' then refuse('concat', concat, ...) end
   local size, count = 0, #list
   spend(count)
-  -- Sample: computing the exact size would cost as much.
+  -- Estimate the size from a sample, since an exact sum would cost as much as the concatenation.
   for i = 1, count, math.ceil(count / 100 + 1) do
     size = size + (type(list[i]) == 'string' and #list[i] or 8)
   end
@@ -115,8 +117,8 @@ table.foreach, table.foreachi = foreach, foreachi
 
 -- Return whether a pattern may take more than steps_max steps in C. Each repetition may try every
 -- length, each option both branches, and an unanchored pattern every position. A greedy repetition
--- at the end, or the only one in an anchored pattern, never backtracks. Each step may scan the
--- whole pattern: one long class, or literals up to the first mismatch.
+-- at the end, or the only repetition in an anchored pattern, never backtracks. Each step may scan
+-- the whole pattern: one long class, or literals up to the first mismatch.
 local function may_take_long(text, pattern, anchors)
   local size = #text
   local simple = find(pattern, '^[^*+?%-]*[*+]$') and not find(pattern, '%%b')
@@ -129,12 +131,14 @@ local function may_take_long(text, pattern, anchors)
   return tries * math.max(#pattern, 1) > steps_max
 end
 
+-- Convert the `init` argument of string.find, which may be negative, to a start position.
 local function first_place(text, init)
   init = tonumber(init) or 1
   if init < 0 then init = math.max(#text + init + 1, 1) elseif init == 0 then init = 1 end
   return math.min(init, #text + 1)
 end
 
+-- Drop the start and end of a match, and return only its captures.
 local function captured(first, after, ...) return ... end
 
 -- Plain substring search: in C, which compares up to #text * #pattern bytes in bulk, or in Lua.
@@ -165,7 +169,7 @@ for name, f in pairs({find = find, match = string.match}) do
 end
 
 local gmatch = string.gmatch
-string.gfind = function(...) return string.gmatch(...) end  -- its name in Lua 5.0
+string.gfind = function(...) return string.gmatch(...) end  -- the name of gmatch in Lua 5.0
 function string.gmatch(...)
   local text, pattern = ...
   if not is_text(text) or not is_text(pattern) then refuse('gmatch', gmatch, ...) end
@@ -207,6 +211,7 @@ local function replacement(with, whole, ...)
   return tostring(value)
 end
 
+-- string.gsub implemented in Lua, for calls that could take too long in C.
 local function substitute(text, pattern, with, most)
   local anchored = sub(pattern, 1, 1) == '^'
   local parts, place, count = {}, 1, 0

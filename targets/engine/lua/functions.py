@@ -5,8 +5,8 @@ are created on the first call, in an interpreter private to that state, because 
 between calls.
 
 A replica must accept every library that its primary accepted. So code is validated in a fresh
-interpreter, with the same work limit on every node. Code from a client also has time and memory
-limits, which are far below those of a replica.
+interpreter, with the same work limit on every node. Code from a client also has a time limit, and a
+memory limit far below a replica's.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ COMMANDS: Commands = Commands()
 
 RDB_OPCODE: Final = 0xF5  # the RDB opcode of a library
 MAX_LOAD_UNITS: Final = 1_000_000
-MAX_LOAD_NS: Final = 250_000_000  # for a client's command; less than the slack of a lease
+# Limits a load that a client requested. It is less than the slack of a lease.
+MAX_LOAD_NS: Final = 250_000_000
 MAX_LOAD_BYTES: Final = 16 << 20
 MAX_CACHED_LIBRARIES: Final = 32
 _NAME: Final = re.compile(rb"\w+")
@@ -49,7 +50,7 @@ _NAMED: Final = {  # the arguments of redis.register_function, and their types
 }  # fmt: skip
 Libraries = dict[bytes, Library]
 IsLate = Callable[[], bool]
-# Caches the functions that recent library code registered.
+# The functions that recently validated libraries registered, by library code.
 _tried: dict[bytes, Mapping[bytes, Function]] = {}
 
 
@@ -176,7 +177,9 @@ def _name_of(code: bytes) -> bytes:
 def add(libraries: Libraries, code: bytes, is_late: IsLate | None, *, replace: bool) -> bytes:
     """Add a library and return its name, or raise `Error` and change nothing.
 
-    `is_late` reports a timeout. It is None for a library that a primary has already accepted.
+    Args:
+        is_late: Returns whether the time limit has passed. None for a library that a primary has
+            already accepted, which must not fail on a slower node.
     """
     if len(code) > MAX_SOURCE_BYTES:
         raise Error(f"ERR a library has at most {MAX_SOURCE_BYTES} bytes")
@@ -218,11 +221,13 @@ def encoded(libraries: Libraries) -> bytes:
 
 
 def _libraries(call: Call) -> Libraries:
+    """Return the function libraries, and record in the outcome that the command used them."""
     call.functions = True
     return call.state.libraries
 
 
 def _deadline(call: Call) -> IsLate | None:
+    """Return a function that reports whether loading has timed out; None when applying effects."""
     if call.time_ms == NEVER_MS:
         return None
     clock = call.state.clock or int  # int() is 0, so there is no timeout without a clock
@@ -310,6 +315,7 @@ def _restore(call: Call, cmd: Command) -> Any:
     taken = next((name for name in names if name in libraries), None)
     if taken is not None and policy == b"APPEND":
         raise Error(f"ERR Library {taken.decode()} already exists")
+    # Build the result in a copy, so that a failure leaves the libraries unchanged.
     after = {
         n: library for n, library in libraries.items() if policy != b"FLUSH" and n not in names
     }
@@ -325,6 +331,7 @@ def _parse_payload(payload: bytes) -> list[bytes]:
     """Return the code of each library in a FUNCTION DUMP payload."""
     if not rdb.is_dump(payload):
         raise Error("ERR DUMP payload version or checksum are wrong")
+    # The last 10 bytes are the footer: the RDB version and the checksum.
     source, codes = rdb.Reader(payload[:-10]), []
     try:
         while source.at < len(payload) - 10:

@@ -7,9 +7,9 @@ A run may use up to MAX_MEMORY_BYTES, and has a `Budget` of work. A unit of work
 or 16 bytes processed by a C function. Lua cannot interrupt C functions, so those that can take long
 are replaced in functions.lua.
 
-All engines of a process share interpreters for scripts, because creating one takes milliseconds. A
-paused script holds on to its interpreter: two runs on one Lua stack would have to finish in reverse
-order.
+All engines of a process share interpreters for scripts, because creating an interpreter takes
+milliseconds. A paused script holds on to its interpreter: two runs on one Lua stack would have to
+finish in reverse order.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from targets.engine.version import Version, compatible_with
 MAX_MEMORY_BYTES = 128 << 20  # per interpreter
 MAX_GARBAGE_BYTES = MAX_MEMORY_BYTES // 4  # an interpreter that uses more is not reused
 MAX_SOURCE_BYTES = 1 << 20
-MAX_PATTERN_STEPS = 1e8  # a pattern that may take more is matched in Lua, not in C
+MAX_PATTERN_STEPS = 1e8  # a pattern that may take more steps is matched in Lua, not in C
 _SOURCES = {
     name: resources.files("targets.engine").joinpath(f"lua/{name}.lua").read_bytes()
     for name in ("bounds", "patterns", "environment", "functions")
@@ -46,7 +46,7 @@ class Budget(Protocol):
     units: int
 
     def more(self) -> int:
-        """Return a further allowance when the previous one is used up."""
+        """Return more units of work when the previous allowance is used up."""
         ...
 
     def is_over(self) -> bool: ...
@@ -109,6 +109,7 @@ class Interpreter:
     def _pairs(self, table: Any) -> list[tuple[Any, Any]]:
         pairs = list(islice(table.items(), MAX_ELEMENTS + 1))
         is_watched = self.on_unspecified is not None and len(pairs) > 1
+        # Lua specifies the iteration order only for sequences.
         if is_watched and self.tables.array_of(pairs) is None:
             self._report(b"the order of a Lua table")
         return pairs
@@ -138,7 +139,11 @@ class Interpreter:
     ) -> tuple[bool, Any]:
         """Run a script; return (whether it succeeded, its result or error).
 
-        For `inputs` and `callbacks`, see `run` in environment.lua.
+        Args:
+            inputs: The Lua tables of the keys and of the arguments, and whether the code is a
+                function of a library.
+            callbacks: A function that executes a command, and one that handles the script's other
+                requests. See `run` in environment.lua.
         """
         python = map(self._callback, callbacks)
         return self._bounded(self._run, function, version, budget, *inputs, *python)
@@ -146,7 +151,10 @@ class Interpreter:
     def register(
         self, code: Any, version: Version, budget: Budget, note: Callable[..., Any]
     ) -> tuple[bool, Any]:
-        """Run a library's code, calling `note` for each function it registers. Returns as `run`."""
+        """Run a library's code, calling `note` for each function that it registers.
+
+        Returns (whether the code succeeded, its result or error).
+        """
         return self._bounded(self._register, code, version, budget, self._callback(note))
 
     def _bounded(
@@ -157,12 +165,14 @@ class Interpreter:
         try:
             done, result = run(function, self._described(version), budget.units, *more)
         finally:
-            del self._budget  # it references a server's data
+            # The budget references a server's data, which an idle interpreter must not keep alive.
+            del self._budget
         if self._interrupted is not None:
             raise self._interrupted
         return done, result
 
     def _describe(self, version: Version) -> Any:
+        """Return the Lua table that tells environment.lua which server version to emulate."""
         major, minor, patch = number = compatible_with(version)
         return self.lua.table_from({
             b"text": b"%d.%d.%d" % number, b"number": major << 16 | minor << 8 | patch,

@@ -26,7 +26,7 @@ MAX_BYTES = 64 << 20
 MAX_FORMAT_BYTES = 1 << 16
 MAX_DEPTH = 1000
 MAX_MSGPACK_DEPTH = 16
-OPTIONS = {  # of cjson, with their defaults
+OPTIONS = {
     "encode_max_depth": MAX_DEPTH, "decode_max_depth": MAX_DEPTH, "encode_invalid_numbers": False,
     "encode_keep_buffer": True,
 }  # fmt: skip
@@ -115,7 +115,7 @@ def _option(tables: Tables, name: str) -> Callable[..., Any]:
 
 
 def libraries(tables: Tables) -> dict[str, dict[str, Callable[..., Any]]]:
-    """Return {library: {name: function}}."""
+    """Return the Python implementations of the Lua libraries, as {library: {name: function}}."""
     return {
         "redis": {
             "argument": lambda number: number_text(float(number), shortest=True),
@@ -171,6 +171,7 @@ def _encode(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
     keys = [k for k, _ in pairs]
     if pairs and all(type(k) in (int, float) and k >= 1 and k == int(k) for k in keys):
         last = int(max(keys))
+        # cjson's default rule for sparse arrays: more than 10 slots, of which over half are empty.
         if last > 10 and last > 2 * len(keys):
             raise Error("Cannot serialise table: excessively sparse array")
         by_index = {int(k): v for k, v in pairs}
@@ -220,6 +221,7 @@ def _decode(tables: Tables, text: Any) -> Any:
 
 def _elements(data: bytes) -> int:
     """Return an upper bound of the number of values in a JSON text."""
+    # Strings may contain delimiters too. Strip them only if the quick count is over the limit.
     if sum(map(data.count, _DELIMITERS)) > MAX_ELEMENTS:
         data = _STRING.sub(b"", data)
     return sum(map(data.count, _DELIMITERS))
@@ -437,6 +439,12 @@ def _msgpack(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
 
 
 def _head(count: int, fix: int, fix_max: int, kinds: tuple[int | None, int, int]) -> bytes:
+    """Encode the header of a string, array or map with `count` elements.
+
+    Args:
+        fix: The type byte of the short form, which holds counts below `fix_max`.
+        kinds: The type bytes for counts of 8, 16 and 32 bits; None if that form does not exist.
+    """
     if count < fix_max:
         return bytes([fix | count])
     if kinds[0] is not None and count < 256:
@@ -488,6 +496,7 @@ _NUMBERS = {
     0xCA: ">f", 0xCB: ">d", 0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q", 0xD0: ">b",
     0xD1: ">h", 0xD2: ">i", 0xD3: ">q",
 }  # fmt: skip
+# By type byte: the width of the length field, and whether a string, array or map follows.
 _COUNTED = {
     0xC4: (1, "s"), 0xC5: (2, "s"), 0xC6: (4, "s"), 0xD9: (1, "s"), 0xDA: (2, "s"), 0xDB: (4, "s"),
     0xDC: (2, "a"), 0xDD: (4, "a"), 0xDE: (2, "m"), 0xDF: (4, "m"),

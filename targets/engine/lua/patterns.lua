@@ -1,12 +1,14 @@
 -- Lua pattern matching implemented in Lua, following lstrlib.c of Lua 5.1. The C functions cannot
--- be interrupted while they backtrack; these can, because they count towards a script's limits.
--- Returns find and match, which take (text, pattern, start position, anchors allowed), a plain
--- find, foreach and foreachi.
+-- be interrupted while they backtrack. The Lua versions can, because their instructions count
+-- towards a script's limits.
+--
+-- The chunk returns find and match, which take (text, pattern, start position, anchors allowed), a
+-- plain find, foreach and foreachi.
 
 local byte, char, sub, find = string.byte, string.char, string.sub, string.find
 local error, next, setmetatable, unpack = error, next, setmetatable, unpack
 local CAPTURES_MAX = 32
-local OPEN, PLACE = -1, -2 -- special values for the end of a capture
+local OPEN, PLACE = -1, -2  -- ends of a capture that is unfinished, or is a position capture `()`
 
 -- Return a table of the bytes that match one pattern item, such as `a`, `%d` or `[^,]`.
 local function class_of(item)
@@ -135,6 +137,7 @@ local function try_capture(m, i, at, kind)
   return after
 end
 
+-- Match a back reference, such as %1.
 local function try_back(m, i, at, step)
   local number = step.number
   if number < 1 or number > m.level or m.stops[number] == OPEN then

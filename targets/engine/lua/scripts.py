@@ -80,8 +80,12 @@ class Run:
         self._rng = call.context.rng
 
     def reply(self, keys: Sequence[bytes], argv: Sequence[bytes], *, read_only: bool) -> Any:
-        """Run the script and return its reply; raises `Error`. Its effects are added to the call's,
-        wrapped in MULTI and EXEC if there are several."""
+        """Run the script and return its reply. Raises `Error` if it fails.
+
+        The script's effects are added to those of the call, wrapped in MULTI and EXEC if there are
+        several. This also applies after a failure, because Redis does not roll back a script's
+        writes.
+        """
         call, script, lua = self._call, self._script, self._interpreter.lua
         self._check_flags(read_only=read_only)
         deny, may_block = call.deny, call.context.may_block
@@ -156,6 +160,8 @@ class Run:
                 reply = self._execute(args)
             else:
                 one_slot = flags is not None and b"allow-cross-slot-keys" not in flags
+                # As in Redis, a script that has already written is not stopped by a lack of memory,
+                # since it would be left half done.
                 grows = self._wrote or b"allow-oom" in (flags or ())
                 reply = self._caller.call(args, self._execute, one_slot=one_slot, may_grow=grows)
         except Error as e:
@@ -170,6 +176,7 @@ class Run:
     def _check_args(args: Sequence[Any]) -> None:
         if not args:
             raise Error("ERR Please specify at least one argument for this redis lib call")
+        # environment.lua passes false for an argument that is neither a string nor a number.
         if False in args:
             raise _NO_TEXT
 
@@ -204,7 +211,8 @@ class Run:
                 if args not in ((b"2",), (b"3",)):
                     raise Error("ERR RESP version must be 2 or 3.")
                 self._protocol = int(args[0])
-            # Ignored: all effects must be logged, or a failover would lose them.
+            # redis.set_repl is validated but ignored: all effects must be logged, or a failover
+            # would lose them.
             case b"set_repl":
                 if args not in ((b"0",), (b"1",), (b"2",), (b"3",)):
                     raise Error(
