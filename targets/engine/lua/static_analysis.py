@@ -2,6 +2,14 @@
 
 The analysis works on tokens and is conservative. It recognizes a few forms, such as
 `redis.call('SET', KEYS[1], …)`, and assumes that any other form may do anything.
+
+For example, this script has two call sites:
+
+    local n = redis.call('GET', KEYS[1])
+    redis.call('SET', KEYS[2], n)
+
+Their arguments are (b"GET", 1) and (b"SET", 2, None): an integer is an index into KEYS, and None is
+a computed value. So the script can write only KEYS[2], whatever GET returns.
 """
 
 from __future__ import annotations
@@ -41,7 +49,8 @@ class AnyDeclared:
     """Stands for any element of KEYS."""
 
 
-# What an argument is: a constant, the element of KEYS with an index, or None if it is unknown.
+# The statically known value of an argument: a constant, an index into KEYS, any element of KEYS, or
+# None if it is unknown.
 Argument = bytes | int | type[AnyDeclared] | None
 
 
@@ -64,14 +73,14 @@ class Site(NamedTuple):
 
 
 class Source(NamedTuple):
-    """What is known of a script without running it.
+    """The facts about a script that are known without running it.
 
     Attributes:
         marked: The code, in which site `n` calls the command `@n@NAME` instead of `NAME`.
-        sites: In the order in which code without loops and functions reaches them.
-        complete: The script calls no commands elsewhere.
-        sequential: It has no loops or functions, so it reaches each site at most once.
-        unconditional: It has no branches either, so it reaches each site unless it fails.
+        sites: The call sites, in the order in which code without loops and functions reaches them.
+        complete: The script calls commands only at `sites`.
+        sequential: The script has no loops or functions, so it reaches each site at most once.
+        unconditional: The script has no branches either, so it reaches each site unless it fails.
         reassigned: The names that are declared or assigned more than once.
     """
 
@@ -88,6 +97,7 @@ def analysed(code: bytes) -> Source:
     """Analyse Lua code. The result has no meaning for code that does not compile."""
     tokens = _Tokens(code)
     calls, complete = tokens.calls()
+    # Order by closing parenthesis, since a call in another call's arguments runs first.
     calls.sort(key=lambda call: tokens.closing[call[1]])
     sites = [tokens.site(*call) for call in calls]
     marks = sorted(
@@ -110,11 +120,19 @@ def analysed(code: bytes) -> Source:
 
 
 class _Tokens:
-    """The tokens of some code, with its nesting. Positions are indexes of tokens."""
+    """The tokens of a script, with their nesting. All positions are token indexes.
+
+    Attributes:
+        texts: The text of each token.
+        offsets: The byte offset of each token in the code.
+        closing: For a token that opens a bracket or block, the position of the closing token.
+        bindings: For each name, the number of places that may declare or assign it.
+    """
 
     def __init__(self, code: bytes) -> None:
         found = [match for match in _TOKEN.finditer(code) if match["comment"] is None]
-        self.texts = [match[0] for match in found] + [b""] * 4  # to look beyond either end
+        # padding for lookahead and lookbehind
+        self.texts = [match[0] for match in found] + [b""] * 4
         self.offsets = [match.start() for match in found]
         self.closing = dict.fromkeys(range(len(found)), len(found))
         self._parents: list[int] = []  # the bracket or block around each token; -1 if none
@@ -139,9 +157,10 @@ class _Tokens:
         return self.texts[self._parents[at]] in _BRACKETS
 
     def _may_bind(self, at: int) -> bool:
-        """Return whether a name may be declared or assigned here."""
+        """Return whether the name at position `at` may be declared or assigned there."""
         texts, parent = self.texts, self._parents[at]
-        if self._in_brackets(at):  # only as a parameter: in the first parentheses of a function
+        # Within brackets, a name is bound only as a parameter, in a function's first parentheses.
+        if self._in_brackets(at):
             outer = self._parents[parent]
             return texts[outer] == b"function" and texts.index(b"(", outer) == parent
         if texts[at + 1].startswith(_SUFFIXES):
@@ -171,6 +190,8 @@ class _Tokens:
                 start = end + 1
 
     def _only_reads_keys(self, at: int) -> bool:
+        """Return whether the use of KEYS at position `at` certainly leaves that table
+        unmodified."""
         texts = self.texts
         if texts[at + 1] != b"[":
             reader = texts[at - 2] if texts[at - 1] == b"(" else b""
@@ -180,8 +201,11 @@ class _Tokens:
         return is_value or texts[self.closing[at + 1] + 1] not in (b"=", b",")
 
     def calls(self) -> tuple[list[tuple[int, int]], bool]:
-        """Return the first token and the opening parenthesis of each call of a command, and whether
-        there are no other calls."""
+        """Find the calls of `redis.call` and `redis.pcall`, also through local aliases.
+
+        Returns the positions (first token, opening parenthesis) of each call, and whether the
+        script certainly makes no other calls.
+        """
         texts, calls = self.texts, []
         aliases = {span.start: name for name, span in self._constants.items()}
         complete = True
@@ -230,8 +254,11 @@ class _Tokens:
         return [range(a + 1, b) for a, b in zip([bracket, *commas], [*commas, end], strict=True)]
 
     def _is_never_read(self, call: range) -> bool:
-        """Return whether a call is an element of `local t = {…}`, a list of calls, and the script
-        uses `t` only to read other elements, as in `t[1]` and `t[#t]`."""
+        """Return whether a call's reply is stored in a table element that the script never reads.
+
+        This recognizes only `local t = {…}` with a list of calls, where the script uses `t` only to
+        read other elements, as in `t[1]` and `t[#t]`.
+        """
         texts, brace = self.texts, self._parents[call.start]
         if brace < 3 or (texts[brace - 3], *texts[brace - 1 : brace + 1]) != (b"local", b"=", b"{"):
             return False

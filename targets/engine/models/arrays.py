@@ -1,5 +1,7 @@
-"""The arrays of Redis 8.8, for the model of an application: sparse values by index, and a cursor
-at which ARINSERT and ARRING write."""
+"""The array commands of Redis 8.8, for the model of recorded application traffic.
+
+An array has sparse values by index, and a cursor at which ARINSERT and ARRING write.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from targets.engine.values import Array
 
 COMMANDS: Commands = Commands()
 
-_CURSOR: Final = b"cursor"  # the field with the next index; absent if that is 0
+_CURSOR: Final = b"cursor"  # the field that stores the cursor; absent while the cursor is 0
 _MAX_INDEX: Final = 2**64 - 2
 _MAX_RANGE: Final = 1_000_000  # positions in a reply to ARGETRANGE
 
@@ -32,7 +34,7 @@ def _field_for_index(index: int) -> bytes:
 
 
 def _get_array(call: Call, key: bytes) -> Array:
-    """Return the array at a key; a new one that is not stored yet if the key is absent."""
+    """Return the array at a key, or a new, unstored array if the key is absent."""
     found: Array | None = call.look(key, Array)
     return Array() if found is None else found
 
@@ -139,8 +141,11 @@ def _arring(call: Call, cmd: Command) -> Any:
 
 
 def _resize_ring(array: Array, size: int) -> None:
-    """Move the newest values of a ring to its start, if it shrinks, or grows after it has wrapped
-    around. An empty position ends the values that are retained."""
+    """Move the newest values of a ring buffer to its start when its size changes.
+
+    This happens if the ring shrinks, or if it grows after it has wrapped around. Values are
+    retained from the newest backwards, up to the first empty position.
+    """
     length, cursor = max(map(int, array.keys() - {_CURSOR}), default=-1) + 1, _cursor(array)
     if size == length or (size > length and not 0 < cursor < length):
         return

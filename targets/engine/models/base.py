@@ -30,7 +30,10 @@ def alternatives(state: Any) -> Iterable[Any]:
 
 
 def any_of(states: Iterable[Any]) -> Any:
-    """Return one state that stands for all these states, except those that are INCONSISTENT."""
+    """Combine states into one that stands for all of them, dropping any that are INCONSISTENT.
+
+    Returns a plain state if only one remains, and INCONSISTENT if none does.
+    """
     found: set[Any] = set()
     for state in states:
         found.update(alternatives(state))
@@ -41,7 +44,10 @@ def any_of(states: Iterable[Any]) -> Any:
 
 
 def recorded_reply(words: Sequence[Any], reply: Any, *, shortest: bool) -> Any:
-    """Return a reply of the engine as a history stores it. `shortest`: see `to_resp2`."""
+    """Convert a reply of the engine to the form that histories store.
+
+    With `shortest`, doubles have their shortest round-trip text, as since Redis 7.2.
+    """
     if isinstance(reply, Deadline):
         reply = int(reply)
     return reply_of(words, to_resp2(reply, shortest=shortest))

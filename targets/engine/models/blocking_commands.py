@@ -1,8 +1,9 @@
-"""Commands that wait for several keys: BLPOP, BZPOPMIN, XREAD with BLOCK, and others like them.
+"""Blocking commands on several keys, such as BLPOP, BZPOPMIN and XREAD with BLOCK.
 
-One that finds something takes it from the first key that it names. One that had to wait gets it
-from any of them: after a transaction has written several, servers differ in which one that is. Then
-it did what the same command does on that key alone.
+If data is available at once, the command takes it from the first key that has any. If the command
+had to wait, any of its keys may serve it: after a transaction has written several keys, servers
+differ in which key they choose. The command then has the same effect as the same command on that
+key alone.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ def _split_blocking_mpop(words: Words) -> list[tuple[Any, Words]]:
 
 
 def _split_stream_read(words: Words) -> list[tuple[Any, Words]]:
-    """Omit a stream that is named with several ids: a reply does not show which one applied."""
+    """Split XREAD or XREADGROUP with BLOCK into one command per stream.
+
+    A stream that is named with several ids is omitted, because a reply does not show which id
+    applied.
+    """
     options = [str(word).upper() for word in words]
     at = options.index("STREAMS") + 1
     if "BLOCK" not in options[:at]:
@@ -52,7 +57,7 @@ def single_key_variants(words: Sequence[Any]) -> Mapping[str, Words]:
         return {}
     try:
         found = made(tuple(words))
-    except (LookupError, ValueError):  # odd arguments, which the server has refused
+    except (LookupError, ValueError):  # malformed arguments, which the server has refused
         return {}
     if [each for _, each in found] == [tuple(words)]:  # it names only one key
         return {}
@@ -60,11 +65,13 @@ def single_key_variants(words: Sequence[Any]) -> Mapping[str, Words]:
 
 
 def variant_for_reply(words: Sequence[Any], reply: Any) -> Words | None:
-    """Return the command on the one key alone that a reply names; None if there is none, or if the
-    command does not wait for several."""
+    """Return the single-key form of a blocking command, for the key that its reply names.
+
+    Returns None if the reply names no single key, or if the command does not wait for several keys.
+    """
     if not isinstance(reply, tuple) or not reply or is_error(reply):
         return None
     name = reply[0]
-    if isinstance(name, tuple):  # of streams, there may be several
+    if isinstance(name, tuple):  # a stream read, whose reply may list several streams
         name = name[0] if len(reply) == 1 and name else None
     return single_key_variants(words).get(name) if isinstance(name, str) else None

@@ -1,7 +1,8 @@
-"""The commands that the model of an application knows, and the rules that it has for some of them.
+"""The commands of the model for recorded traffic, and the special rules for checking them.
 
-These are the engine's commands and a few that only this model follows. Other workloads and the
-reference use `commands_of`, and so never generate or execute the additional commands.
+The table has the engine's commands and a few that only this model supports. Other workloads and the
+reference implementation use `commands_of`, and so never generate or execute the additional
+commands.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ from targets.engine.models.streams import STREAM_RULES
 from targets.engine.table import ONE, merged
 from targets.engine.version import Version
 
-# Commands on one key that the engine cannot execute: (name, arity, flags, first Redis version).
-# A read is accepted unchecked and changes nothing. A write has a rule.
+# Single-key commands that the engine cannot execute: (name, arity, flags, first Redis version).
+# Such a read is accepted unchecked and changes nothing. Each such write has an entry in
+# COMMAND_RULES.
 _DECLARED: Final = (
     *((name, -2, "readonly", (8, 0)) for name in ("VDIM", "VINFO", "VLINKS", "VRANDMEMBER")),
     ("VSIM", -4, "readonly", (8, 0)),

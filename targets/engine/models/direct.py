@@ -1,9 +1,9 @@
-"""The model's fast path: executes a plain command and compares the encoded reply with the recorded
-bytes, without converting either to the form of histories.
+"""The model's fast path for simple single-key commands.
 
-It covers only commands whose reply and effect follow from the data alone, on keys that no other
-command has written. Such a key has no TTL and no uncertain part, so none of the rules in
-`keyspace.py` apply to it.
+It executes a command and compares the encoded reply with the recorded bytes, without converting
+either to the history form. It covers only *plain* commands, whose reply and effect follow from the
+data alone, and only keys that no other kind of command has written. Such a key has no TTL and no
+uncertain part, so none of the rules in `keyspace.py` apply to it.
 """
 
 from __future__ import annotations
@@ -28,14 +28,16 @@ _WRITES: Final = frozenset(
     b"APPEND DECR DECRBY HDEL HINCRBY HMSET HSET HSETNX INCR INCRBY LPOP LPUSH LREM LSET LTRIM "
     b"RPOP RPUSH SADD SETNX SREM ZADD ZREM".split()
 )
-_WRITES_BY_LENGTH: Final = {b"SET": 3, b"DEL": 2, b"UNLINK": 2}  # without options or further keys
+# Writes that are plain only with this many arguments, that is, without options or further keys.
+_WRITES_BY_LENGTH: Final = {b"SET": 3, b"DEL": 2, b"UNLINK": 2}
 LONG_REPLY_BYTES: Final = 500
 CACHED_READS: Final = 64
-MAX_OUTCOME_SIZE: Final = 64  # the outcome of calls is unused, and cleared only to save memory
+# A call's outcome is unused here. It is cleared at this size only to save memory.
+MAX_OUTCOME_SIZE: Final = 64
 
 
 class Direct:
-    """Executes plain commands in a keyspace that the general model also uses."""
+    """Executes simple single-key commands in a keyspace that the general model also uses."""
 
     def __init__(self, keyspace: Keyspace, version: Version) -> None:
         self._context = Context(0, random.Random(0))
@@ -53,12 +55,15 @@ class Direct:
         return True if name in _WRITES or _WRITES_BY_LENGTH.get(name) == len(command) else None
 
     def exclude(self, keys: Iterable[bytes]) -> None:
-        """Note that the general model may have written some keys."""
+        """Exclude keys from the fast path, because the general model may have written them."""
         self._general.update(keys)
 
     def execute(self, command: Command, reply: bytes, writes: bool) -> bool | None:
-        """Execute a plain command; return whether the recorded reply is correct. None means that
-        nothing has changed and the general model must decide, as for a set in another order."""
+        """Execute a plain command; return whether the recorded reply is correct.
+
+        Returns None if nothing has changed and the general model must decide, for example if a read
+        returned a set's members in another order.
+        """
         if command[1] in self._general:
             return None
         long_reads = self._long_reads
@@ -71,6 +76,7 @@ class Direct:
         if len(call.reads) + len(call.effects) > MAX_OUTCOME_SIZE:
             call.begin(self._context)
         expected = call.run(command)
+        # The recorded reply may be in RESP2 or RESP3.
         if encode(expected) != reply and encode(expected, 3) != reply:
             return False if writes else None
         if len(reply) >= LONG_REPLY_BYTES and not writes and len(long_reads) < CACHED_READS:

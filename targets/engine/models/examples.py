@@ -9,14 +9,14 @@ from typing import Final
 from targets.engine.datatypes import streams
 from targets.engine.values import FIRST_ID, Group, Hash, Pending, Set, SortedSet, Stream, Value
 
-PENDING_MS: Final = 1_700_000_000_000  # when entries of streams were delivered
+PENDING_MS: Final = 1_700_000_000_000  # the delivery time of the pending entries in sample streams
 # The samples use the same names as the workloads, so that generated commands match them.
 _GROUPS: Final = (b"g", b"h", b"i")
 MEMBERS: Final = (b"a", b"b", b"c", b"1", b"2", b"", b"3.5")
 
 
 def example_values(members: Sequence[bytes]) -> Iterator[Value]:
-    """Yield values of every type, new ones each time, as commands change them."""
+    """Yield sample values of every type. Each call builds new values, as commands modify them."""
     yield from (b"1", b"a", b"9223372036854775807", b"3.5")
     yield deque(members)
     yield deque(reversed(members))
@@ -47,7 +47,7 @@ def example_values(members: Sequence[bytes]) -> Iterator[Value]:
 
 
 def edge_case_values(members: Sequence[bytes]) -> Iterator[Value]:
-    """Yield values that only replies, not syntax, depend on."""
+    """Yield further samples that cause rare kinds of reply. Syntax checks do not need them."""
     yield from members
     for member in members:
         yield deque([member] * 12)

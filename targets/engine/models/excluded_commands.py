@@ -12,7 +12,7 @@ from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.replies import GEO_SEARCH_COMMANDS, TTL_REPLY_UNITS_MS, uppercase_args
 from targets.engine.version import Version
 
-CHOOSING: Final = ("SPOP", "SRANDMEMBER")  # commands that choose random members
+CHOOSING: Final = ("SPOP", "SRANDMEMBER")
 # Commands whose replies depend on the server, on chance, or on an unspecified order.
 _LEFT_OUT: Final = frozenset(RANDOM) - {"XADD", "XTRIM", *CHOOSING, *TTL_REPLY_UNITS_MS} | {
     "XINFO|STREAM", "MEMORY|USAGE", "EVAL", "EVALSHA", "EVAL_RO",
@@ -25,17 +25,17 @@ _WORDS_LEFT_OUT: Final = frozenset(
      "IDMP", "IDMPAUTO", "IFNE"}
 )  # fmt: skip
 _VALKEY_9_0: Final = Version("valkey", (9, 0))
-# Known faults of that version that would break a connection or a history; see the tests.
+# Commands whose known bugs in Valkey 9.0 would break a connection or a history; see the tests.
 _BROKEN: Final = frozenset({"HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"})
 
 
 def is_excluded_command(name: str, version: Version) -> bool:
-    """Return whether no command of this name is followed."""
+    """Return whether the model excludes every form of a command in this server version."""
     return (
         name in _LEFT_OUT
         or (name == "MSETEX" and version.kind == "redis")  # the engine has Valkey's errors
         or (version == _VALKEY_9_0 and name in _BROKEN)
-        # Up to 6.2.5 they do not look at their arguments if the key is absent.
+        # Up to Redis 6.2.5, geo searches do not validate their arguments if the key is absent.
         or (version.number < (7, 0) and name in (*GEO_SEARCH_COMMANDS, "GEOSEARCHSTORE"))
     )
 
@@ -47,30 +47,31 @@ def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Ver
     """
     if version.number < (7, 0):
         if name in ("LPOP", "RPOP"):
-            return list(words[2:]) == ["0"]  # some do not look at the key then
-        # It looks for the key and the group before it counts the words.
+            # with a count of 0, some releases do not look up the key
+            return list(words[2:]) == ["0"]
+        # Redis 6.2 looks up the key and the group before it checks the number of arguments.
         return name.startswith(("XGROUP", "XINFO")) and not fits
     if name == "SET" and version.since((8, 4)):
         return "IFEQ" in uppercase_args(words[3:])  # the engine has Valkey's errors
     if version == _VALKEY_9_0 and name in ("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"):
-        # 9.0.0 deletes a field whose deadline is past whatever the condition; 9.0.3 does not.
+        # 9.0.0 ignores the condition if the expiry time is in the past; 9.0.3 does not.
         return bool({"NX", "XX"} & uppercase_args(words[3:]))
     return False
 
 
 def has_several_outcomes(name: str, words: Sequence[Any]) -> bool:
-    """Return whether the words of a command leave its reply or its effect open."""
+    """Return whether a command's arguments allow more than one correct reply or effect."""
     given = uppercase_args(words[1:])
     if name.startswith("SORT") and "ALPHA" in words and {"LIMIT", "STORE"} & uppercase_args(words):
-        return True  # it may depend on the server's locale, see `reply_of`
+        return True  # the order may depend on the server's locale
     if name.startswith("GEO") and "COUNT" in words and _stores_result(name, words):
         return True  # the server breaks ties in distance arbitrarily
     if name.startswith("GEO") and "inf" in words:
         return True
     if "BLOCK" in words and (name == "XREADGROUP" or "$" in words):
-        return True  # it does not take effect at one moment
+        return True  # the command does not take effect at a single instant
     if name == "BITFIELD" and "FAIL" in given:
-        return True  # if all of it fails, the primary alone lengthens the string (redis 15599)
+        return True  # If every write fails, only the primary pads the string (redis 15599).
     if name == "SET" or name.startswith("BITFIELD"):
         given -= {"GET"}
     return bool(_WORDS_LEFT_OUT & given)

@@ -1,7 +1,11 @@
-"""Rules for the TTLs of keys and hash fields in the model of an application.
+"""Rules for the TTLs of keys and hash fields, in the model of recorded application traffic.
 
-An expiry time is an interval (`Deadline`), because a command takes effect somewhere between its
-call and its reply. Where a condition such as GT may go either way, the reply decides.
+An expiry time is an interval (`UncertainExpiry`), because a command takes effect somewhere between
+its call and its reply. Where a condition such as GT may go either way, the reply decides.
+
+For example, without clock slack, `PEXPIRE k 100` that is sent at 1000 ms and answered at 1010 ms
+gives the expiry interval [1100, 1110]. A later `PEXPIREAT k 1105 GT` may then return 0 or 1, and
+the model applies it only if it returned 1.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ _OVERWRITING: Final = frozenset({"HDEL", "HGETDEL", "HMSET", "HSET"})
 _DELETING: Final = frozenset({"DEL", "UNLINK"})
 # Commands that may treat an expired field as present until it is reclaimed, as in Redis 8.8.
 _MAY_REVIVE: Final = frozenset({"HPERSIST", "HSETEX", *(f"H{name}" for name in _SETTING)})
-_FIELD_EXPIRY: Final = "the expiry of hash fields"  # a reason for an unknown key
+_FIELD_EXPIRY: Final = "the expiry of hash fields"  # reported as the reason why a key is unknown
 _LISTING: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
 
 
@@ -47,6 +51,7 @@ def _condition_outcomes(conditions: set[bytes], end: int | None, new: tuple[int,
     if end is None:
         return {conditions <= {b"NX", b"LT"}}
     earliest, latest = _expiry_bounds(end)
+    # The key may have no TTL at all, so any condition can go either way.
     if latest >= NEVER_MS and conditions:
         return {True, False}
     if b"GT" in conditions:
@@ -67,6 +72,7 @@ def _expire(keyspace: Keyspace, sent: SentCommand) -> bool:
         return keyspace.skip(sent)
     possible = _condition_outcomes(conditions, end, new)
     if not sent.known and len(possible) > 1:
+        # Without a reply, either expiry time may hold, so widen the interval to cover both.
         earliest, latest = _expiry_bounds(end)
         keyspace.state.expires[key] = Deadline.of(min(earliest, new[0]), max(latest, new[1]))
         keyspace.wrote(sent.keys, 0, sent.keys)
@@ -78,7 +84,7 @@ def _expire(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _check_ttl_command(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute TTL, PERSIST or a relative. Its reply is open if the key may have no TTL."""
+    """Execute TTL, PERSIST or a relative. Any reply is accepted if the key may have no TTL."""
     if keyspace.state.expires.get(sent.keys[0], 0) < NEVER_MS:
         return keyspace.check(sent)
     return keyspace.check(sent._replace(known=False), may_change_nothing=True)
@@ -105,7 +111,7 @@ def _increx(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _fields_keyword_index(sent: SentCommand, start: int) -> int:
-    """Return the index of the word FIELDS; the number of words if there is none."""
+    """Return the index of FIELDS in a command, or the command's length if it is absent."""
     command = sent.command
     return next(
         (i for i in range(start, len(command)) if command[i].upper() == b"FIELDS"), len(command)
@@ -173,7 +179,7 @@ def _field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
 def _unless_valkey_9_0(
     rule: Callable[[Keyspace, SentCommand], bool],
 ) -> Callable[[Keyspace, SentCommand], bool]:
-    """Wrap a rule for a command in which the patch releases of Valkey 9.0 differ."""
+    """Wrap a rule so that it is skipped on Valkey 9.0, whose patch releases behave differently."""
 
     def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         differs = keyspace.state.version == ("valkey", (9, 0))

@@ -1,8 +1,9 @@
-"""Possible effects for the writes that leave a choice to the server.
+"""Guesses the effects of writes whose result the server chooses.
 
-Such a write, for example SPOP in a script, normally makes its keys unknown. With guesses the engine
-makes one of the choices that a correct server has. If that explains all later replies, the history
-has an execution without any loss. A guess that fails proves nothing.
+Such a write, for example SPOP in a script, normally makes its keys unknown. In guessing mode, the
+engine instead makes one of the choices that a correct server could make. If that choice explains
+all later replies, the history has an execution without any data loss. A guess that fails proves
+nothing.
 """
 
 from __future__ import annotations
@@ -25,15 +26,15 @@ _RULED_OUT: Final = "(ruled out)"
 # The commands for which the engine makes a valid choice, with the number of variants to try.
 _VARIANTS: Final = {
     "SPOP": 8,  # random seeds
-    "PFCOUNT": 2,  # it has cached its result in the key, or it has not
+    "PFCOUNT": 2,  # the command has cached its result in the key, or it has not
     **dict.fromkeys(("XAUTOCLAIM", "XCLAIM"), 2),  # all entries are idle for long enough, or none
     **dict.fromkeys(("XACKDEL", "XDEL", "XDELEX", "XSETID", "XTRIM"), 1),
     **dict.fromkeys(("GEORADIUS", "GEORADIUSBYMEMBER", "GEOSEARCHSTORE"), 1),
     **dict.fromkeys(("SORT", "ZRANGESTORE", "ZREMRANGEBYLEX"), 1),
-    "XIDMPRECORD": 1,  # no record is a duplicate
+    "XIDMPRECORD": 1,  # assume that no idempotency record is a duplicate
     _RULED_OUT: 1,
 }
-_MAX_LISTPACK: Final = 128  # members, by default
+_MAX_LISTPACK: Final = 128  # the default of zset-max-listpack-entries
 
 
 class Guesses:
@@ -48,29 +49,38 @@ class Guesses:
         self._variants = Counter[bytes]()
 
     def vary(self, keys: Iterable[bytes]) -> None:
-        """Choose differently for some keys from now on; after the last variant, not at all."""
+        """Advance some keys to their next variant. After its last variant, a key is not guessed."""
         self._variants.update(keys)
         self.keys.clear()
 
     def variant(self, name: str, key: bytes) -> int | None:
-        """Return which choice a command makes on a key; None if the key has to become unknown."""
+        """Return the number of the variant that a command uses on a key.
+
+        Returns None if no variant is left, in which case the key must become unknown.
+        """
         if self._variants[key] >= _VARIANTS.get(name, 0):
             return None
         self.keys.add(key)
         return self._variants[key]
 
     def rules_out(self, keys: Iterable[bytes]) -> bool:
-        """Return whether to reject an execution that is possible but explains nothing, so that the
-        replay looks for a better one. `keys`: those of the operation."""
+        """Return whether to reject an execution that is possible but explains nothing.
+
+        The replay then searches for a more informative execution. `keys` are the operation's keys.
+        """
         return None not in [self.variant(_RULED_OUT, key) for key in [*keys] or [b""]]
 
     def execute(self, keyspace: Keyspace, sent: SentCommand) -> list[Any]:
-        """Execute a write with some choice, and return a list with its reply. The list is empty
-        if no choice is known that fits; the caller must then forget the destinations."""
+        """Execute a write with a guessed choice, and return a list that holds its reply.
+
+        The list is empty if no known choice fits the recorded reply. The caller must then mark the
+        destination keys as unknown.
+        """
         name, state = sent.entry.name, keyspace.state
         written = destination_keys_of(name, sent.keys)
         streams = [value for key in written if type(value := state.values.get(key)) is Stream]
-        if not written or any(stream.unseen for stream in streams):  # their ids are placeholders
+        # unseen ids are only placeholders
+        if not written or any(stream.unseen for stream in streams):
             return []
         variant = self.variant(name, written[0]) if keyspace.unknown.isdisjoint(sent.keys) else None
         # Without a reply, the choice to do nothing would look exactly like a loss of the command.

@@ -6,7 +6,13 @@ runs its steps in a keyspace of copies, so both use the same rules.
 
 After an unobserved nondeterministic effect or an unsupported command, a key is `unknown`: any reply
 is accepted until a command determines its whole value. Keys that may predate the recording are also
-unknown.
+unknown. For example:
+
+    SADD s a b    -> 2           s is {a, b}
+    SPOP s        -> (no reply)  s is unknown, since either member may be gone
+    SCARD s       -> 1           accepted without a check; s is still unknown
+    SMEMBERS s    -> [b]         s is known again, as {b}
+    SISMEMBER s a -> 1           an incorrect reply
 """
 
 from __future__ import annotations
@@ -42,12 +48,13 @@ from targets.engine.table import find
 from targets.engine.values import Hash, Value
 from targets.engine.version import Version
 
-OTHER: Final = "other"  # the operation of a command that this engine can't follow
+OTHER: Final = "other"  # the operation type of a command that the model does not support
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
-# Codes of errors that depend on the data alone: with any other one a server may refuse anything.
+# Error codes that depend on the data alone, and can therefore be checked. A server may refuse any
+# command with any other error.
 _OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
 Keys = Collection[bytes]
-Times = tuple[int, int | None]  # of the call and of the reply, in Unix milliseconds
+Times = tuple[int, int | None]  # the times of the call and of the reply, in Unix milliseconds
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
 
 
@@ -75,8 +82,9 @@ class ScriptRun(NamedTuple):
     """The last execution of a script call in a keyspace.
 
     Attributes:
-        commands: The commands that it is known to have executed.
-        is_partial: It was not interpreted to its end, so its commands' results are unchecked.
+        commands: The commands that the script is known to have executed.
+        is_partial: The script was not interpreted to its end, so its commands' results are
+            unchecked.
     """
 
     commands: Sequence[Command]
@@ -95,9 +103,11 @@ class Keyspace:
         used: Previous values of undeclared keys that scripts used. The caller clears it.
         reasons: For each key, the last command that could not be modelled.
         lapsed: The number of expired keys.
-        clustered: Whether a node lists only its own keys.
+        clustered: Whether the server is a cluster, in which KEYS and SCAN list only one node's
+            keys.
         shared: Whether keys may exist that no operation has used.
-        has_unnamed_keys: Whether an unmodelled operation may have created such keys.
+        has_unnamed_keys: Whether an unmodelled operation may have created keys that no operation
+            names.
     """
 
     def __init__(
@@ -116,12 +126,14 @@ class Keyspace:
         self.written: set[bytes] = set()
         self.used: dict[bytes, KeySnapshot] = {}
         self.reasons: dict[bytes, str] = {}
-        self.skipped: set[str] = set()  # the commands of which some reply was not compared
+        self.skipped: set[str] = set()  # names of commands with at least one unchecked reply
         self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
-        self.partial_scripts: list[Any] | None = None  # if a list, it receives each `PartialScript`
+        # If set to a list, it collects a `PartialScript` for each partly interpreted call.
+        self.partial_scripts: list[Any] | None = None
         self.guesses: Guesses | None = None
         self.guessed: list[Any] = []  # the replies to the writes whose effect was guessed
-        self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
+        # The last command whose reply was compared, and the reply that the model predicted.
+        self.expected: tuple[Any, Any] | None = None
         self.lapsed = 0
         self.clustered = False
         self.shared = False
@@ -157,7 +169,7 @@ class Keyspace:
             return True
         if words[0] != "EXEC":
             return self.run(words, seen, known, times)
-        if known and seen is None:  # a server may always abort it
+        if known and seen is None:  # a server may always abort a transaction
             return True
         for number in words[1]:
             self.watches.pop(number, None)
@@ -171,19 +183,25 @@ class Keyspace:
         )
 
     def rules_out(self, keys: Iterable[bytes]) -> bool:
-        """See `Guesses.rules_out`."""
+        """Return whether guessing mode rejects an uninformative execution; see
+        `Guesses.rules_out`."""
         return self.guesses is not None and self.guesses.rules_out(keys)
 
     def counts_records(self) -> bool:
-        """Return whether the idempotency records of streams are counted, which is a guess that
-        holds for all keys or none: a stream takes its count along when it is copied."""
+        """Return whether the model counts the idempotency records of streams.
+
+        Counting is a guess. It applies to all keys or to none, because a copied stream takes its
+        count along.
+        """
         return self.guesses is not None and self.guesses.variant("XIDMPRECORD", b"") is not None
 
     def maybe_expired_keys(
         self, keys: Keys | None, called: int, returned: int | None
     ) -> list[bytes]:
-        """Return the keys, of some or of all, that may or may not have expired when a command was
-        executed."""
+        """Return the keys whose expiry interval overlaps a command's execution.
+
+        Such a key may or may not have expired. If `keys` is None, all keys are considered.
+        """
         ends = self.state.expires
         if not ends:
             return []
@@ -196,8 +214,9 @@ class Keyspace:
         return found
 
     def expire(self, keys: Iterable[bytes]) -> None:
-        """Remove expired keys. WATCHes stay valid, because the keys may have expired before
-        them.
+        """Remove expired keys.
+
+        WATCHes stay valid, because the keys may have expired before they were watched.
         """
         for key in keys:
             if key in self.state.values:
@@ -206,8 +225,9 @@ class Keyspace:
                 self.lapsed += 1
 
     def forget(self, keys: Iterable[bytes], why: str = "") -> None:
-        """Mark the values of keys as unknown. `why` names the command that could not be
-        modelled.
+        """Mark the values of keys as unknown, and stop checking the WATCHes on them.
+
+        `why` names the command that could not be modelled.
         """
         for key in keys:
             if why:
@@ -227,8 +247,9 @@ class Keyspace:
         return [*self.state.values, *self.unknown]
 
     def clear(self) -> None:
-        """Delete all keys. WATCHes on unknown keys stay valid, as those keys may have been
-        absent.
+        """Delete all keys.
+
+        WATCHes on unknown keys stay valid, because those keys may have been absent.
         """
         self.written.update(self.keys)
         gone = list(self.state.values)
@@ -239,7 +260,8 @@ class Keyspace:
     # --- listings
 
     def listing_mismatches(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
-        """Return (key, is listed) for each key that a listing wrongly includes or omits."""
+        """Return (key, is listed) for each key that KEYS, SCAN or RANDOMKEY wrongly lists or
+        omits."""
         if words[0] not in LISTINGS or is_error(seen):
             return []
         found = differences(words, seen, self.state.values, self.unknown)
@@ -250,7 +272,7 @@ class Keyspace:
         ]
 
     def _is_certainly_absent(self, key: bytes) -> bool:
-        """Return whether a key that is not held is surely absent."""
+        """Return whether a key that the model does not store is certainly absent on the server."""
         return not self.has_unnamed_keys and (not self.shared or key in self.written)
 
     def is_possible_key_count(self, seen: int, unsure: Collection[bytes]) -> bool:
@@ -282,8 +304,9 @@ class Keyspace:
         return end.earliest if isinstance(end, Deadline) else end
 
     def lifetime(self, key: bytes) -> int:
-        """Return a key's earliest expiry time: 0 if it is absent, NEVER_MS if it may have no
-        TTL.
+        """Return a key's earliest expiry time.
+
+        The result is 0 if the key is absent, and NEVER_MS if the key may have no TTL.
         """
         if key not in self.state.values and key not in self.unknown:
             return 0
@@ -304,8 +327,14 @@ class Keyspace:
     # --- commands
 
     def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
-        """Execute one command; return whether its reply is right. Without `known`, the command was
-        executed but its reply was not seen."""
+        """Execute one command; return whether its recorded reply is correct.
+
+        Args:
+            words: The command in history form.
+            seen: The recorded reply.
+            known: False if the command was executed but no reply was recorded.
+            times: The times of the call and of the reply.
+        """
         command = encoded(words)
         entry = find(self.commands, command)
         if entry is None or not entry.fits(command):
@@ -334,7 +363,7 @@ class Keyspace:
         return self.check(sent) if rule is None else rule(self, sent)
 
     def follow(self, sent: SentCommand) -> bool:
-        """Execute a command by its rule, once its keys' expired fields are dealt with."""
+        """Check a command with its special rule, if any, without handling expired hash fields."""
         if not self.unknown.isdisjoint(sent.keys):
             return run_on_unknown_keys(self, sent)
         return COMMAND_RULES.get(sent.entry.name, Keyspace.check)(self, sent)
@@ -348,8 +377,8 @@ class Keyspace:
             if not is_refused_in_script(self, command):
                 self.run(to_history_args(command), None, False, times)
         elif entry is not None and entry.name == "PFCOUNT" and len(command) == 2:
-            # It caches its result in the key, except in a read-only script and on a node that has
-            # just become a replica.
+            # PFCOUNT caches its result in the key, except in a read-only script and on a node that
+            # has just become a replica.
             strings = [key for key in command[1:] if isinstance(self.state.values.get(key), bytes)]
             variant = self.guesses and self.guesses.variant(entry.name, command[1])
             if variant is None:
@@ -358,15 +387,18 @@ class Keyspace:
                 self.run(to_history_args(command), None, False, times)
 
     def skip(self, sent: SentCommand) -> bool:
-        """Accept a command that cannot be followed; the keys that it may write become unknown."""
+        """Accept a command that cannot be checked; the keys that it may write become unknown."""
         self.skipped.add(sent.entry.name)
         if sent.entry.write and not is_error(sent.seen):
             self.forget_effect(sent, sent.entry.name)
         return True
 
     def forget_effect(self, sent: SentCommand, why: str) -> None:
-        """Make the keys unknown that a write may have changed, unless its reply shows them or
-        its effect is guessed."""
+        """Mark the keys that a write may have changed as unknown.
+
+        The keys stay known if the write's effect is guessed, or if its reply shows that it deleted
+        its destination.
+        """
         name = sent.entry.name
         if self.guesses is not None and (reply := self.guesses.execute(self, sent)):
             self.guessed += reply
@@ -384,13 +416,14 @@ class Keyspace:
         time_ms: int | None = None,
         may_change_nothing: bool = False,
     ) -> bool:
-        """Execute a command in the engine; return whether its reply is right.
+        """Execute a command in the engine; return whether its recorded reply is correct.
 
         Args:
             sent: The command.
-            matches: Compares the engine's reply with the recorded one, if neither is an error.
+            matches: Compares the engine's reply with the recorded reply, if neither is an error.
             time_ms: The engine's clock; by default the time of the call.
-            may_change_nothing: The server may not have written, so no WATCH must fail.
+            may_change_nothing: The server may not have written, so the command invalidates no
+                WATCH.
         """
         name, seen = sent.entry.name, sent.seen
         spread = (
@@ -422,12 +455,20 @@ class Keyspace:
         return matches(expected, seen)
 
     def shown(self, words: Any, reply: Any) -> Any:
+        """Convert a reply of the engine to the form that histories store."""
         return recorded_reply(words, reply, shortest=self._shortest)
 
     # --- what has changed
 
     def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None:
-        """Record writes to keys and invalidate their WATCHes, except for the keys in `same`."""
+        """Record writes to keys, and invalidate their WATCHes.
+
+        An expiry time that the command has just set is widened to an interval.
+
+        Args:
+            lasted: The duration of the command, in milliseconds.
+            same: The keys whose WATCHes stay valid.
+        """
         ends = self.state.expires
         for key in keys:
             end = ends.get(key)

@@ -1,6 +1,6 @@
 """Compares the replies of KEYS, RANDOMKEY and full SCAN iterations with the model's keys.
 
-Only the few keys that differ need a further check: whether a read of that key could have had the
+Only the few keys that differ need a further check, of whether a read of that key could have had the
 same result at that time.
 """
 
@@ -20,7 +20,12 @@ _SPECIAL: Final = re.compile(rb"[*?\\\[]")
 def differences(
     args: Sequence[Any], reply: Any, held: Iterable[bytes], unknown: Collection[bytes]
 ) -> Iterator[tuple[bytes, bool]]:
-    """Yield (key, is listed) where a listing disagrees with `held`, ignoring `unknown` keys."""
+    """Yield (key, is listed) for each key on which a listing's reply and the model disagree.
+
+    Args:
+        held: The keys that exist in the model.
+        unknown: Keys of unknown value, which are never reported.
+    """
     if args[0] == "RANDOMKEY":
         certain = next(iter(held), None) if reply is None else None
         if certain is not None:
@@ -35,14 +40,15 @@ def differences(
             listed_names = set(reply)
             yield from [(key, False) for name, key in names.items() if name not in listed_names]
     for name in dict.fromkeys(reply):
-        if name not in names and "…" not in name:  # which stands for the rest of a long name
+        # a name with "…" was shortened and cannot be compared
+        if name not in names and "…" not in name:
             key = name.encode("latin-1", "replace")
             if key not in unknown:
                 yield key, True
 
 
 def _parse_listing_args(args: Sequence[Any]) -> tuple[bytes, bool]:
-    """Return the pattern of a listing, and whether it has all keys that match."""
+    """Return the pattern of KEYS or SCAN, and whether the reply must list every matching key."""
     if args[0] == "KEYS":
         return bytes_of(args[1]), True
     options = {str(w).upper(): each for w, each in zip(args[2::2], args[3::2], strict=False)}
