@@ -97,8 +97,10 @@ def assemble(
 
 
 def read(file: bytes) -> Snapshot:
-    """Parse a snapshot. Raises `Malformed` if it is corrupt, `NewerSnapshotFormat` for a later
-    format."""
+    """Parse a snapshot file.
+
+    Raises `Malformed` if it is corrupt, and `NewerSnapshotFormat` if its format is too new.
+    """
     loader = rdb_file.Loader(file)
     fields = loader.auxiliary
     its = fields.get(FORMAT, b"1").decode(errors="replace")
