@@ -1,9 +1,15 @@
-"""Interprets a recorded script for as long as the model determines everything that it sees.
+"""Interprets a recorded script for as long as the model determines every result that it reads.
 
-A script's next command depends only on its arguments and on the results that it has seen. So the
-interpretation is exact until the script sees a result that the model does not determine: the time,
-a TTL, the order of a set or a Lua table, a random number, or a key of unknown value. It stops
-there and guesses nothing. Determined commands are listed explicitly, so a new command stops it.
+A script's next command depends only on its arguments and on the results that it has read. So the
+interpretation is exact until the script reads a result that the model does not determine: the time,
+a TTL, the order of a set or a Lua table, a random number, or a key of unknown value. The
+interpretation stops there and guesses nothing. The determined commands are listed explicitly, so an
+unfamiliar command also stops it.
+
+For example, a script runs `GET a` and stores the result with `SET b`. If the model has a = 2 but
+the trace from MONITOR shows `SET b 1`, the interpretation has diverged: the server read a stale
+value. If the script stores the result of TIME instead, the interpretation stops at TIME and reports
+nothing.
 """
 
 from __future__ import annotations
@@ -42,11 +48,13 @@ from targets.engine.version import Version
 
 Table = Mapping[bytes, CommandSpec[Any]]
 _ON_ANY_TYPE: Final = frozenset({"DEL", "EXISTS", "TYPE", "UNLINK"})
-# The reply is determined if it has at most this many elements.
+# Commands that reply in an unspecified order. Such a reply is fully determined only if it has at
+# most this many elements.
 _UNORDERED: Final = {
     "HGETALL": 2, "HKEYS": 1, "HVALS": 1, "SDIFF": 1, "SINTER": 1, "SMEMBERS": 1, "SUNION": 1,
 }  # fmt: skip
-_EXPIRING: Final = frozenset({"EXPIRE", "EXPIREAT", "PEXPIRE", "PEXPIREAT"})  # without options
+# determined only without options
+_EXPIRING: Final = frozenset({"EXPIRE", "EXPIREAT", "PEXPIRE", "PEXPIREAT"})
 _BY_VALUE: Final = """
     APPEND BITCOUNT DECR DECRBY GET GETBIT GETDEL GETRANGE GETSET HDEL HEXISTS HGET HINCRBY
     HINCRBYFLOAT HLEN HMGET HMSET HSET HSETNX HSTRLEN INCR INCRBY INCRBYFLOAT LINDEX LINSERT LLEN
@@ -57,23 +65,33 @@ _BY_VALUE: Final = """
     ZREVRANGEBYSCORE ZREVRANK ZSCORE
 """
 _DETERMINED: Final = _ON_ANY_TYPE | _EXPIRING | {*_UNORDERED, *_BY_VALUE.split()}
-# Any `pcall` but one around a function of cjson, cmsgpack or struct, which calls no command.
+# Matches any `pcall`, except around a function of cjson, cmsgpack or struct, which calls no
+# command.
 _CATCHING: Final = re.compile(rb"pcall(?!\s*\(\s*(?:cjson|cmsgpack|struct)\.)")
 _FORMATTED: Final = re.compile(rb"-?(?:0|[1-9]\d*)(?:\.\d*[1-9])?(?:e[+-]?\d{1,3})?")
-OFF_TRACE: Final = "a difference from the trace"  # a reason to stop
+OFF_TRACE: Final = "a difference from the trace"  # a value of `ScriptInterpretation.stopped`
 _STOPPED: Final = Error("ERR the model has stopped interpreting the script")
 _UNKNOWN_SITE: Final = Site((None,), spreads=True, discarded=False, returned=False)
 
 
 class Program(NamedTuple):
-    """A script, or a function of a library. `function`: its name in lower case."""
+    """The source of a script, or of a library together with one of its functions.
+
+    Attributes:
+        function: The function's name in lower case; None for a script.
+    """
 
     text: bytes
     function: bytes | None = None
 
 
 class Trace(NamedTuple):
-    """The commands of a call, the keys that they name, and the positions of shortened commands."""
+    """The commands that a script call executed on the server, as MONITOR showed them.
+
+    Attributes:
+        keys: The keys that the commands name.
+        shortened: The positions of the commands whose long arguments were not recorded in full.
+    """
 
     commands: Sequence[Command]
     keys: tuple[bytes, ...]
@@ -81,13 +99,14 @@ class Trace(NamedTuple):
 
 
 class Interpretation(Call):
-    """One interpretation of a program, which changes the keyspace.
+    """One interpretation of a script or function, which changes the keyspace.
 
     Attributes:
         stopped: Why the interpretation ended before the script did; None if it is complete.
         reply: The script's reply, if the interpretation is complete.
         unordered: The command whose reply the script returns, if the server chooses its order.
-        informed: The script has seen data, so a difference from the recording is one in the data.
+        informed: The script has read stored data, so a difference from the recording indicates
+            different data.
         diverged: The script has issued a command that the trace does not have at that position.
         executed: The commands that were executed.
     """
@@ -114,8 +133,12 @@ class Interpretation(Call):
         self._failed = self._read_only = False
 
     def interpret(self, command: Command, *, failed: bool) -> None:
-        """Run the program. `failed`: the recorded reply is an error, so any command may have ended
-        the script."""
+        """Run the program.
+
+        Args:
+            command: The EVAL, FCALL or similar command that called the program.
+            failed: The recorded reply is an error, so any command may have ended the script.
+        """
         self._failed, self._read_only = failed, command[0].upper().endswith(b"_RO")
         interpreter = _interpreter()
         script = _compiled(self._program, self.version)
@@ -139,19 +162,24 @@ class Interpretation(Call):
         return writable(self._source, first, self.table, declared)
 
     def allow_abort(self) -> None:
-        """Allow for the server having ended the script with an error at a command that it refused,
-        as for an ACL, or because of SCRIPT KILL."""
+        """Account for the possibility that the server ended the script early with an error.
+
+        A server does so when it refuses a command, for example because of an ACL, or on SCRIPT
+        KILL.
+        """
         if self._trace is not None:
             self.diverged = self.diverged and len(self.executed) < len(self._trace)
         elif self._source.sequential and not self.executed:
-            return  # it has neither a command to refuse nor a loop to kill
+            return  # the script has neither a command to refuse nor a loop to kill
         elif self.stopped is None and not isinstance(self.reply, Error):
             self._next_site = 0  # none of its writes is certain
             self._stop("an error in a script")
 
     def finish_unconditional(self, declared: Sequence[bytes]) -> None:
-        """Execute the rest of a script without branches that is known to have succeeded. A command
-        with a computed argument makes its keys unknown."""
+        """Execute the rest of a script that has no branches and is known to have succeeded.
+
+        A command with a computed argument makes its keys unknown.
+        """
         source = self._source
         if not source.unconditional or self.writable(declared) is None:
             return
@@ -173,7 +201,9 @@ class Interpretation(Call):
         self._stop(what)
 
     def _on_error(self, error: Error) -> None:
-        self._stop("an error in a script")  # perhaps only in this implementation of Lua
+        # The error may occur only in this implementation of Lua, so it is no evidence of a
+        # violation.
+        self._stop("an error in a script")
 
     def _on_refusal(self, command: Command, site: Site) -> Error | None:
         """Return the result of a command that the model lacks, or that the server may refuse."""
@@ -244,7 +274,7 @@ class Interpretation(Call):
         if self.writes:
             called, returned = self._times
             keyspace.wrote(self.writes, NEVER_MS if returned is None else returned - called, same)
-        if isinstance(reply, Error):  # its text differs between versions
+        if isinstance(reply, Error):  # the text of an error differs between versions
             keyspace.apply(command, self._times)  # a server with more options may have written
             self._stop(f"{name} in a script")
             return _STOPPED
@@ -282,7 +312,8 @@ def keys_named(entry: CommandSpec[Any] | None, command: Command) -> Sequence[byt
 def writable(
     source: Source, first_site: int, table: Table, declared: Sequence[bytes]
 ) -> set[bytes] | None:
-    """Return the keys that a script may write from one site on; None if it may write any."""
+    """Return the keys that a script may write from a call site onwards; None if it may write
+    any."""
     found: set[bytes] = set()
     for site in source.sites[first_site:]:
         for argument in _keys_written_at_site(site, table):
@@ -319,10 +350,10 @@ def _keys_written_at_site(site: Site, table: Table) -> Iterator[Any]:
 
 
 class FirstCommandProbe(Call):
-    """Runs a script until its first command, which no data has influenced.
+    """Runs a script until its first command, which cannot depend on stored data.
 
     Attributes:
-        is_write: Whether that command may write; None if there was none.
+        is_write: Whether that command may write; None if the script issued no command.
     """
 
     def __init__(self, state: State, table: Table) -> None:
@@ -345,7 +376,10 @@ def _interpreter() -> Interpreter:
 
 @lru_cache(1000)
 def _compiled(program: Program, version: Version) -> Script | None:
-    """Return a program with marked call sites; None if its calls depend on more than the data."""
+    """Compile a program with marked call sites.
+
+    Returns None if it does not compile, or if its commands may depend on more than the stored data.
+    """
     interpreter, source = _interpreter(), analysed(program.text)
     if b"_VERSION" in program.text:  # the model does not know the patch level
         return None
@@ -363,8 +397,10 @@ def _compiled(program: Program, version: Version) -> Script | None:
 
 
 def _keeps_state(interpreter: Interpreter, body: Any, source: Source) -> bool:
-    """Return whether a function can keep a value from one call to the next, in a variable that is
-    assigned again or in a table."""
+    """Return whether a function can keep a value from one call to the next.
+
+    It can if it captures a variable that is reassigned or that holds a table.
+    """
     return any(
         name in source.reassigned or is_table for name, is_table in interpreter.upvalues(body)
     )
@@ -385,8 +421,10 @@ def _size(reply: Iterable[Any]) -> int:
 def _matches_traced_command(
     command: Command, traced: Sequence[Command], is_equal: Callable[[bytes, bytes], bool]
 ) -> bool:
-    """Return whether a command is the first of `traced`. `is_equal` compares the arguments that
-    are not identical."""
+    """Return whether a command equals the first command of `traced`.
+
+    `is_equal` compares the arguments that are not identical.
+    """
     if not traced or len(command) != len(traced[0]) or command[0].upper() != traced[0][0].upper():
         return False
     pairs = zip(command[1:], traced[0][1:], strict=True)
@@ -401,8 +439,11 @@ def _equal_as_floats(first: bytes, second: bytes) -> bool:
 
 
 def _format_same_number(first: bytes, second: bytes) -> bool:
-    """Return whether two arguments are ways in which servers format the same Lua number. Stored
-    data can differ and still round to the same double: two 64-bit ids, or `1.1` and `1.10`."""
+    """Return whether two arguments are ways in which servers format the same Lua number.
+
+    Equality as floats is not enough, because different stored data can round to the same double:
+    two 64-bit ids, or `1.1` and `1.10`.
+    """
     if not (_equal_as_floats(first, second) and all(map(_FORMATTED.fullmatch, (first, second)))):
         return False
     number = float(first)

@@ -1,4 +1,4 @@
-"""What a server may choose: replies and effects that do not follow from the data alone."""
+"""Identifies and checks commands whose reply or effect does not follow from the data alone."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ _INDEPENDENT: Final = frozenset(
     {"BLMPOP", "BLPOP", "BRPOP", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "DEL", "LMPOP", "MSET", "MSETEX",
      "MSETNX", "UNLINK", "XREADGROUP", "ZMPOP"}
 )  # fmt: skip
-# Errors with the code ERR that the stored data cause. All others reject the arguments.
+# Errors with the code ERR that the stored data cause. Any other ERR rejects the arguments.
 _DATA_ERRORS: Final = (
     "ERR no such key", "ERR index out of range", "ERR hash value is not", "ERR increment",
     "ERR resulting score", "ERR could not decode requested", "ERR One or more scores",
@@ -82,8 +82,10 @@ _ARITHMETIC: Final = frozenset({"DECR", "DECRBY", "INCR", "INCRBY", "INCRBYFLOAT
 
 
 def _may_be_nondeterministic(name: str, words: Any) -> bool:
-    """Return whether a server may choose what a command returns, or does, for some data.
-    `Keyspace` follows most of these commands all the same, with the help of their replies."""
+    """Return whether a server may choose a command's reply or effect, for some data.
+
+    `Keyspace` still checks most such commands, by taking the server's choice from the reply.
+    """
     if name in _CHOSEN:
         return True
     odd = _CHOSEN_WITH.get(name)
@@ -106,7 +108,7 @@ def is_determined(name: str, words: Any, keys: Sequence[bytes], state: State) ->
 
 
 def reads_other_keys(words: Any) -> bool:
-    """Return whether a SORT has a pattern that stands for other keys."""
+    """Return whether a SORT has a BY or GET pattern that refers to other keys."""
     return any(
         str(option).upper() in ("BY", "GET") and "*" in str(pattern)
         for option, pattern in pairwise(words[2:])
@@ -114,7 +116,7 @@ def reads_other_keys(words: Any) -> bool:
 
 
 def destination_keys_of(name: str, keys: Sequence[bytes]) -> Sequence[bytes]:
-    """Return the keys that a write command may change, of those that it names."""
+    """Return those of a write command's keys that it may change."""
     if name in _WRITING_FIRST:
         return keys[:1]
     return keys[1:] if name in _WRITING_SECOND else keys
@@ -140,8 +142,13 @@ def replaced_key(name: str, keys: Sequence[bytes], words: Any) -> bytes | None:
 
 
 def rejects_arguments(name: str, reply: Any, *, known: bool) -> bool:
-    """Return whether the engine has rejected a command's arguments, which a server with more
-    options may accept. `known`: the server's reply was seen, and decides in case of doubt."""
+    """Return whether the engine rejected arguments that a server with more options may accept.
+
+    Args:
+        reply: The engine's reply.
+        known: Whether the server's reply was recorded. Without a recorded reply, arguments that no
+            version accepts are taken to have failed, and the result is False.
+    """
     if not isinstance(reply, Error) or reply.code != "ERR":
         return False
     is_never_valid = isinstance(reply, ConflictingOptions) or str(reply).startswith(
@@ -164,8 +171,11 @@ def _check_if_deterministic(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _bitfield(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute BITFIELD. If OVERFLOW FAIL prevents all writes, the primary lengthens the string
-    but its replicas do not."""
+    """Check BITFIELD.
+
+    If OVERFLOW FAIL prevents all writes, the primary pads the string but its replicas do not, so
+    the key becomes unknown.
+    """
     before: Any = keyspace.state.values.get(sent.keys[0], b"")
     right = keyspace.check(sent)
     after: Any = keyspace.state.values.get(sent.keys[0], b"")
@@ -176,7 +186,7 @@ def _bitfield(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _check_spop(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Take those members from a set that SPOP has returned."""
+    """Check SPOP, by removing from the model's set the members that the server returned."""
     command, seen = sent.command, sent.seen
     held: Any = keyspace.state.values.get(command[1]) or ()
     plain = len(command) == 2 or (len(command) == 3 and command[2].isdigit())

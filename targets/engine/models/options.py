@@ -30,8 +30,11 @@ _DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
 
 
 def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute SET or DELEX. The reply decides IFDEQ and IFDNE; if it does not show the outcome,
-    the digest of a short value does."""
+    """Check SET or DELEX, which may have the condition IFDEQ or IFDNE.
+
+    The reply shows whether the condition held. If it does not, the model computes the digest, which
+    it can do only for a short value.
+    """
     command, first = sent.command, 3 if sent.entry.name == "SET" else 2
     if len(command) < first + 2:
         return keyspace.check(sent)
@@ -43,7 +46,7 @@ def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
     if value is None:
         applies = command[at].upper() == b"IFDNE"
     elif type(value) is not bytes:
-        return not sent.known  # it returns an error
+        return not sent.known  # a correct server returns an error here
     elif sent.known and b"GET" not in options:
         applies = sent.seen in ("OK", 1)
     elif len(value) <= MAX_LENGTH and _has_one_digest(command[at:], options):
@@ -58,14 +61,20 @@ def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _has_one_digest(rest: Command, options: Sequence[bytes]) -> bool:
-    """Return whether a command's only condition, with which `rest` begins, is well-formed."""
+    """Return whether a command has exactly one condition, with a well-formed digest.
+
+    `rest` is the part of the command that begins with IFDEQ or IFDNE.
+    """
     conditions = [word for word in options if word in (*_BY_DIGEST, b"NX", b"XX")]
     return len(conditions) == 1 and len(rest) > 1 and _DIGEST.fullmatch(rest[1]) is not None
 
 
 def _sort(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute SORT. BY and GET are followed unless their patterns refer to other keys, which the
-    operation does not name."""
+    """Check SORT or SORT_RO.
+
+    BY and GET are modelled unless their patterns refer to other keys, which the operation does not
+    name.
+    """
     state, value = keyspace.state, keyspace.state.values.get(sent.keys[0])
     has_elements = isinstance(value, deque | Set | SortedSet)
     if has_elements and not is_determined(sent.entry.name, sent.words, sent.keys, state):
@@ -85,8 +94,11 @@ def _may_be_refused(sent: SentCommand) -> bool:
 
 
 def _remove_by_lex(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute ZREMRANGEBYLEX. If the members are not in lexicographic order, because their scores
-    differ, the server removes one run of neighbours. The reply's length may tell which."""
+    """Check ZREMRANGEBYLEX.
+
+    If the scores differ, the members may not be in lexicographic order, and the server removes one
+    run of adjacent members. The count in the reply may identify that run.
+    """
     value, (low, high) = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
     members = [member for _, member in value.order] if type(value) is SortedSet else []
     if members == sorted(members) or not _are_bounds(low, high) or (low, high) == (b"-", b"+"):
@@ -102,8 +114,11 @@ def _remove_by_lex(keyspace: Keyspace, sent: SentCommand) -> bool:
 def _candidate_lex_ranges(
     members: Sequence[bytes], low: bytes, high: bytes
 ) -> Iterator[list[bytes]]:
-    """Yield the members from each place at which a search for a lower bound can end, up to the
-    first member beyond the upper bound."""
+    """Yield each run of adjacent members that a server may take for a lexicographic range.
+
+    A run starts wherever a search for the lower bound can end, and stops before the first member
+    beyond the upper bound.
+    """
     after = [_is_within(member, low, upper=False) for member in members]
     for i in range(len(members)):
         if after[i] and not (i and after[i - 1]):
@@ -121,8 +136,10 @@ def _is_within(member: bytes, bound: bytes, *, upper: bool) -> bool:
 
 
 def as_on_listpack(command: Command, value: SortedSet) -> Command:
-    """Return a command that does what ZREMRANGEBYLEX does to a small sorted set, which a server
-    scans from its first member."""
+    """Return a command with the effect that ZREMRANGEBYLEX has on a listpack-encoded sorted set.
+
+    A server scans such a small sorted set from its first member.
+    """
     members, (low, high) = [member for _, member in value.order], command[2:]
     if not _are_bounds(low, high):
         return command
@@ -134,8 +151,11 @@ def as_on_listpack(command: Command, value: SortedSet) -> Command:
 
 
 def _check_geo_search(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute a geographic search. With COUNT, the stored members are determined if all matches
-    fit, or if the nearest (or farthest) members have no tie with the others."""
+    """Check a geographic search.
+
+    With COUNT, the stored members are determined if all matches fit, or if the nearest (or
+    farthest) members have no tie with the others.
+    """
     if len(sent.keys) < 2:
         is_known = is_determined(sent.entry.name, sent.words, sent.keys, keyspace.state)
         return keyspace.check(sent, in_any_order) if is_known else keyspace.skip(sent)

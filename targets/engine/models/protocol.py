@@ -8,11 +8,23 @@ from typing import Any, Final, NamedTuple, Protocol
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
 
-NEVER_MS: Final = 1 << 50  # after any time of a run; as a latest expiry time: there may be no TTL
+# Later than any time in a run. As the upper bound of an expiry time, it means that the key may have
+# no TTL.
+NEVER_MS: Final = 1 << 50
 
 
 class SentCommand(NamedTuple):
-    """A command with its reply. `called`, `returned`: the times between which it was executed."""
+    """A recorded command with its reply.
+
+    Attributes:
+        entry: The command's specification.
+        command: The arguments as the server received them.
+        words: The arguments in history form.
+        seen: The recorded reply.
+        known: Whether a reply was recorded.
+        called: When the command was sent, in Unix milliseconds.
+        returned: When its reply arrived; None if it never did.
+    """
 
     entry: CommandSpec[Any]
     command: tuple[bytes, ...]

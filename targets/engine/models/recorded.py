@@ -47,13 +47,15 @@ from targets.engine.version import REFERENCE, Version, unjudged
 MAX_EXPIRY_CANDIDATES: Final = (
     4  # keys that may have expired, of which a step tries all combinations
 )
-WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})  # despite COMMAND
+# Commands that may write, although COMMAND INFO does not flag them as writes.
+WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
 _SEVERAL: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
 KINDS: Final = ("read", "write", "script", "exec", OTHER)
 
 
-Watched = tuple[tuple[Watch, ...], tuple[str, ...]]  # those in force, and those that are broken
+# the WATCHes in force, and the numbers of the invalidated WATCHes
+Watched = tuple[tuple[Watch, ...], tuple[str, ...]]
 
 
 class KeyspaceState(NamedTuple):
@@ -66,10 +68,17 @@ class KeyspaceState(NamedTuple):
 
 
 class RecordedCommands(EngineModel):
-    """Operations `read`, `write` and `script` of [words, reply, called, returned], with the times
-    in Unix milliseconds; `exec`, of which the words are ["EXEC", numbers of WATCHes, commands];
-    `read` with the words ["WATCH", number, key, …]; and `other`, which has the keys that it may
-    have changed in place of a reply."""
+    """A model of Redis and Valkey for arbitrary commands recorded from an application.
+
+    The value of an operation is [arguments, reply, called, returned], with the times in Unix
+    milliseconds. The operations are:
+
+    - `read`, `write` and `script`: one command. A WATCH is a `read` with the arguments ["WATCH",
+      number, key, …].
+    - `exec`: a transaction, with the arguments ["EXEC", numbers of its WATCHes, commands].
+    - `other`: an unsupported command. In place of a reply, it has the keys that it may have
+      changed.
+    """
 
     beyond: Final = frozenset({"exec", OTHER})
 
@@ -91,7 +100,8 @@ class RecordedCommands(EngineModel):
     # --- what was recorded
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
-        """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
+        """Register a recording's scripts and libraries, by SHA-1, and the details of their
+        calls."""
         self._programs = Programs(self._commands, scripts)
         self.step.cache_clear()
 
@@ -134,8 +144,11 @@ class RecordedCommands(EngineModel):
         return libraries[name].functions
 
     def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
-        """Return (whether a command may write, the keys that it names); None if the model lacks
-        the command, or cannot find its keys and a newer server may execute it as a write."""
+        """Return (whether a command may write, the keys that it names).
+
+        Returns None if the model lacks the command, or if it is a write whose keys cannot be found
+        and which a newer server may accept.
+        """
         entry = find(self._commands, tuple(command))
         keys = keys_named(entry, tuple(command))
         if entry is None or (keys is None and entry.write):
@@ -143,8 +156,11 @@ class RecordedCommands(EngineModel):
         return entry.write or entry.name in WRITING, keys or ()
 
     def data_flow(self, command: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
-        """Return the keys whose data a command may store in other keys, and the keys that it may
-        change; None if they are not known."""
+        """Return a command's (source keys, destination keys), or None if they are not known.
+
+        The command may store data from the source keys in other keys, and may change the
+        destination keys.
+        """
         use = self.key_access_of(command)
         if use is None:
             return None
@@ -161,8 +177,11 @@ class RecordedCommands(EngineModel):
         return replaced_key(name, self.keys_of("write", args), args)
 
     def begins_with_write(self, text: str, args: Sequence[Any]) -> bool:
-        """Return whether a replica would have refused a script, whatever its data: it writes before
-        it reads anything. `args`: the command by which it was called."""
+        """Return whether a script writes before it reads anything.
+
+        A replica would have refused such a script, whatever its data. `args` is the command that
+        called the script.
+        """
         if "pcall" in text:  # pcall lets the script continue after a refused write
             return False
         state = State(sharded=True, version=self.version)
@@ -261,7 +280,7 @@ class RecordedCommands(EngineModel):
     # --- states
 
     def keyspace(self, unknown: Iterable[bytes] = ()) -> Keyspace:
-        """Return an empty database, to be changed in place; some keys may hold anything."""
+        """Return an empty mutable keyspace, in which the keys in `unknown` may have any value."""
         made = ScriptedKeyspace(self.version, self.slack_ms, unknown)
         made.clustered, made.shared = self.clustered, self.shared
         made.programs, made.transfers, made.guesses = self._programs, self._transfers, self._guesses
@@ -287,7 +306,7 @@ class RecordedCommands(EngineModel):
             state = min(state.states, key=repr)
         held = {item.key: item for item in state.items}
         copies = {}
-        for key in {*keys, *held}:  # scripts may have made others
+        for key in {*keys, *held}:  # scripts may have created keys that are not in `keys`
             item = held.get(key)
             value = None if item is None else item.value.value
             end = None if item is None or item.deadline is None else Deadline.of(*item.deadline)
@@ -297,8 +316,9 @@ class RecordedCommands(EngineModel):
         keyspace.broken.update(state.broken)
 
     def state_determined_by(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
-        """Return the keys' state after a completed operation; None if it depends on their old
-        state.
+        """Return the state of some keys after a completed operation.
+
+        Returns None if the result depends on their previous state.
         """
         state = self.step(KeyspaceState(unknown=tuple(sorted(keys))), f, value, True)
         if not isinstance(state, KeyspaceState) or state.unknown or state.watches or state.broken:
@@ -317,8 +337,10 @@ class RecordedCommands(EngineModel):
         return _content(first.value) != _content(second.value)
 
     def totals_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
-        """Return whether two copies of a key still differ after the same increments and appends,
-        which treat an absent key, field or member as zero or empty."""
+        """Return whether two snapshots of a key still differ after the same increments and appends.
+
+        Such commands treat an absent key, field or member as zero or empty.
+        """
         return _without_zeros(first.value) != _without_zeros(second.value)
 
     def encoded(self, args: Sequence[Any]) -> tuple[bytes, ...]:
@@ -326,7 +348,7 @@ class RecordedCommands(EngineModel):
         return encoded(args)
 
     def is_open(self, state: Any) -> bool:
-        """Return whether some keys may hold anything in a state."""
+        """Return whether any key has an unknown value in a state."""
         return any(each.unknown for each in alternatives(state))
 
     def width(self, state: Any) -> int:
@@ -344,8 +366,10 @@ class RecordedCommands(EngineModel):
         after = self._executed(state, f, value, known)
         if known or f != "write" or not (waiting := single_key_variants(value[0])):
             return after
+        # Without a reply, any one of a blocking command's keys may have served it.
         others = (self._executed(state, f, (each, *value[1:]), known) for each in waiting.values())
-        found = {after, *others} - {state}  # it may have found nothing, or never have happened
+        # Omit the unchanged state: the operation may also count as never having happened.
+        found = {after, *others} - {state}
         return any_of(found) if found else state
 
     def _executed(self, state: KeyspaceState, f: str, value: Any, known: bool) -> Any:
@@ -358,6 +382,7 @@ class RecordedCommands(EngineModel):
         if not near:
             right = keyspace.execute(f, value, known)
             return self._freeze_keyspace(state, keyspace) if right else INCONSISTENT
+        # Try every subset of these keys as expired. Keys beyond the limit become unknown instead.
         tried = near[:MAX_EXPIRY_CANDIDATES]
         found = []
         for gone in (some for n in range(len(tried) + 1) for some in combinations(tried, n)):

@@ -22,16 +22,21 @@ TTL_REPLY_UNITS_MS: Final = {
 _PAIRS: Final = ("HGETALL",)
 GEO_SEARCH_COMMANDS: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER",
                     "GEORADIUSBYMEMBER_RO")  # fmt: skip
-# Of a group: XREADGROUP reaches the log and replicas only with the entries that it delivers. So
-# servers that restarted or were promoted have forgotten how many were read, and idle consumers.
+# Fields of XINFO GROUPS that are not compared. XREADGROUP reaches the log and replicas only with
+# the entries that it delivers. So a server that restarted or was promoted may have lost the count
+# of entries read, and idle consumers.
 _UNREPLICATED_FIELDS: Final = ("entries-read", "lag", "consumers")
-RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})  # 0 means the first position here
+# for these commands, 0 is a position and not "nothing"
+RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})
 _NOTHING: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"})
 
 
 def reply_of(args: Sequence[Any], reply: Any) -> Any:
-    """Return a reply in the form that the model compares: bytes as text, lists as tuples, sorted if
-    the server's order is unspecified, and errors as their code, since texts differ by version."""
+    """Normalize a reply to the form that the model compares.
+
+    Bytes become text, and lists become tuples, which are sorted if the server's order is
+    unspecified. An error is reduced to its code, since messages differ between versions.
+    """
     normalized = _to_history_form(reply)
     name = args[0].upper()
     if name == "XGROUP" and str(args[1]).upper() == "CREATECONSUMER" and normalized in (0, 1):
@@ -63,12 +68,12 @@ def renormalize_reply(args: Sequence[Any], observed: Any) -> Any:
     """Normalize a stored reply again, because an earlier release may have written the history."""
     try:
         return reply_of(args, observed)
-    except (TypeError, ValueError):  # it is of another shape than the command's
+    except (TypeError, ValueError):  # the reply does not have the command's usual shape
         return observed
 
 
 def reply_agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
-    """Return whether a reply is the expected one; a count of time may be lower by the slack."""
+    """Return whether a reply is the expected one. A TTL or expiry time may be `slack_ms` lower."""
     if name not in TTL_REPLY_UNITS_MS:
         return bool(expected == observed)
     if name.startswith("H"):
@@ -92,12 +97,13 @@ def in_any_order(expected: Any, observed: Any) -> bool:
 
 
 def ttl_matches(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
-    """Return whether one TTL or expiry time is the expected one, or lower by the slack."""
+    """Return whether a single TTL or expiry time is as expected, or at most `slack_ms` lower."""
     both = type(expected) is int and type(observed) is int
     if not both or expected < 0 or observed < 0:
         return bool(expected == observed)
     more = FIELDS_SLACK_MS if name.startswith("H") else 0
     unit = TTL_REPLY_UNITS_MS[name]
+    # One extra unit on each side allows for rounding.
     return bool(expected - slack_ms // unit - 1 <= observed <= expected + more // unit + 1)
 
 
@@ -117,8 +123,8 @@ def is_error(normalized: Any) -> bool:
 
 
 def is_shortened(text: str) -> bool:
-    """Return whether a text in a reply is the beginning of a longer one: see `shortened`."""
-    return "…" in text  # elsewhere each character is a byte
+    """Return whether a reply string was shortened to a prefix and a digest in the history."""
+    return "…" in text  # unshortened text is Latin-1, which has no such character
 
 
 def is_empty_reply(observed: Any) -> bool:
@@ -142,7 +148,8 @@ def _to_history_form(reply: Any) -> Any:
         return shortened(reply)
     if isinstance(reply, Error):
         return (("error", reply.code),)
-    if isinstance(reply, list | tuple):  # mostly of bytes, and perhaps of thousands
+    # An array may have thousands of strings, so short ones are converted inline.
+    if isinstance(reply, list | tuple):
         return tuple(
             [
                 each.decode("latin-1")

@@ -3,8 +3,8 @@
 The interpretation of a script stops at the first result that the data does not determine, because a
 wrong guess would be a false positive. Here the script continues with a value that a correct server
 could have returned: a time during the call, some order of a set, the engine's reply to any command.
-If it then issues exactly the traced commands and returns the recorded reply, the model's data
-explains everything that it did. A failure proves nothing, and the model's keys do not change.
+If the script then issues exactly the traced commands and returns the recorded reply, the model's
+data explains everything that it did. A failure proves nothing, and the model's keys do not change.
 """
 
 from __future__ import annotations
@@ -54,6 +54,8 @@ def reproduces(
     keyspace = scratch()
     earliest_us = (called - keyspace.slack_ms) * 1000
     latest_us = ((returned or called) + keyspace.slack_ms + 1) * 1000
+    # Scripts often store or return the time that they read, so try times that the recording
+    # contains.
     shown = _times_in(repr((trace, seen)), range(earliest_us, latest_us))
     for time_us in islice(dict.fromkeys([called * 1000, *shown]), MAX_TIMES):
         run = _Reproduction(keyspace, program, trace, (called, returned), lambda keys: None)
@@ -69,8 +71,11 @@ def reproduces(
 
 
 def _times_in(text: str, interval_us: range) -> Iterator[int]:
-    """Yield the times within an interval that the numbers in a text can stand for: Unix times in
-    seconds, milliseconds or microseconds, and the microseconds within a second."""
+    """Yield the times within an interval that the numbers in a text can stand for.
+
+    A number may be a Unix time in seconds, milliseconds or microseconds, or the microseconds within
+    a second.
+    """
     first, last = interval_us[0], interval_us[-1]
     for number in map(Decimal, _NUMBER.findall(text)):
         times = [int(number * unit_us) for unit_us in (1, 1000, _SECOND_US)]
@@ -104,7 +109,8 @@ class _Reproduction(Interpretation):
         return None
 
     def _without_result(self, command: Command, site: Site) -> None:
-        """Continue after a command with an unknown result only if the script does not use it."""
+        """Handle a command with an unknown result: stop unless the script never uses that
+        result."""
         if not (site.unused and self._source.complete):
             self._stop(f"{command[0].decode('latin-1').upper()} in a script")
 
@@ -127,11 +133,12 @@ class _Reproduction(Interpretation):
         keyspace.apply(command, self._times)
         if keyspace.guessed:
             reply = keyspace.guessed[-1]
-        # A result that implies an effect, as of SPOP, must be the one that later commands check.
+        # A result that implies an effect, such as that of SPOP, is usable only if the model has
+        # applied the same effect, against which later commands are checked.
         if entry.write and not keyspace.unknown.isdisjoint(keys):
             is_possible = False
         if name in _STORING and reply == "OK" and keyspace.unknown.isdisjoint(keys):
-            is_possible = True  # it has replaced the values without reading them
+            is_possible = True  # the command has overwritten the values without reading them
         if name.startswith("SORT") and reads_other_keys(to_history_args(command)):
             is_possible = False
             keyspace.forget(keys[1:])

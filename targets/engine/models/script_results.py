@@ -1,4 +1,4 @@
-"""Predicts the command results that a script has seen, where no recorded reply shows them."""
+"""Predicts the results of the commands within a script, which no recorded reply shows."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class PartialScript:
     """An executed call of a script that the model could not interpret to its end.
 
     Attributes:
-        call: The command that called it.
+        call: The EVAL, FCALL or similar command that called the script.
     """
 
     def __init__(
@@ -34,7 +34,13 @@ class PartialScript:
         *,
         known: bool,
     ) -> None:
-        """`value`: as in `Keyspace.execute`. `before`: the keys that it names, before it ran."""
+        """Describe one call of a script.
+
+        Args:
+            value: The operation's arguments, reply and times, as in `Keyspace.execute`.
+            before: Snapshots of the keys that the call names, from before it ran.
+            known: Whether the reply was recorded.
+        """
         self.call = value[0]
         self._keyspace, self._value, self._known = keyspace, value, known
         self._program, self._trace, self._before = program, trace, before
@@ -42,7 +48,8 @@ class PartialScript:
 
     @cached_property
     def results(self) -> Sequence[tuple[Sequence[bytes], str | None]]:
-        """The keys and the predicted result of each of its commands; None if it is not known."""
+        """The keys and the predicted result of each command; a result is None if it is not
+        known."""
         if self._trace is None:
             return [(self._keys, None)]
         text = None if self._program is None else self._program.text
@@ -50,7 +57,7 @@ class PartialScript:
 
     @cached_property
     def is_reproducible(self) -> bool:
-        """Whether a correct server with the model's data could have run it exactly as recorded."""
+        """Whether a correct server with the model's data could have run the script as recorded."""
         program, trace = self._program, self._trace
         if program is None or trace is None or trace.shortened:
             return False
@@ -71,8 +78,9 @@ def _predicted(
     Args:
         scratch: A copy of the keys before the script. The commands change it.
         commands: The script's trace.
-        text: Its source, which shows the results that it does not use; None if it was not recorded.
-        time_ms: When it was called.
+        text: The script's source, which shows the results that it does not use; None if it was not
+            recorded.
+        time_ms: When the script was called.
     """
     unused = frozenset() if text is None else _unused(text)
     for command in commands:
