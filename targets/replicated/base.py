@@ -63,8 +63,7 @@ class ReplicatedDatabase(RedisDatabase):
         return None if shard is None else shard.primary
 
     def followed_by(self, node: str) -> str | None:
-        """Return the node from which `node` replicates: the primary, or another replica in a
-        chain."""
+        """Return the node from which `node` replicates. In a chain, this may be a replica."""
         shard = self._known.current.of_node(node)
         if shard is None or shard.primary is None or not self.chained or node == shard.primary:
             return None if shard is None else shard.primary
