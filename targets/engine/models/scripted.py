@@ -1,9 +1,9 @@
 """A keyspace that also executes recorded scripts, functions and changes of function libraries.
 
-A script is interpreted for as long as the model determines what it sees (`lua.py`). That notices
-a stale read or a lost write: the script then issues another command than its trace has, or returns
-another reply. The rest of the script is taken from its trace. Without a trace, every key that the
-rest can write becomes unknown.
+A script is interpreted for as long as the model determines the results that it reads (see
+`script_interpretation`). This detects a stale read or a lost write: the script then issues a
+command that differs from its trace, or returns a different reply. The rest of the script is taken
+from its trace. Without a trace, every key that the rest can write becomes unknown.
 """
 
 from __future__ import annotations
@@ -46,15 +46,20 @@ _REFUSED: Final = frozenset(
     {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
      "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
 )  # fmt: skip
-_DELETED: Final = b"deleted"  # in place of a library's SHA-1
-_OTHERS: Final = b"*"  # in place of a name: the libraries that are not listed
+_DELETED: Final = b"deleted"  # Stored in place of the SHA-1 of a library that was deleted.
+_OTHERS: Final = b"*"  # stands for the names of all libraries that are not listed
 
 
 class Programs:
     """The scripts and libraries of a recording, by SHA-1, and the details of their calls."""
 
     def __init__(self, table: Table, scripts: Mapping[str, Any]) -> None:
-        """`scripts`: see `TrafficSeen.scripts`."""
+        """Index a recording's scripts.
+
+        Args:
+            scripts: The source of each script by SHA-1, and the details of each call by `#number`,
+                as in `TrafficSeen.scripts`.
+        """
         self.table = table
         self._scripts = scripts
         self._texts = {sha: bytes_of(text) for sha, text in scripts.items() if sha[:1] != "#"}
@@ -62,13 +67,15 @@ class Programs:
         self._traces: dict[int, Trace] = {}
 
     def call(self, words: Sequence[Any]) -> ScriptCall | None:
+        """Return the recorded details of a script call, or None if the command has no call
+        number."""
         number = call_number(words)
         if number is not None and number not in self._calls:
             self._calls[number] = decoded_call(self._scripts.get(f"#{number}", ""))
         return None if number is None else self._calls[number]
 
     def program(self, words: Sequence[Any]) -> Program | None:
-        """Return what a command runs; None if its text was not recorded."""
+        """Return the script or function that a command calls; None if its text was not recorded."""
         name, which = words[0].upper(), bytes_of(words[1])
         if name in ("EVAL", "EVAL_RO"):
             return Program(which)
@@ -81,7 +88,7 @@ class Programs:
         return None if text is None else Program(text, which)
 
     def trace(self, words: Sequence[Any]) -> Trace | None:
-        """Return the trace of a command; None if it has none."""
+        """Return the commands that a script call executed; None if they were not recorded."""
         call = self.call(words)
         if call is None or call.trace is None:
             return None
@@ -155,8 +162,9 @@ class ScriptedKeyspace(Keyspace):
             script = PartialScript(self, value, program, trace, before, known=known)
             if self.partial_scripts is not None:
                 self.partial_scripts.append(script)
-        # An unanswered script may not have run, and a script that leaves its trace after `pcall`
-        # has more likely seen other data than a refusal.
+        # In guessing mode, reject two executions that explain nothing. An unanswered script may not
+        # have run at all. A script that departs from its trace after `pcall` has more likely read
+        # different data than caught a refusal.
         is_unfollowed = is_partial and trace is None and times[1] is None
         is_off_trace = done is not None and done.stopped == OFF_TRACE and not is_error(seen)
         if (is_unfollowed or is_off_trace) and self.rules_out(self._named):
@@ -177,8 +185,11 @@ class ScriptedKeyspace(Keyspace):
     def _was_refused(
         self, command: Command, seen: Any, trace: Trace | None, program: Program | None
     ) -> bool:
-        """Return whether a script's error shows that it wrote nothing. A script can also return
-        such an error itself."""
+        """Return whether a script's error reply is a refusal by the server, so that it is not run.
+
+        A script can also return such an error itself, after writing. If that is possible and there
+        is no trace, the keys that it may write become unknown.
+        """
         if not is_error(seen) or seen[0][1] not in _REFUSED:
             return False
         if trace is not None:
@@ -196,8 +207,9 @@ class ScriptedKeyspace(Keyspace):
     def _contradicts(
         self, done: Interpretation, words: Any, seen: Any, known: bool, *, traced: bool
     ) -> bool:
-        """Return whether the data cannot explain what a script did."""
-        if traced and not done.informed:  # any difference is one between implementations of Lua
+        """Return whether the model's data cannot explain a script's trace or reply."""
+        # The script read no data, so any difference comes from the implementations of Lua.
+        if traced and not done.informed:
             return False
         if done.diverged or done.stopped is not None or not known:
             return done.diverged
@@ -236,11 +248,11 @@ class ScriptedKeyspace(Keyspace):
     # --- libraries
 
     def _run_function_command(self, words: Any, seen: Any) -> bool:
-        """Execute an operation on the libraries.
+        """Execute a FUNCTION command.
 
-        The pseudo key maps each name that the application has used to the SHA-1 of its code. Other
-        libraries may exist until a FUNCTION FLUSH. Each shard of a cluster has its own libraries,
-        so these are not checked.
+        The pseudo key LIBRARIES_KEY maps each library name that the application has used to the
+        SHA-1 of its code. Other libraries may exist until a FUNCTION FLUSH. Each shard of a cluster
+        has its own libraries, so libraries are not checked in a cluster.
         """
         held = self.state.values.get(LIBRARIES_KEY)
         libraries = Hash(held if isinstance(held, Hash) else {})

@@ -9,7 +9,7 @@ To avoid false positives, the model allows for nondeterminism:
 - The reply to SPOP identifies the removed members. Without a reply, the state is an `AnyOf`.
 - An expiry time is an interval, as a command takes effect between its call and its return.
 - `replies.py` normalizes set order, error messages and similar details.
-- Commands that depend on more than the data and the time are not generated (`understands`).
+- Commands that depend on more than the data and the time are not generated (`can_check`).
 """
 
 from __future__ import annotations
@@ -68,13 +68,13 @@ from targets.engine.version import (
     unjudged,
 )
 
-TIME_MS: Final = 1_700_000_000_000  # of operations that do not say when they were executed
+TIME_MS: Final = 1_700_000_000_000  # the clock for operations that have no recorded times
 SAME_ENGINE: Final = (
     "the server and the checker's model share one command engine, so this run cannot detect bugs "
     "in that engine; separate tests compare the engine with Redis and Valkey"
 )
-# Commands that set a deadline, with the index of the time to live and its unit in milliseconds, and
-# options that do.
+# Commands that set a TTL, with the index of the TTL argument and its unit in milliseconds.
+# `_TTL_OPTIONS` has the options that set a TTL, with their units.
 _TTL_COMMANDS: Final = {
     "EXPIRE": (2, 1000), "PEXPIRE": (2, 1), "SETEX": (2, 1000), "PSETEX": (2, 1),
     "HEXPIRE": (2, 1000), "HPEXPIRE": (2, 1),
@@ -86,8 +86,8 @@ class DryRunResult(NamedTuple):
     """The predicted outcome of a command.
 
     Attributes:
-        error: Its error message, without quoted arguments.
-        effect: Whether it writes, or replies differently than for absent keys.
+        error: The command's error message, without quoted arguments.
+        effect: Whether the command writes, or replies differently than for absent keys.
     """
 
     error: str | None
@@ -95,29 +95,36 @@ class DryRunResult(NamedTuple):
 
 
 class CommandModel(EngineModel):
-    """Operations `read`, `write` and `script`, which may use keys that it does not name, with the
-    value [words, reply], the reply in the form that `reply_of` returns, or [words, reply, called,
-    returned] with the times, in Unix milliseconds, of commands on which time has an effect
-    (`returned` is None where the outcome is unknown); `watched`, a transaction on a watched key,
-    with the words ["WATCH", key, first command, command between MULTI and EXEC] and the reply
-    [that of the first, those of EXEC or None]; and `expire` of [key, the earliest deadline], which
-    an operation has set. A word is text, or a list: of one text, whose characters are the bytes, or
-    of a text and a size, for so many bytes of that text with numbers between its copies.
+    """A sequential model of Redis and Valkey commands, executed by the command engine.
 
-    A key certainly exists until its earliest deadline, and certainly does not after its latest one.
-    `slack_ms`: by how much clocks may err. Histories may only contain commands that the method
-    `understands` accepts.
+    The operations and their values are:
+
+    - `read`, `write` and `script`: [arguments, reply], with the reply normalized by `reply_of`. A
+      script may use keys that it does not name. A command that depends on time has [arguments,
+      reply, called, returned], in Unix milliseconds; `returned` is None if the outcome is unknown.
+    - `watched`: a transaction on a watched key. Its arguments are ["WATCH", key, first command,
+      command between MULTI and EXEC], and its reply is [reply to the first command, replies of EXEC
+      or None].
+    - `expire`: [key, earliest expiry time], for an expiry time that another operation has set.
+
+    An argument is text, [text] with one character per byte, or [text, size] for `size` bytes of
+    numbered repetitions of the text.
+
+    A key certainly exists until its earliest expiry time, and is certainly absent after its latest.
+    `slack_ms` is the tolerated clock error. Histories may contain only commands that `can_check`
+    accepts.
     """
 
-    by_arguments: Container[str] = ()  # scripts that use no other keys than their arguments
+    by_arguments: Container[str] = ()  # scripts that use only the keys in their arguments
 
     def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
         super().__init__(version)
-        self.bytes_kept = 0  # of the values in states
+        self.bytes_kept = 0  # the approximate total size of the values stored in states
         self._slack_ms = slack_ms
         self._commands = commands_of(version)
         self._shortest = version.since((7, 2), (7, 2))
-        self._before_7 = not version.since((7, 0), (0, 0))  # keeps -0 as a score
+        # before 7.0, a server keeps -0 as a score
+        self._before_7 = not version.since((7, 0), (0, 0))
 
     @property
     def slack_ms(self) -> int:
@@ -126,11 +133,11 @@ class CommandModel(EngineModel):
     @slack_ms.setter
     def slack_ms(self, slack_ms: int) -> None:
         self._slack_ms = slack_ms
-        self.step.cache_clear()  # it has deadlines with the former slack
+        self.step.cache_clear()  # cached states have expiry intervals with the old slack
 
     @property
     def is_too_old(self) -> bool:
-        """Whether the server is older than what this model knows."""
+        """Whether the server is older than the oldest version that this model supports."""
         return self.version.number < OLDEST
 
     @property
@@ -139,17 +146,22 @@ class CommandModel(EngineModel):
         return [SAME_ENGINE] if self.is_engine else unjudged(self.version)
 
     def command_docs(self) -> tuple[Any, Any]:
-        """Return the replies to COMMAND DOCS and COMMAND of the commands of this version, for
-        servers that have no COMMAND DOCS."""
+        """Return the replies to COMMAND DOCS and COMMAND for this version's commands.
+
+        They are used for servers that have no COMMAND DOCS.
+        """
         names = names_of(self._commands)
         made = documentation(self._commands, names), information(self._commands, names)
         return _decode_reply(to_resp2(made[0])), _decode_reply(to_resp2(made[1]))
 
-    # --- commands to draw
+    # --- selecting commands to generate
 
     def understands(self, args: Sequence[Any], keys: Container[str]) -> bool:
-        """Return whether the engine has a command that names one or more of these keys and no
-        others, and whose reply depends on their data and on the time alone."""
+        """Return whether the model can predict a command's reply.
+
+        The engine must support the command and its options. The command must name at least one of
+        `keys` and no other key, and its reply must depend only on their data and on the time.
+        """
         if not self.may_support(args, keys):
             return False
         command = encoded(args)
@@ -169,7 +181,7 @@ class CommandModel(EngineModel):
         return known is not None and not is_excluded_command(known.name, self.version)
 
     def may_support(self, args: Sequence[Any], keys: Container[str]) -> bool:
-        """Like `understands`, but also accept a wrong arity and options unknown to the engine."""
+        """Like `can_check`, but also accept a wrong arity and options unknown to the engine."""
         command = encoded(args)
         known = find(self._commands, command)
         if known is None or not self.supports_name(args[:2]):
@@ -180,13 +192,13 @@ class CommandModel(EngineModel):
         if depends_on_release(known.name, args, fits, self.version):
             return False
         if not fits:
-            return True  # it is refused, whatever it names
+            return True  # the command is refused, whatever keys it names
         named = known.keys_of(command)
         return bool(named) and all(key.decode("latin-1") in keys for key in named)
 
     @property
     def fields_expire(self) -> bool:
-        """Whether fields of hashes can have a time to live."""
+        """Whether hash fields can have a TTL in this server version."""
         return b"HPEXPIRE" in self._commands
 
     def needs_time(self, args: Sequence[Any]) -> bool:
@@ -199,8 +211,10 @@ class CommandModel(EngineModel):
         )
 
     def time_to_live_ms(self, args: Sequence[Any]) -> int | None:
-        """Return the time to live that a command may give to its keys; None if it gives none, or to
-        fields of hashes only."""
+        """Return the TTL that a command may set on its keys, in milliseconds.
+
+        Returns None if it sets no TTL, or sets one only on hash fields.
+        """
         args = _unwrap_watch(args)
         name = args[0].upper()
         if name.startswith("H"):
@@ -225,7 +239,7 @@ class CommandModel(EngineModel):
         return [key.decode("latin-1") for key in _keys_of(known, command)]
 
     def keys_read(self, state: Any, args: Sequence[Any], time_ms: int) -> set[bytes]:
-        """Return the keys, of those that a command names, that it looks up in a state."""
+        """Return those of a command's keys that it actually reads in a state."""
         named = {key.encode("latin-1") for key in self.keys_of(args)}
         return named.intersection(self._call(state, args, (time_ms,)).reads)
 
@@ -246,7 +260,7 @@ class CommandModel(EngineModel):
     # --- state inspection for command generators
 
     def contents(self, state: Any, key: str, time_ms: int = TIME_MS) -> Contents | None:
-        """Return what a key holds in a state; None if it is absent."""
+        """Return a summary of a key's value in a state; None if the key is absent."""
         name = key.encode()
         for item in state:
             if item.key == name:
@@ -257,7 +271,7 @@ class CommandModel(EngineModel):
         return None
 
     def tried(self, state: Any, args: Sequence[Any], time_ms: int = TIME_MS) -> DryRunResult:
-        """Return what a command would do in a state."""
+        """Predict a command's error and whether it has an effect, without changing the state."""
         call = self._call(state, args, (time_ms,))
         reply = call.reply
         if isinstance(reply, Error):
@@ -291,7 +305,8 @@ class CommandModel(EngineModel):
         return state if isinstance(after, AnyOf) else after
 
     def _call(self, state: Any, args: Sequence[Any], times: Sequence[int]) -> Call:
-        """Return the outcome of a command in a state, at the first of these times."""
+        """Execute a command on a copy of a state, at the first of `times`, and return its
+        outcome."""
         command = encoded(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
@@ -374,9 +389,12 @@ class CommandModel(EngineModel):
     def _is_stale_errno(
         self, items: Sequence[Item], command: tuple[bytes, ...], observed: Any
     ) -> bool:
-        """Return whether a reply may come from a defect of Redis 6.2 and 7.0 that 8.8 does not
-        have. A numeric SORT tests errno without clearing it first, so it rejects valid numbers
-        after a command of any client, on any key, has overflowed a number."""
+        """Return whether an error reply may come from a SORT bug of Redis 6.2 and 7.0.
+
+        A numeric SORT tests errno without clearing it first. So it rejects valid numbers after a
+        command of any client, on any key, has overflowed a number. Redis 8.8 does not have this
+        bug.
+        """
         return (
             observed == (("error", "ERR"),)
             and not self.is_engine
@@ -387,22 +405,28 @@ class CommandModel(EngineModel):
         )
 
     def _step_watched_transaction(self, state: Any, value: Any, known: bool) -> Any:
-        """Return the state after a transaction on a watched key. It took effect at one moment: what
-        EXEC executed found the key as the first command had left it."""
+        """Return the state after a transaction on a watched key.
+
+        The whole operation is one atomic step: if EXEC succeeded, its command found the key as the
+        first command had left it.
+        """
         (_, key, first, inside), observed, *times = value
         after = self.step(state, "write", (first, observed[0] if known else None, *times), known)
         if after is INCONSISTENT or (known and observed[1] is None):
             return after
         touched = key.encode() in self._call(state, first, times).writes
         if known and touched:
-            return INCONSISTENT  # EXEC must not have happened
+            return INCONSISTENT  # the write to the watched key must abort EXEC
         reply = observed[1][0] if known else None
         done = self.step(after, "write", (inside, reply, *times), known)
         return done if known else any_of((after, after if touched else done))
 
     def _step_random_members(self, state: Any, value: Any, known: bool) -> Any:
-        """Return the state after SPOP or SRANDMEMBER. The reply tells which members were chosen;
-        without one, all that may have been are considered."""
+        """Return the state after SPOP or SRANDMEMBER.
+
+        The reply identifies the chosen members. Without a reply, every possible choice is
+        considered.
+        """
         (name, key, *counts), observed, *times = value
         expected = self.answer(state, value[0], times)
         if expected in (None, ()) or is_error(expected):  # nothing was chosen
@@ -434,9 +458,8 @@ class CommandModel(EngineModel):
     def _differs_only_in_geo_ties(
         self, state: Any, command: tuple[bytes, ...], reply: Any, observed: Any
     ) -> bool:
-        """Return whether a geo search differs from the expected reply only in equidistant
-        members.
-        """
+        """Return whether a geo search's reply differs from the expected one only in distance
+        ties."""
         at = next((i for i, word in enumerate(command) if word.upper() == b"COUNT"), len(command))
         every = (*command[:at], *command[at + 2 :], b"WITHDIST")
         found = self._run_command(self._thaw_state(state), every, TIME_MS)
@@ -474,7 +497,7 @@ class CommandModel(EngineModel):
         return recorded_reply(args, reply, shortest=self._shortest)
 
     def _run_command(self, state: State, command: tuple[bytes, ...], time_ms: int) -> Any:
-        # Commands that depend on chance are left out.
+        # The generator is never used, because commands that depend on chance are excluded.
         return Call(state, self._commands, Context(time_ms, UNUSED_RNG)).run(command)
 
     def _empty_state(self) -> State:
@@ -523,7 +546,7 @@ def _member_as_in_reply(place: bytes) -> str:
 
 
 def _geo_result_name(found: Any) -> Any:
-    """Return the name of a place that a search has found, perhaps with its distance and more."""
+    """Return the member name of a geo search result, which may also have a distance and more."""
     return found[0] if isinstance(found, tuple) and found else found
 
 
@@ -559,7 +582,7 @@ def _unwrap_watch(args: Sequence[Any]) -> Sequence[Any]:
 
 
 def _may_write(entry: Any) -> bool:
-    """Return whether a command may change keys; PFCOUNT stores what it has counted."""
+    """Return whether a command may change keys. PFCOUNT may, since it caches its count."""
     return entry is not None and (entry.write or entry.name == "PFCOUNT")
 
 

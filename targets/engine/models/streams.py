@@ -1,9 +1,12 @@
-"""Rules for stream commands in the model of an application.
+"""Rules for stream commands, in the model of recorded application traffic.
 
-Each rule first takes from the recorded reply what the server was free to choose: an id, how far it
-trimmed, which entries were idle. Then the engine executes the command, and the replies are
-compared. Idle times are never checked, so the engine's clock is always 0.
+Each rule first takes the server's free choices from the recorded reply: a generated id, how far the
+stream was trimmed, which entries were idle. Then the engine executes the command, and the replies
+are compared. Idle times are never checked, so the engine's clock is always 0.
 `uncertain_streams.py` describes what remains unknown without a reply.
+
+For example, if `XADD s * f v` returned 5-0, the engine executes `XADD s 5-0 f v`. That fails, and
+so reveals a violation, if the model's stream already has the id 5-0 or a later one.
 """
 
 from __future__ import annotations
@@ -68,7 +71,11 @@ class _UndecidedError(Exception):
 
 
 def _with_uncertainty_handling(rule: Rule) -> Rule:
-    """Wrap a rule with the handling that all stream commands share."""
+    """Wrap a stream rule so that it handles the uncertain parts of streams.
+
+    A `_ContradictionError` becomes an incorrect reply, and an `_UndecidedError` makes the command
+    unchecked.
+    """
 
     def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         values = keyspace.state.values
@@ -81,7 +88,7 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
             is_correct = rule(keyspace, sent)
         except _ContradictionError:
             is_correct = False
-        except (_UndecidedError, Error) as e:  # the latter: arguments that the engine rejects
+        except (_UndecidedError, Error) as e:  # `Error`: the engine rejects the arguments
             if not sent.entry.write:
                 values.update(before)
             has_failed = isinstance(e, Error) and not sent.known
@@ -101,7 +108,7 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
 
 
 def _stream(keyspace: Keyspace, key: bytes) -> Stream:
-    """Return the stream at a key; a temporary empty one if the key holds none."""
+    """Return the stream at a key, or a temporary empty stream if the key holds none."""
     value = keyspace.state.values.get(key)
     return value if type(value) is Stream else Stream()
 
@@ -109,7 +116,7 @@ def _stream(keyspace: Keyspace, key: bytes) -> Stream:
 def _check(
     keyspace: Keyspace, sent: SentCommand, matches: Callable[[Any, Any], bool] | None = None
 ) -> bool:
-    """Execute a command, and accept any id in place of a placeholder."""
+    """Check a command, accepting any later id where the model has only a placeholder id."""
     unseen = [s.unseen for key in sent.keys if (s := _stream(keyspace, key)).unseen]
     if matches is None and unseen:
         return keyspace.check(
@@ -144,7 +151,7 @@ def _parse_reply_id(text: Any) -> StreamId:
 
 
 def _array(seen: Any, least: int = 0) -> tuple[Any, ...]:
-    """Return the elements of an array reply, which must have at least `least` elements."""
+    """Return the elements of an array reply, which must have at least `min_length` elements."""
     seen = () if seen is None else seen
     if type(seen) is not tuple or len(seen) < least:
         raise _ContradictionError
@@ -190,6 +197,7 @@ def _trim_depends_on_groups(stream: Stream, parsed: AddOptions) -> bool:
 
 
 def _trim_approximately(stream: Stream, parsed: AddOptions) -> None:
+    """Record that approximate trimming may have removed any entry that exact trimming would."""
     last = _last_to_trim(stream, parsed)
     if last != FIRST_ID and _trim_depends_on_groups(stream, parsed):
         raise _UndecidedError
@@ -211,7 +219,7 @@ def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
         raise _UndecidedError
     if parsed.idempotent and not sent.known:
         if parsed.id is not None:
-            return True  # it is refused unless the id is *
+            return True  # an idempotent XADD is refused unless its id is *
         if stream.added:
             raise _UndecidedError  # it may be a duplicate
     word, generated = command[parsed.at], parsed.id is None or not parsed.id.exact
@@ -220,7 +228,7 @@ def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
         entry_id = _parse_reply_id(sent.seen)
         if parsed.idempotent and (entry_id <= stream.last_id or stream.last_id in stream.unseen):
             _require_unambiguous(stream, [entry_id])
-            return True  # a duplicate
+            return True  # a duplicate, which added no entry
         if parsed.id is None or (
             stream.last_id in stream.unseen and parsed.id.id[0] == entry_id[0]
         ):
@@ -278,7 +286,7 @@ def _xtrim(keyspace: Keyspace, sent: SentCommand) -> bool:
     most = stream.entries.bisect_right(_last_to_trim(stream, parsed))
     if not 0 < seen <= most:
         return False
-    if unsure:  # the removed entries followed those that were gone already
+    if unsure:  # the removed entries follow any that earlier trimming had removed
         stream.trimmable = stream.entries.peekitem(min(unsure + seen, most) - 1)[0]
     trim_through(stream, stream.entries.peekitem(seen - 1)[0])
     keyspace.wrote(sent.keys, 0)
@@ -296,8 +304,11 @@ class _Range(NamedTuple):
 
 
 def _observe_range(stream: Stream, requested: _Range, seen: Sequence[StreamId] | None) -> None:
-    """Learn from the ids that a range has returned (None: no reply) how far the stream was trimmed,
-    and its unseen ids."""
+    """Narrow a stream's uncertainty with the ids that a range read returned.
+
+    The ids show how far the stream was trimmed, and reveal the real ids of placeholders. `seen` is
+    None if there was no reply.
+    """
     first, last, most, reverse = requested
     if stream.trimmable != FIRST_ID and first <= stream.trimmable:
         if seen is None:
@@ -342,8 +353,10 @@ def _xrange(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def is_refused_in_script(keyspace: Keyspace, command: Command) -> bool:
-    """Return whether a script may not execute a write that a client could. MONITOR shows the
-    command all the same."""
+    """Return whether a server refuses a write in a script, although a client may send it.
+
+    MONITOR shows such a command even though it was refused.
+    """
     if command[0].upper() != b"XREADGROUP":
         return False
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
@@ -363,14 +376,15 @@ def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
 def _xread(keyspace: Keyspace, sent: SentCommand) -> bool:
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
     parsed = read_options(call, sent.command, in_group=sent.entry.write)
-    if b"$" in parsed.ids:  # it refers to the time of the call, not to that of the reply
+    if b"$" in parsed.ids:  # `$` is resolved at the time of the call, not of the reply
         raise _UndecidedError
     if (
         parsed.block_ms is not None
         and parsed.group is None
         and _has_several_ids(parsed.keys, parsed.ids)
     ):
-        raise _UndecidedError  # Redis 7.0 waits for the first id only, later versions for each
+        # Redis 7.0 waits for the first id only, and later versions for each id.
+        raise _UndecidedError
     replies = dict(_array(each, 2)[:2] for each in _array(sent.seen)) if sent.known else {}
     most = parsed.most
     if (
@@ -405,8 +419,11 @@ def _xread(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute XREADGROUP. With CLAIM, it first returns idle pending entries, and each entry has
-    its idle time and delivery count."""
+    """Check XREADGROUP.
+
+    With CLAIM, the reply starts with idle pending entries, and each entry also has its idle time
+    and delivery count.
+    """
     command = sent.command
     words = [word.upper() for word in command]
     end = words.index(b"STREAMS", 4) if b"STREAMS" in words[4:] else 0
@@ -456,7 +473,8 @@ def _claim_pending_entries(
     claimed = 0
     for entry_id, entry in zip(ids, entries, strict=True):
         pending = group.pending.get(entry_id)
-        if entry_id > group.last_id and _array(entry, 4)[2:] == (0, 0):  # as new entries have
+        # New entries have an idle time and delivery count of 0, and follow all claimed entries.
+        if entry_id > group.last_id and _array(entry, 4)[2:] == (0, 0):
             if pending is not None and (pending.count_varies or not pending.count):
                 raise _UndecidedError
             break
@@ -472,7 +490,10 @@ def _claim_pending_entries(
 def _observe_history(
     stream: Stream, group: Group, consumer: bytes, requested: _Range, entries: Sequence[Any] | None
 ) -> None:
-    """Learn from a consumer's reading of its own pending entries, which follow `asked.first`."""
+    """Narrow a stream's uncertainty with a consumer's read of its own pending entries.
+
+    The read returns the entries after `requested.first`. `entries` is None if there was no reply.
+    """
     later = list(group.pending.irange(requested.first, inclusive=(False, True)))
     if entries is None:
         for entry_id in later:
@@ -489,7 +510,8 @@ def _observe_history(
 
 
 def _resolve_placeholder_ids(stream: Stream, entries: Sequence[Any]) -> None:
-    """Learn the unseen ids of some entries of a reply, each from its position and fields."""
+    """Replace placeholders with the real ids in a reply, matching entries by position and
+    fields."""
     for entry_id, entry in zip(_ids(entries), entries, strict=True):
         if not is_ambiguous(stream, entry_id):
             continue
@@ -511,8 +533,11 @@ def _resolve_placeholder_ids(stream: Stream, entries: Sequence[Any]) -> None:
 def _as_consumer(
     keyspace: Keyspace, sent: SentCommand, groups: Mapping[bytes, Group], name: bytes
 ) -> bool:
-    """Execute a command of a consumer. Versions differ in whether it creates a consumer that gets
-    no entries, and in whether they replicate that."""
+    """Check a command that a consumer sends, and record whether the consumer is durable.
+
+    Versions differ in whether they create a consumer that gets no entries, and in whether they
+    replicate its creation.
+    """
     marks = {key: group.consumers.get(name) for key, group in groups.items()}
     is_correct = _check(keyspace, sent)
     for key, group in groups.items():
@@ -524,7 +549,7 @@ def _as_consumer(
 
 
 def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute XCLAIM or XAUTOCLAIM. The reply tells which entries were idle for long enough."""
+    """Check XCLAIM or XAUTOCLAIM. The reply shows which entries were idle for long enough."""
     command, key = sent.command, sent.keys[0]
     stream, automatic = _stream(keyspace, key), sent.entry.name == "XAUTOCLAIM"
     group = stream.groups.get(command[2])
@@ -544,6 +569,7 @@ def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
     for entry_id in _ids(claimed):
         note_present(stream, entry_id)
         if entry_id in group.pending:
+            # Make the entry idle for longer than any minimum, so that the engine claims it too.
             group.pending[entry_id].time_ms = -INT64
     if not (automatic and sent.known) and any(may_be_trimmed(stream, each) for each in ids):
         raise _UndecidedError
@@ -561,7 +587,8 @@ def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
                 group.consumers[UNKNOWN_OWNER] = 0
         keyspace.written.add(key)
     is_correct = _as_consumer(keyspace, sent, {key: group}, command[3])
-    if not automatic and b"FORCE" in map(bytes.upper, command):  # versions start at 0 or 1
+    # With FORCE, versions start the delivery count of a new pending entry at 0 or at 1.
+    if not automatic and b"FORCE" in map(bytes.upper, command):
         for pending in filter(None, map(group.pending.get, ids)):
             pending.count_varies = True
     return is_correct
@@ -637,8 +664,11 @@ def _xidmprecord(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _count_record(keyspace: Keyspace, key: bytes) -> None:
-    """Note that a stream may have got an idempotency record. No command reads the records, but
-    XINFO STREAM counts them. The model's count is an upper bound, so it serves only as a guess."""
+    """Record that a stream may have gained an idempotency record.
+
+    No command reads the records, but XINFO STREAM counts them. The model's count is an upper bound,
+    so it serves only as a guess.
+    """
     stream = _stream(keyspace, key)
     settings = dict(stream.settings)
     count = settings.pop(_RECORDS, 0)
@@ -660,7 +690,7 @@ def _create_consumer(keyspace: Keyspace, sent: SentCommand) -> bool:
     group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
     is_new = group is not None and sent.command[4] not in group.consumers
     is_correct = _check(keyspace, sent)
-    if group is not None and is_new:  # otherwise nothing may have been replicated
+    if group is not None and is_new:  # for an existing consumer, nothing may be replicated
         group.consumers[sent.command[4]] = DURABLE
     return is_correct
 
@@ -676,6 +706,7 @@ def _delete_consumer(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _observe_length(stream: Stream, length: Any) -> None:
+    """Use a stream's reported length to resolve how far approximate trimming went."""
     if stream.trimmable == FIRST_ID or type(length) is not int:
         return
     gone = len(stream) - length
@@ -711,8 +742,11 @@ def _xinfo_stream(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _xinfo_consumers(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Check the consumers' pending counts, and that no durable consumer is missing. There may be
-    more consumers: a blocked XREADGROUP creates one long before it takes effect."""
+    """Check the consumers' pending counts, and that no durable consumer is missing.
+
+    The server may list more consumers: a blocked XREADGROUP creates its consumer long before the
+    read takes effect.
+    """
     group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
     if group is None:
         return _check(keyspace, sent)

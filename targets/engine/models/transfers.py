@@ -1,8 +1,8 @@
 """MOVE, COPY with DB, and SWAPDB, which carry values from one database to another.
 
 Each database has its own keyspace, so such a command is one operation in each. The two operations
-share a route: the source leaves a copy of its value there, and the destination takes it. As long as
-a route has no value, the destination's key becomes unknown.
+share a *route*: the source's operation leaves a copy of its value there, and the destination's
+operation takes it. As long as a route has no value, the destination's key becomes unknown.
 
 DUMP and RESTORE use a route in the same way, if the engine cannot parse the payload.
 """
@@ -22,8 +22,10 @@ from targets.engine.models.replies import is_error, reply_of
 from targets.engine.serialization import rdb
 from targets.engine.values import VectorSet
 
-RECEIVE: Final = "(receive)"  # with a route's number and a key: the destination's operation
-EXCHANGE: Final = "(exchange)"  # with the numbers of two routes, and keys: one side of SWAPDB
+# The pseudo command of the destination database. Its arguments are a route's number and a key.
+RECEIVE: Final = "(receive)"
+# One side of SWAPDB. Its arguments are the numbers of two routes, and the keys.
+EXCHANGE: Final = "(exchange)"
 TRANSFERRING: Final = frozenset(
     {"MOVE", "COPY", "DUMP", "RESTORE", RECEIVE.upper(), EXCHANGE.upper()}
 )
@@ -34,14 +36,14 @@ _UNKNOWN: Final = KeySnapshot(None, None, True)
 
 @dataclass
 class _Route:
-    """The way of one command's values to another database.
+    """Carries the values of one command from its source database to its destination.
 
     Attributes:
-        name: The command.
+        name: The command's name.
         replaces: The command overwrites a key that exists.
         succeeded: The reply shows that the value was transferred.
-        values: What the source's keys held.
-        blocked: Whether the destination's key existed; None if that is unknown.
+        values: The values of the source keys.
+        blocked: Whether the destination key existed; None if that is unknown.
     """
 
     name: str
@@ -64,17 +66,18 @@ def _target(command: Command) -> tuple[int, bytes, bool] | None:
 
 
 class Transfers:
-    """The routes of a history.
+    """The transfers of values between databases in one history.
 
     Attributes:
-        recording: Executing an operation updates its route. Otherwise routes are constant, as a
-            search needs them.
+        recording: Whether executing an operation updates its route. Otherwise the routes stay
+            constant, as a search requires.
     """
 
     def __init__(self) -> None:
         self.recording = False
         self._routes: list[_Route] = []
-        self._sources: dict[tuple[Command, Times], _Route | None] = {}  # None: in one database
+        # The route of each source operation; None if source and destination are the same database.
+        self._sources: dict[tuple[Command, Times], _Route | None] = {}
         self._payloads: dict[bytes, _Route] = {}
 
     def target(self, words: Sequence[Any]) -> tuple[str, bytes] | None:
@@ -83,8 +86,11 @@ class Transfers:
         return None if found is None else (str(found[0]), found[1])
 
     def add(self, words: Sequence[Any], reply: Any, times: Times, database: str) -> Any:
-        """Add an executed command that has a `target`; `reply` is None if it was not seen. Return
-        the words of the destination's operation; None if no other database has changed."""
+        """Register an executed MOVE, or COPY with DB. `reply` is None if it was not recorded.
+
+        Returns the arguments of the operation in the destination database, or None if no other
+        database has changed.
+        """
         command = encoded(words)
         found = _target(command)
         assert found is not None
@@ -98,7 +104,7 @@ class Transfers:
         return RECEIVE, str(len(self._routes) - 1), *to_history_args((found[1],))
 
     def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
-        """Add a SWAPDB; return the words of its operations in the two databases."""
+        """Register a SWAPDB; return the arguments of its operations in the two databases."""
         one, other = str(len(self._routes)), str(len(self._routes) + 1)
         self._routes += _Route("SWAPDB"), _Route("SWAPDB")
         names = to_history_args(tuple(sorted(keys)))
@@ -125,7 +131,7 @@ class Transfers:
         self._payloads[encoded(words)[3]] = route
 
     def contents(self) -> Hashable:
-        """Return a value that differs whenever the routes do."""
+        """Return a hashable summary of all routes, which changes whenever their values do."""
         return tuple(
             (route.blocked, *((key, _comparable(c)) for key, c in (route.values or {}).items()))
             for route in self._routes
@@ -140,8 +146,10 @@ class Transfers:
     def run(
         self, keyspace: Keyspace, words: Any, seen: Any, known: bool, times: Times
     ) -> bool | None:
-        """Execute a command of `TRANSFERRING`; return whether its reply is right, or None if the
-        keyspace has to execute it."""
+        """Execute a command of `TRANSFERRING`; return whether its recorded reply is correct.
+
+        Returns None if the keyspace must execute the command itself.
+        """
         command = encoded(words)
         if words[0] == RECEIVE:
             self._receive(keyspace, self._routes[int(words[1])], command[2], times)
@@ -163,7 +171,7 @@ class Transfers:
         route = self._sources[command, times]
         if route is not None:
             return self._send(keyspace, route, command[1], times)
-        if command[0].upper() == b"MOVE":  # it fails
+        if command[0].upper() == b"MOVE":  # MOVE within one database fails
             return True
         replace = [word for word in words[3:] if str(word).upper() == "REPLACE"]
         return keyspace.run((*words[:3], *replace), seen, known, times)
@@ -175,6 +183,8 @@ class Transfers:
         (source,) = route.values.values() if route and route.values else (_UNKNOWN,)
         if source.value is None:
             return None
+        # Let the engine restore a placeholder, so that it checks the options and sets the TTL. Then
+        # put the dumped value in its place.
         key, stand_in = command[1], (*command[:3], rdb.dump(_PLACEHOLDER), *command[4:])
         right = keyspace.run(to_history_args(stand_in), seen, known, times)
         if keyspace.state.values.get(key) == _PLACEHOLDER:
