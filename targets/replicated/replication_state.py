@@ -90,8 +90,7 @@ class Lineage:
             self._superseded_ids.setdefault(self._id)
 
     def newest(self, claims: Sequence[Claim]) -> str | None:
-        """Return the primary to follow, or None if all claimants are older than the last
-        primary."""
+        """Return the primary to follow, or None if every claimant is out of date."""
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
                 self._superseded_ids.setdefault(claim.id)

@@ -302,8 +302,7 @@ class Sentinel(Vanilla):
         return await self._query_sentinel_master(sentinel) is not None
 
     async def _is_ready(self, sentinel: str) -> bool:
-        """Return whether a Sentinel knows its peers and all replicas, and sees a healthy
-        primary."""
+        """Return whether a Sentinel sees its peers, all replicas and a healthy primary."""
         await self._sentinel_poll.now()
         seen = await self._query_sentinel_master(sentinel) or {}
         return (

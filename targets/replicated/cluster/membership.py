@@ -140,8 +140,7 @@ class Membership:
             await asyncio.gather(*map(forget, self._view.ids.values()))
 
     async def join(self, node: str, shard: str | None) -> str:
-        """Add a running, empty node to `shard`, or to a new shard if None. Return the shard's
-        name."""
+        """Add a running, empty node to `shard` (None: a new shard); return the shard's name."""
         if shard is None:
             # A node that imports a slot before it knows the slot's owner never learns the owner.
             ready = self.sees_whole_cluster
