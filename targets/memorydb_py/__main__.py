@@ -37,13 +37,16 @@ from targets.memorydb_py.snapshots.objects import (
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
 PROBE_BYTES = 4096
-YOUNG_OBJECTS = 20_000  # GC threshold; high, so that a batch's objects are freed first
+# The threshold of the youngest GC generation. It is high, so that the objects of a batch of
+# commands are freed before a collection starts.
+YOUNG_OBJECTS = 20_000
 BACKLOG = 511  # Redis's default tcp-backlog
 
 
 def resource_usage() -> Usage:
     """Return the resource usage of this process."""
     used = resource.getrusage(resource.RUSAGE_SELF)
+    # ru_maxrss is in bytes on macOS, and in kilobytes on Linux.
     peak = used.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     memory = peak
     with contextlib.suppress(OSError):  # /proc is not available everywhere

@@ -45,7 +45,7 @@ def parse_port_range(text: str) -> tuple[int, int]:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether only this machine reaches an address."""
+    """Return whether a host name or address is reachable only from this machine."""
     if host == "localhost":
         return True
     try:
@@ -55,7 +55,7 @@ def is_loopback(host: str) -> bool:
 
 
 def read_secret(given: Path | None, variable: str) -> str:
-    """Return a secret from a file, else from an environment variable, else an empty one."""
+    """Return a secret from a file if one is given, else from an environment variable, else ""."""
     if given is None:
         return os.environ.get(variable, "")
     return given.read_text(encoding="utf-8", errors="surrogateescape").rstrip("\n")
@@ -66,7 +66,8 @@ def parse_named_addresses(texts: list[str]) -> dict[str, Address]:
 
 
 def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
-    """Return the arguments, with what `check` adds."""
+    """Parse and validate the command line, adding the derived attributes of
+    `validate_arguments`."""
     parser = argparse.ArgumentParser(prog="python -m targets.memorydb_py", description=ABOUT)
     add = parser.add_argument
     # fmt: off
@@ -129,7 +130,7 @@ def create_tls_context(given: argparse.Namespace) -> ssl.SSLContext | None:
             f"{named[0]}: TLS options apply only to the node role, and require --tls-cert"
         )
     for file in filter(None, files.values()):
-        file.read_bytes()  # the errors of `ssl` name no file
+        file.read_bytes()  # Read each file first, because the errors of `ssl` do not name the file.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
         context.load_cert_chain(given.tls_cert, given.tls_key, password="")

@@ -11,7 +11,7 @@ from harness.inputs.suggestions import Suggestion
 from targets.memorydb_py.node.settings import MARGIN_MS, Settings
 from targets.servers.options import describe_options
 
-SNAPSHOTS = 1000  # entries from one snapshot to the next
+SNAPSHOTS = 1000  # the default number of log entries between snapshots
 SHORT_LEASE_MS = 100  # shorter leases cannot be halved, because the minimum is 50 ms
 
 DESCRIBED: Mapping[str, str] = {

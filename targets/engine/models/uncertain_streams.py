@@ -1,9 +1,10 @@
-"""The uncertain parts of a stream in the model of an application.
+"""The uncertain parts of a stream, in the model of recorded application traffic.
 
-Unseen ids. After an `XADD *` whose reply nobody saw, the entry's fields and position are known, but
-its id is not. The entry gets the smallest possible id as a placeholder, listed in `Stream.unseen`.
-The real id is at least the placeholder and less than the next entry's id. A reply that shows the
-entry replaces the placeholder.
+Unseen ids. After an `XADD *` without a recorded reply, the entry's fields and position are known,
+but its id is not. The entry gets the smallest possible id as a placeholder, listed in
+`Stream.unseen`. The real id is at least the placeholder and less than the next entry's id. A reply
+that shows the entry replaces the placeholder. For example, after the entry 5-0 the placeholder is
+5-1. If the next entry is 9-0, XRANGE may reveal the real id as 7-0, but not as 9-1.
 
 Approximate trimming. `MAXLEN ~` and `MINID ~` remove a prefix of the server's choice. The model
 keeps the entries, and `Stream.trimmable` is the last id that may be gone.
@@ -22,7 +23,7 @@ from targets.engine.datatypes.streams import after, new_block, remove
 from targets.engine.values import FIRST_ID, LAST_ID, Stream, StreamId, Value
 
 UNKNOWN_OWNER: Final = b"\0(unknown consumer)"
-DURABLE: Final = 1  # in place of the time at which a consumer was last seen
+DURABLE: Final = 1  # stored in `consumers` in place of a consumer's seen-time
 
 
 def is_uncertain(value: Value | None) -> bool:
@@ -35,7 +36,7 @@ def is_uncertain(value: Value | None) -> bool:
 
 
 def is_ambiguous(stream: Stream, entry_id: StreamId) -> bool:
-    """Return whether an unseen id may be less than, equal to or greater than an id."""
+    """Return whether a placeholder's real id may be less than, equal to or greater than an id."""
     if not stream.unseen or entry_id == LAST_ID:
         return False
     return next(stream.entries.irange(None, entry_id, reverse=True), None) in stream.unseen
@@ -59,8 +60,11 @@ def note_present(stream: Stream, entry_id: StreamId) -> None:
 
 
 def prune(stream: Stream) -> bool:
-    """Drop the uncertainty about removed entries. Return False if the stream still refers to the
-    placeholder of a removed entry, which no reply can replace any more."""
+    """Drop the uncertainty about entries that have been removed.
+
+    Returns False if the stream still refers to the placeholder of a removed entry, which no reply
+    can resolve any more.
+    """
     if not stream.entries or stream.trimmable < stream.first_id:
         stream.trimmable = FIRST_ID
     for group in stream.groups.values():
@@ -80,6 +84,7 @@ def learn_ids(stream: Stream, real: Mapping[StreamId, StreamId]) -> bool:
     previous, last = FIRST_ID, max(real)
     for old in stream.entries.irange(min(real)):
         new = real.get(old, old)
+        # A later placeholder moves up, so that it stays above the id that was just revealed.
         if old not in real and old in stream.unseen:
             new = max(old, after(previous) or LAST_ID)
         if new <= previous or new < old:

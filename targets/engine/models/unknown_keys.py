@@ -1,7 +1,7 @@
-"""Commands on keys of unknown value in the model of an application.
+"""Commands on keys of unknown value, in the model of recorded application traffic.
 
-Every reply fits such a key. It becomes known again when a command replaces it regardless of its
-value, or when a reply shows all of it.
+Any reply is accepted for such a key. The key becomes known again when a command replaces it
+regardless of its value, or when a reply shows the whole value.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _UNCHANGED: Final = b"(unknown value)"
 
 
 def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute a command of which some key may hold anything, and learn what it reveals."""
+    """Execute a command with at least one unknown key, and learn the values that it reveals."""
     name, keys, seen = sent.entry.name, sent.keys, sent.seen
     if _overwrites_keys(sent):
         held = sum(key in keyspace.state.values for key in set(keys))
@@ -41,7 +41,7 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
         return _store(keyspace, sent, destination)
     made = _command_to_rebuild_key(name, sent.command, seen) if sent.known else None
     if name == "HGETALL" and keyspace.fields_expire:
-        return True  # it shows neither the fields' TTLs nor whether expired fields remain
+        return True  # the reply shows neither the fields' TTLs nor whether expired fields remain
     if made is None:
         if sent.entry.write and not is_error(seen):
             keyspace.forget_effect(sent, _reason(keyspace, keys))
@@ -49,6 +49,7 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
     keyspace.unknown.difference_update(keys)
     if made:
         Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(made)
+        # The reply revealed the value but not the TTL, so the key may expire at any time or never.
         keyspace.state.expires[made[1]] = Deadline.of(sent.called, NEVER_MS)
     keyspace.written.update(keys)
     if sent.entry.write:
@@ -58,7 +59,8 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 def _store(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:
     """Execute a command that replaces an unknown key with a result computed from known keys."""
-    keyspace.forget([key])  # ends its WATCHes: it may have been absent, and may stay absent
+    # Stop checking the key's WATCHes: the key may have been absent, and may stay absent.
+    keyspace.forget([key])
     keyspace.unknown.discard(key)
     keyspace.state.put(key, _UNCHANGED)
     right = keyspace.run(sent.words, sent.seen, sent.known, (sent.called, sent.returned))
@@ -68,7 +70,7 @@ def _store(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:
 
 
 def _reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
-    """Return the command that has made one of some keys unknown, if it is recorded."""
+    """Return the command that made one of these keys unknown, or "" if none is recorded."""
     unknown, reasons = keyspace.unknown, keyspace.reasons
     return next((reasons[key] for key in keys if key in unknown and key in reasons), "")
 

@@ -14,12 +14,13 @@ from targets.engine.values import Hash, Set, SortedSet, Value
 
 Differences = dict[Hashable, Any]
 _NONE: Final[deque[bytes]] = deque()
-# A part of these kinds is a tuple that begins with its kind, or the kind alone.
+# The kinds of part that a value has besides its elements. Such a part is identified by its kind
+# alone, or by a tuple that begins with its kind.
 _DEADLINE: Final = "deadline"
 _GROUP: Final = "group"  # a consumer group's position, or one of its consumers
 _PENDING: Final = "pending"  # a pending entry of a consumer group
-_SETTING: Final = "setting"  # of a stream: what XCFGSET sets
-_COUNTERS: Final = "counters"  # of a stream: what XSETID sets
+_SETTING: Final = "setting"  # a stream option that XCFGSET sets
+_COUNTERS: Final = "counters"  # the stream metadata that XSETID sets
 
 
 def differences(
@@ -48,7 +49,7 @@ def differences(
 
 
 def _split_into_parts(value: Value | None) -> Mapping[Any, Hashable]:
-    """Return the parts of a value that is no list."""
+    """Return the separately comparable parts of a value. A list has none; see `differences`."""
     if value is None or isinstance(value, deque):
         return {}
     if isinstance(value, bytes):

@@ -13,7 +13,7 @@ from targets.engine.models.base import WATCH
 from targets.engine.models.keyspace import FLUSHES, OTHER
 from targets.engine.models.replies import is_error, uppercase_args
 
-# Commands that put nothing into a key but some of their arguments, as they are.
+# Commands that store nothing in a key except some of their arguments, verbatim.
 _STORING: Final = """
     SET SETEX PSETEX SETNX GETSET MSET MSETNX HSET HMSET HSETNX LPUSH RPUSH LPUSHX RPUSHX LSET
     LINSERT SADD ZADD ZINCRBY
@@ -23,7 +23,7 @@ _REMOVING: Final = """
     LMPOP BLMPOP LREM LTRIM SREM SPOP ZREM ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZREMRANGEBYRANK
     ZREMRANGEBYSCORE ZREMRANGEBYLEX
 """
-# Reads of one key whose replies consist of what was stored.
+# Single-key reads whose replies consist of stored values.
 _SHOWING: Final = """
     GET HGET HMGET HGETALL HKEYS HVALS LRANGE LINDEX SMEMBERS SRANDMEMBER ZRANGE ZREVRANGE
     ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX
@@ -31,7 +31,7 @@ _SHOWING: Final = """
 STORING: Final = frozenset(_STORING.split())
 HARMLESS: Final = frozenset({*_REMOVING.split(), *FLUSHES, WATCH})
 SHOWING: Final = frozenset(_SHOWING.split())
-# These may write keys that they do not name, or not where the table of commands looks.
+# Prefixes of commands that may write keys which the command table does not report.
 ANYWHERE: Final = ("EVAL", "FCALL", "SORT", "GEORADIUS", "DEBUG")
 
 Use = Callable[[Sequence[bytes]], tuple[bool, Sequence[bytes]] | None]
@@ -39,8 +39,10 @@ Given = tuple[bytes | None, Sequence[str] | None]
 
 
 def values_stored_by(f: str, args: Sequence[Any], use_of: Use) -> Iterator[Given]:
-    """Yield (key, values in reply form) that an operation may store. None means any key or
-    value.
+    """Yield (key, values in reply form) that an operation may store.
+
+    A key of None means any key, and values of None mean any value. `use_of` returns whether a
+    command may write, and its keys.
     """
     if f == OTHER:
         yield None, None
@@ -76,7 +78,7 @@ def values_in_reply(words: Sequence[Any], reply: Any) -> Iterator[tuple[bytes, s
     elif name in SHOWING:
         values = reply if isinstance(reply, list | tuple) else [reply]
         if name.startswith("Z") and "WITHSCORES" in uppercase_args(words[2:]):
-            values = values[::2]  # a server writes scores in its own way
+            values = values[::2]  # skip the scores, which a server reformats
         (key,) = encoded(words[1:2])
         yield from ((key, value) for value in values if isinstance(value, str))
 

@@ -1,5 +1,7 @@
-"""The vector sets of Redis 8, for the model of an application: elements, each with a vector and
-optional attributes. The search graph is not modelled.
+"""The vector set commands of Redis 8, for the model of recorded application traffic.
+
+A vector set has elements, each with a vector and optional attributes. The search graph is not
+modelled.
 
 A `VectorSet` has the field `format` for its dimension and options, `v` + element for each vector as
 it was sent, and `a` + element for each element's attributes.
@@ -25,12 +27,14 @@ _FORMAT: Final = b"format"
 _VECTOR: Final = b"v"
 _ATTRIBUTES: Final = b"a"
 _QUANTIZATIONS: Final = (b"NOQUANT", b"Q8", b"BIN")
-_TOLERANCE: Final = 0.01  # of the largest component; Q8 has 127 steps for each sign
-_MAGNITUDES: Final = (1e-15, 1e15)  # beyond these, normalizing in 32 bits loses the vector
+# Relative to the largest component. Q8 quantization has 127 steps for each sign.
+_TOLERANCE: Final = 0.01
+# Outside this range, normalizing a vector in 32-bit floats destroys its components.
+_MAGNITUDES: Final = (1e-15, 1e15)
 
 
 def _set(call: Call, key: bytes) -> VectorSet:
-    """Return the vector set at a key; a new one that is not stored yet if the key is absent."""
+    """Return the vector set at a key, or a new, unstored set if the key is absent."""
     found: VectorSet | None = call.look(key, VectorSet)
     return VectorSet() if found is None else found
 
@@ -40,7 +44,7 @@ def _elements(vectors: VectorSet) -> list[bytes]:
 
 
 def _take_vector(words: list[bytes]) -> list[float]:
-    """Remove a vector, in either notation, from the start of some arguments."""
+    """Parse a vector in FP32 or VALUES notation, and remove it from the start of `args`."""
     kind, size = words.pop(0).upper(), words.pop(0)
     if kind == b"FP32" and size and len(size) % 4 == 0:
         return list(struct.unpack(f"<{len(size) // 4}f", size))
@@ -117,6 +121,7 @@ def _vrem(call: Call, cmd: Command) -> Any:
         return 0
     vectors.pop(_ATTRIBUTES + cmd[2], None)
     call.touch(cmd[1])
+    # Only the format field is left, so the set is empty.
     if len(vectors) == 1:
         call.remove(cmd[1])
     return 1
@@ -146,7 +151,7 @@ def _vrange(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("VEMB", -3, "readonly fast", ONE)
 def _vemb(call: Call, cmd: Command) -> Any:
-    """Return the vector that was sent; with BIN only its signs."""
+    """Return the vector as it was sent, or only its signs with BIN quantization."""
     vectors = _set(call, cmd[1])
     packed = vectors.get(_VECTOR + cmd[2])
     if packed is None:
@@ -180,13 +185,16 @@ def _check_vector(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _check_attributes(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Empty attributes are returned as nil or as an empty string, depending on the command that
-    set them."""
+    """Check VGETATTR.
+
+    Empty attributes are returned as nil or as an empty string, depending on the command that set
+    them.
+    """
     return keyspace.check(sent, lambda expected, seen: expected == (None if seen == "" else seen))
 
 
 def _write(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Whether a module's write aborts a WATCH is up to the module."""
+    """Check a vector set write without invalidating WATCHes, since that is up to the module."""
     return keyspace.check(sent, may_change_nothing=True)
 
 

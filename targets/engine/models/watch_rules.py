@@ -36,7 +36,10 @@ def keys_ignored_by_watch(name: str, keys: Collection[bytes], state: State) -> C
 def deleted_all(name: str, seen: Any, held: int, unknown: int) -> bool:
     """Return whether a reply proves that the command deleted all its keys of unknown value.
 
-    `unknown` is the number of those keys, and `held` the number of its keys known to exist.
+    Args:
+        seen: The recorded reply.
+        held: The number of the command's keys that are known to exist.
+        unknown: The number of its keys of unknown value.
     """
     if name not in _DELETING:
         return False

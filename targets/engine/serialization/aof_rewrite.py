@@ -13,10 +13,11 @@ MEMBERS_PER_COMMAND = 1000
 
 
 def rewritten(state: State) -> list[Command]:
-    """Return the commands that rebuild `state` from an empty one."""
+    """Return the commands that rebuild `state` in an empty database."""
     commands: list[Command] = []
     for key, value in state.values.items():
         name, args = _rebuilt(value)
+        # An even step, so that field-value and score-member pairs are never split.
         step = 2 * MEMBERS_PER_COMMAND
         for start in range(0, len(args), step):
             commands.append((name, key, *args[start : start + step]))

@@ -12,8 +12,10 @@ from targets.engine.values import KINDS, Hash, Set, SortedSet, Stream, Value
 
 
 def digest(state: State) -> bytes:
-    """Return the SHA-1 of a state's keys, values, expiry times and functions in 40 hexadecimal
-    digits. The order in which keys, members and fields were added does not matter."""
+    """Return the SHA-1 of a state's keys, values, expiry times and functions, in hexadecimal.
+
+    The order in which keys, members and fields were added does not matter.
+    """
     sha = hashlib.sha1()
     for key in sorted(state.values):
         value = state.values[key]

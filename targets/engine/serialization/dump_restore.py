@@ -39,6 +39,7 @@ def _restore(call: Call, cmd: Command) -> Any:
         end_ms += call.time_ms
         if end_ms >= INT64:  # does not fit the effect's 64-bit ABSTTL
             raise Error("ERR Invalid TTL value, must be >= 0")
+        # Propagate an absolute expiry time, since replicas apply the effect later.
         args = (*cmd[:2], b"%d" % end_ms, *cmd[3:], b"ABSTTL")
     existed = call.remove(cmd[1])
     if end_ms and end_ms <= call.time_ms:

@@ -33,7 +33,7 @@ def _integer(n: int) -> bytes:
 
 
 def as_integer(item: bytes) -> int | None:
-    """Return the 64-bit integer whose canonical decimal form a string is, or None."""
+    """Parse a string that is the canonical decimal form of a 64-bit integer; None otherwise."""
     if len(item) > 20 or not item.removeprefix(b"-").isdigit():
         return None
     n = int(item)
@@ -62,6 +62,7 @@ def pack(items: Iterable[Element]) -> bytes:
     """Return a listpack of elements."""
     elements = [element(item) for item in items]
     body = b"".join(elements)
+    # A count of 65535 means "unknown": a reader must then count the elements itself.
     total, count = HEADER + len(body) + 1, min(len(elements), 65535)
     return total.to_bytes(4, "little") + count.to_bytes(2, "little") + body + b"\xff"
 
@@ -82,7 +83,7 @@ def unpack(data: bytes) -> list[bytes]:
 
 
 def _read(data: bytes, i: int) -> tuple[bytes, int]:
-    """Return (the element at `i` as a string, its bytes without the length at its end)."""
+    """Return the element at `i` as a string, and its encoded size without the trailing length."""
     code = data[i]
     if code < 0x80:
         return b"%d" % code, 1

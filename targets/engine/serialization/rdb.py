@@ -48,6 +48,7 @@ SET_INTSET, STREAM_1, HASH_LISTPACK, ZSET_LISTPACK, LIST_QUICKLIST, STREAM_2 = (
 )
 SET_LISTPACK, STREAM_3 = 20, 21
 
+# a quicklist node that holds one element instead of a listpack
 _PLAIN_NODE: Final = 1
 _CRC: Final = anycrc.Model("CRC64-REDIS")
 
@@ -66,7 +67,7 @@ def crc64(data: bytes, before: int = 0) -> int:
 
 
 def length(n: int) -> bytes:
-    """Encode a length."""
+    """Encode a length in RDB's variable-width format."""
     if n < 64:
         return bytes([n])
     if n < 16384:
@@ -113,7 +114,8 @@ def _stream(stream: Stream) -> bytes:
     parts = [length(len(stream.blocks))]
     for block in stream.blocks:
         block_entries = [next(entries) for _ in range(block.live)]
-        # The block's first entry may be deleted: the written one starts at its first live entry.
+        # The block's original first entry may be deleted, so the written block starts at its first
+        # live entry.
         parts += [string(_id(block_entries[0][0])), string(_block(block_entries))]
     parts += [length(n) for n in (
         len(stream), *stream.last_id, *stream.first_id, *stream.max_deleted, stream.added,
@@ -135,9 +137,11 @@ def _stream(stream: Stream) -> bytes:
 def _block(entries: list[tuple[StreamId, tuple[bytes, ...]]]) -> bytes:
     (ms, seq), first = entries[0]
     names = first[::2]
+    # The master entry: live count, deleted count, field names, and a terminating 0.
     items: list[listpack.Element] = [len(entries), 0, len(names), *names, 0]
     for entry_id, fields in entries:
         at = [wrapped(entry_id[0] - ms), wrapped(entry_id[1] - seq)]
+        # The flag 2 means that the entry has the master entry's field names.
         if fields[::2] == names:
             items += [2, *at, *fields[1::2], len(names) + 3]
         else:
@@ -347,7 +351,7 @@ def _read_stream(kind: int, source: Reader) -> Stream:
     last_id = source.length(), source.length()
     added = count
     if kind != STREAM_1:
-        source.length(), source.length()  # the first id
+        source.length(), source.length()  # skip the first id, which the entries determine
         result.max_deleted = source.length(), source.length()
         added = source.length()
     if count != len(result) or last_id < result.last_id:
@@ -361,6 +365,7 @@ def _read_stream(kind: int, source: Reader) -> Stream:
             if kind != STREAM_1
             else entries_up_to(result, last_delivered, REFERENCE)
         )
+        # The counter is stored unsigned, so convert it back to restore -1 for "unknown".
         group = result.groups[name] = Group(
             last_delivered, read - (1 << 64) if read >> 63 > 0 else read
         )
@@ -390,6 +395,7 @@ def _read_block(stream: Stream, master: StreamId, items: list[bytes]) -> None:
     for _ in range(live + deleted):
         flags = number()
         entry_id = (master[0] + number()) % UINT64, (master[1] + number()) % UINT64
+        # The flag 2 means the master entry's field names, and the flag 1 a deleted entry.
         if flags & 2:
             fields = [item for pair in zip(names, take(len(names)), strict=True) for item in pair]
         else:
@@ -414,7 +420,7 @@ def _read_pending(kind: int, source: Reader, group: Group) -> None:
         consumer = source.string()
         group.consumers[consumer] = source.millis()
         if kind == STREAM_3:
-            source.millis()  # the time when it was last active
+            source.millis()  # skip the consumer's last active time
         for _ in range(source.count(16)):
             pending = group.pending.get(source.id())
             if pending is None:

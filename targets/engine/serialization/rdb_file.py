@@ -40,6 +40,7 @@ def body(state: State) -> Iterator[bytes]:
 
 def has_functions(body: bytes) -> bool:
     """Return whether an RDB body contains function libraries."""
+    # Libraries are written first, so the first opcode decides.
     return body[0] == functions.RDB_OPCODE
 
 
@@ -60,6 +61,7 @@ def write(state: State, auxiliary: Mapping[bytes, bytes]) -> bytes:
 def is_damaged(data: bytes) -> bool:
     """Return whether a file of any RDB version has a checksum that does not match."""
     stored = int.from_bytes(data[-8:], "little")
+    # Redis stores 0 if checksums are disabled (`rdbchecksum no`).
     return stored != 0 and stored != rdb.crc64(data[:-8])
 
 
