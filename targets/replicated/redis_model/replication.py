@@ -277,8 +277,7 @@ class Primary:
                 self._check(waiting)
 
     def wait(self, session: ReplicaSession, wanted: int, timeout_ms: int) -> int | None:
-        """Return the replica count for WAIT if it suffices; otherwise start waiting and return
-        None."""
+        """Return the replica count if it satisfies WAIT; otherwise wait and return None."""
         reached = self.count_replicas_at(session.written)
         if reached >= wanted:
             return reached
