@@ -82,8 +82,7 @@ class Example(NamedTuple):
         return isolation.check(history, self.judged_by)
 
     def drawing(self) -> str:
-        """Return an SVG file that shows the operations, and the dependency cycle if there is
-        one."""
+        """Return an SVG file that shows the operations and any dependency cycle."""
         pairs = {pair.invoke.index: pair for pair in self.history().pairs()}
         last = self.operations[-1]
         edges = [edge for its in witnesses(self.verdict().evidence) for edge in its.edges]
