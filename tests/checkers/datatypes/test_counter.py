@@ -1,4 +1,4 @@
-"""Counters: each kind of violation, next to valid histories."""
+"""The counter checker detects each kind of violation and accepts valid histories."""
 
 from __future__ import annotations
 

@@ -104,7 +104,8 @@ def test_the_clock_error_that_the_target_declares_shortens_the_certain_lease() -
         ([got(1, 1, 0, 10), got(2, 3, 100, 120)], 3, False),  # a token that nobody was granted
         ([got(1, 1, 0, 10), got(2, None, 20, 30), got(3, 2, 200, 210)], 2, True),
         ([got(1, 1, 0, 10), got(2, 2, 111, 115), got(3, None, 30, 31)], 2, True),
-        ([got(1, 1, 0, 10), got(2, None, 111, 115), got(3, 2, 120, 130)], 2, False),  # free by then
+        # The second acquire is refused although the first lease has expired.
+        ([got(1, 1, 0, 10), got(2, None, 111, 115), got(3, 2, 120, 130)], 2, False),
         ([got(1, 1, 0, 10), freed(1, 20, 30), freed(1, 40, 50), got(2, 2, 60, 70)], 2, False),
         ([got(1, 1, 0, 10), freed(1, 20, 30, held=False), got(2, 2, 200, 210)], 2, False),
         ([got(1, 1, 0, 10), freed(1, 105, 120, held=False), got(2, 2, 200, 210)], 2, True),

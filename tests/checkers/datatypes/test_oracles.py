@@ -34,15 +34,23 @@ from tests.support.exploration import SEED
 
 TTL_MS = 12
 WRITING = ("write", "set", "add", "push", "append")
-ERROR_MS = 4  # by how much two readings of clocks may differ: each errs by half of it
+ERROR_MS = 4  # The maximum difference between two clock readings; each may be off by half of this.
 SAMPLE, SOAK = 120, 10_000
 
 
 @dataclass(frozen=True)
 class Workload:
-    """`ask(rng, i)`: draws (f, argument). `serve(state, f, argument)`: executes it, changing the
-    state, and returns the answer. `wrong(rng, answer, i)`: another answer. `claims`: the checkers.
-    `begins_expiry`: whether an operation that was answered so begins a time to live."""
+    """A workload's sequential server, its random operations, and the checkers under test.
+
+    Attributes:
+        new: Returns the initial state.
+        ask: Returns a random (f, argument) for the operation with the given index.
+        serve: Applies (f, argument) to the state in place, and returns the reply.
+        wrong: Returns a randomly corrupted version of a reply.
+        claims: The checkers to compare with the oracle.
+        begins_expiry: Whether an operation with this name and reply starts a TTL.
+        final: Not None if histories of this workload may end with a final read.
+    """
 
     new: Callable[[], Any]
     ask: Callable[[random.Random, int], tuple[str, Any]]
@@ -50,10 +58,10 @@ class Workload:
     wrong: Callable[[random.Random, Any], Any]
     claims: list[Checker]
     begins_expiry: Callable[[str, Any], bool] = lambda f, answer: False
-    final: Any = None  # the argument of the final read; None: there is none
+    final: Any = None
 
 
-# --- the servers
+# --- Sequential servers
 
 
 def serve_set(state: list, f: str, argument: Any) -> Any:
@@ -102,7 +110,7 @@ def serve_lock(state: dict, f: str, argument: Any) -> Any:
 
 def serve_ttl(state: list, f: str, argument: Any) -> Any:
     if f == "set":
-        state[0] = 0  # the key's own name
+        state[0] = 0  # the stored value is the key's own name, which is 0
         return argument
     if f == "expire":
         state[0] = None
@@ -139,7 +147,7 @@ def serve_list(state: list, f: str, argument: Any) -> Any:
     return [argument, len(state)]
 
 
-# --- what clients ask, and wrong answers
+# --- Random operations and corrupted replies
 
 
 def ask_lock(rng: random.Random, i: int) -> tuple[str, Any]:
@@ -163,7 +171,7 @@ def ask_transaction(rng: random.Random, i: int) -> tuple[str, Any]:
 
 
 def off_by_some(rng: random.Random, answer: Any) -> Any:
-    """Return an answer with one number changed, one element dropped, doubled, moved or added."""
+    """Corrupt a reply: change a value, reverse a list, or drop, duplicate or add an element."""
     if isinstance(answer, bool):
         return not answer
     if isinstance(answer, int):
@@ -191,7 +199,7 @@ def off_by_some(rng: random.Random, answer: Any) -> Any:
 
 
 def wrong_pair(rng: random.Random, answer: Any) -> Any:
-    """Return [argument, result] with another result, or another answer of another shape."""
+    """Corrupt the result in a reply [argument, result]. Other replies go to `corrupt_reply`."""
     if isinstance(answer, list) and len(answer) == 2 and not isinstance(answer[0], list):
         result = answer[1]
         if type(result) is int and rng.random() < 0.2:
@@ -297,8 +305,10 @@ WORKLOADS: dict[str, Workload] = {
 
 
 def drawn_history(workload: Workload, rng: random.Random) -> list[Row]:
-    """Draw concurrent operations that took effect in some order, with answers lost, operations that
-    failed and, mostly, one or two wrong answers. Times may tie."""
+    """Generate a linearizable history, and then usually corrupt one or two replies.
+
+    Some operations fail or have an unknown outcome. Timestamps may be equal.
+    """
     count = rng.randint(2, 6)
     span = rng.choice((6, 20, 40))
     calls = sorted(rng.randrange(span) for _ in range(count))
@@ -345,7 +355,7 @@ def drawn_history(workload: Workload, rng: random.Random) -> list[Row]:
 
 
 def _shaped(row: Row, wrong: Any) -> Any:
-    """Return a wrong answer in the shape that the client records: writes name their argument."""
+    """Return a corrupted reply as a client records it: a write's reply includes its argument."""
     if row.f in ("add", "push", "append", "acquire", "release") and isinstance(wrong, list):
         argument = row.asked[1][0] if row.f == "acquire" else row.asked[1]
         result = wrong[-1] if len(wrong) == 2 else row.answered[1][-1]
@@ -358,26 +368,39 @@ def _shaped(row: Row, wrong: Any) -> Any:
 
 @dataclass
 class _Step:
+    """An operation or an expiry that the oracle must place in the order.
+
+    Attributes:
+        call: The earliest time at which the step can take effect.
+        ret: The latest time, or infinity if the step need not take effect.
+        known: Whether the operation was acknowledged, so that its reply must match.
+        begins: For an expiry, the index of the step that starts the TTL; otherwise -1.
+    """
+
     f: str
     argument: Any
     answer: Any
     call: int
     ret: float
     known: bool
-    begins: int = -1  # of an expiry: the operation that begins it
+    begins: int = -1
 
 
 def first_seen(rows: list[Row]) -> float:
-    """Return when the first read ended that saw a value."""
+    """Return the earliest completion time of a read that saw the key, or infinity."""
     saw = (row.ret for row in rows if row.f == "read" and row.type == "ok" and row.answered[1] == 0)
     return min((float(ret) for ret in saw if ret is not None), default=float("inf"))
 
 
 def explained(workload: Workload, rows: list[Row]) -> bool:
-    """Return whether some order, which respects real time, explains every answer. Operations of
-    unknown outcome may be left out, failed ones are. An expiry takes effect once, after
-    its operation, between that one's call, plus the time to live, less the error, and its return,
-    plus both; instead of the return of a `set` of unknown outcome, that of a read that saw it."""
+    """Return whether some order that respects real time explains every reply.
+
+    Failed operations are omitted, and operations with an unknown outcome may be omitted.
+
+    An expiry takes effect once, after the operation that started the TTL, between `call + TTL -
+    clock error` and `return + TTL + clock error`. If a `set` has an unknown outcome, the return of
+    the first read that saw its value is used instead.
+    """
     steps: list[_Step] = []
     for row in rows:
         if row.type == "fail":
@@ -395,6 +418,7 @@ def explained(workload: Workload, rows: list[Row]) -> bool:
     tried: set[Any] = set()
 
     def search(done: int, state: Any) -> bool:
+        """Try every next step. `done` is a bit set of the steps that are already ordered."""
         left = [i for i in range(len(steps)) if not done >> i & 1]
         if all(steps[i].ret == float("inf") for i in left):
             return True
@@ -402,6 +426,8 @@ def explained(workload: Workload, rows: list[Row]) -> bool:
         if place in tried:
             return False
         tried.add(place)
+        # Real-time order: a step cannot come next if it began after another remaining step
+        # returned.
         first = min(steps[i].ret for i in left)
         for i in left:
             step = steps[i]
@@ -419,7 +445,7 @@ def explained(workload: Workload, rows: list[Row]) -> bool:
 
 
 def judged(workload: Workload, rows: list[Row]) -> bool | str:
-    """Return the worst verdict of the workload's claims; `unknown` counts as no violation."""
+    """Return whether none of the workload's checkers finds a violation; `unknown` is accepted."""
     final = None
     if workload.final is not None and rows[-1].f == "read" and rows[-1].asked[1] is None:
         last = rows[-1]
@@ -432,7 +458,7 @@ def judged(workload: Workload, rows: list[Row]) -> bool | str:
 
 
 def compare(name: str, seed: int, count: int) -> tuple[int, int]:
-    """Compare verdicts on so many histories; return how many were valid and invalid."""
+    """Compare checkers and oracle on `count` histories. Return the valid and invalid counts."""
     workload, rng = WORKLOADS[name], random.Random(f"{name} {seed}")
     valid = invalid = 0
     for i in range(count):
@@ -459,7 +485,7 @@ def test_many_histories_are_judged_as_defined(name: str) -> None:
 
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_the_comparison_detects_a_broken_checker(name: str) -> None:
-    """The comparison itself can fail: with no claims at all, violations are missed."""
+    """A workload without checkers misses violations, so it must disagree with the oracle."""
     blind = replace(WORKLOADS[name], claims=[])
     rng = random.Random(3)
     drawn = [drawn_history(blind, rng) for _ in range(60)]

@@ -1,4 +1,4 @@
-"""Queues: each kind of violation, next to valid histories."""
+"""The queue checker detects each kind of violation and accepts valid histories."""
 
 from __future__ import annotations
 
@@ -72,7 +72,8 @@ def test_a_pop_of_unknown_outcome_excuses_one_missing_element_of_its_queue() -> 
 
 def test_a_pop_of_unknown_outcome_may_have_emptied_the_queue() -> None:
     assert judge(push(1), push(9), pop(9, "info"), pop(9), pop(None), left=[]).valid is True
-    # It took 1 before: 2, which is popped later, was there all the time.
+    # The pop with the unknown outcome may have removed 1. But 2 is popped later, so the queue was
+    # never empty.
     rows = [push(1), push(2), pop(None, "info"), pop(None), pop(2)]
     assert judge(*rows, left=[]).valid is False
     assert judge(push(1), pop(None), pop(None, "info"), push(2), pop(2), left=[]).valid is False

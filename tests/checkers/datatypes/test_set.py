@@ -1,4 +1,4 @@
-"""Sets: each kind of violation, next to valid histories."""
+"""The set checker detects each kind of violation and accepts valid histories."""
 
 from __future__ import annotations
 

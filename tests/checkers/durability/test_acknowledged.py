@@ -26,7 +26,8 @@ def cas(old: int, new: int, seen: int) -> tuple:
     return "cas", "ok", [0, [old, new]], [0, [old, new, seen]]
 
 
-# 2 was written, but too few replicas had it.
+# Each case is (operations, final value, expected verdict, expected `exposed` count). A write with
+# the outcome `info` was applied, but reached too few replicas.
 CASES = {
     "seen, then gone": ([write(1), write(2, "info"), read(2)], 1, True, 1),
     "an acknowledged write is gone": ([write(1), write(2), read(2)], 1, False, 0),
@@ -93,10 +94,13 @@ def of_key(f: str, type: str, asked: object, answered: object) -> tuple:
     return f, type, [0, asked], [0, answered]
 
 
-MORE = {"from": 2, "to": 0, "amount": 3, "number": 2}  # than there is
+MORE = {"from": 2, "to": 0, "amount": 3, "number": 2}
 DAY_MS = 10**8
-# Of each workload: rows that show a write which few replicas had, or depend on it, then the final
-# read without it; rows of which that final read lacks what was acknowledged; who must see that.
+# For each workload:
+# - operations that observe or depend on a write that reached too few replicas;
+# - the result of the final read, which lacks that write (`...` if there is no final read);
+# - operations in which an acknowledged write is lost, given the same final read;
+# - the checks that must accept the first history and reject the second.
 OF_WORKLOADS = {
     "sessions": (
         [append(1, 1), append(2, 2, "info"), listed(1, 2)], [1],
@@ -188,7 +192,7 @@ def test_the_decisive_checks_of_each_workload(workload: str) -> None:
 
 
 def test_a_read_of_a_list_is_judged_by_the_rest_of_it() -> None:
-    """It shows an element that nobody acknowledged, and lacks one that was."""
+    """The read contains the unacknowledged element 2, and lacks the acknowledged element 3."""
     of = record(workload="sessions", write_concern="wait=2")
     stale = [append(1, 1), append(2, 2, "info"), append(3, 2), listed(1, 2)]
     verdict = judge(sequential_history(*stale, final=[(0, [1, 3])]), of).claims["acknowledged"]
@@ -209,7 +213,7 @@ def test_an_element_is_confirmed_by_an_acknowledged_one_behind_it() -> None:
 
 
 def test_a_transaction_is_confirmed_as_a_whole() -> None:
-    """Else its two elements would be judged apart, and a read would show half of it."""
+    """If its two appends were confirmed separately, the read would seem to show only one."""
     of = record(workload="list-append", write_concern="wait=2")
     rows = [
         txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),

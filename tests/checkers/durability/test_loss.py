@@ -13,7 +13,7 @@ from harness.workloads.base import WorkloadOptions
 from harness.workloads.set import Set
 from tests.support.claims import MS, Row, overlapping
 
-Written = tuple[int, str, int]  # element, the node that acknowledged it, when, in ms
+Written = tuple[int, str, int]  # (element, acknowledging node, time in ms)
 
 
 def judge(
@@ -22,7 +22,12 @@ def judge(
     most_s: float | None = None,
     terms: Sequence[tuple[int, str]] = ((0, "n1"), (1000, "n2")),
 ) -> Verdict:
-    """`terms`: since when which node was the primary, in ms."""
+    """Measure the data loss of a set with the given writes and final contents.
+
+    Args:
+        most_s: The limit set by `--max-loss`, or None to only measure.
+        terms: The successive primaries, each as (start time in ms, node).
+    """
     rows = [Row("add", "ok", [0, v], [0, [v, True]], ms - 1, ms) for v, _, ms in writes]
     recorded = overlapping(rows, final=None if final is None else [(0, final)])
     nodes = {v: node for v, node, _ in writes}
@@ -36,7 +41,8 @@ def judge(
     return LossInSeconds(workload, most_s).check(recorded)
 
 
-# n1 is cut off after 1, and writes 2 and 3; n2 is promoted and writes 4 and 5, while n1 writes 6.
+# A split brain: n1 is partitioned after writing 1, and still acknowledges 2, 3 and 6. n2 is
+# promoted and acknowledges 4 and 5.
 SPLIT: list[Written] = [
     (1, "n1", 100), (2, "n1", 300), (3, "n1", 500), (4, "n2", 1300), (6, "n1", 1400),
     (5, "n2", 1500),
@@ -44,7 +50,7 @@ SPLIT: list[Written] = [
 
 
 def test_all_lost_writes_are_in_the_evidence() -> None:
-    """By the positions of their invocations, each as the difference to the one before."""
+    """Lost writes are stored as the delta-encoded positions of their invocations."""
     writes: list[Written] = [(i, "n1", 10 * i) for i in range(1, 100)]
     lost = judge([*writes, (100, "n2", 1500)], [1, 100]).evidence["lost_writes"]
     assert lost == [2] * 98
@@ -62,7 +68,7 @@ def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> N
 
 
 def test_every_term_has_its_own_loss() -> None:
-    """Also one of which nothing is left."""
+    """This includes a term whose writes are all lost."""
     back: list[Written] = [(7, "n1", 3000), (8, "n1", 3500), (9, "n2", 4100)]
     terms = [(0, "n1"), (1000, "n2"), (2500, "n1"), (4000, "n2")]
     found = losses(judge([*SPLIT, *back], [1, 4, 5, 9], terms=terms))
@@ -70,7 +76,7 @@ def test_every_term_has_its_own_loss() -> None:
 
 
 def test_a_node_that_restarts_is_its_own_successor() -> None:
-    """Also if another one takes over much later. How long it was off is no loss."""
+    """This holds even if another node takes over much later. Downtime does not count as loss."""
     writes: list[Written] = [(1, "n1", 100), (2, "n1", 200), (5, "n1", 300), (3, "n1", 900),
                              (4, "n2", 60_100)]  # fmt: skip
     terms = [(0, "n1"), (60_000, "n2")]
@@ -80,14 +86,15 @@ def test_a_node_that_restarts_is_its_own_successor() -> None:
 @pytest.mark.parametrize(
     ("writes", "final", "most_s", "valid"),
     [
-        (SPLIT, [1, 4, 5], None, False),  # measured
+        (SPLIT, [1, 4, 5], None, False),  # without a limit, the loss is only measured
         (SPLIT, [1, 4, 5], 1.5, True),
         (SPLIT, [1, 4, 5], 0.9, False),
         (SPLIT, [1, 2, 3, 4, 5, 6], 0.0, True),
         (SPLIT, None, 1.5, UNKNOWN),
         ([], [], 1.5, UNKNOWN),
         (SPLIT, [1, 2, 3, 4, 5], 0.0, False),
-        # Nobody knows how long it took until the next primary wrote, but it was longer than 2 s.
+        # No later primary wrote, so only a lower bound on the loss is known. The last two cases
+        # lose more than 2 s in any case.
         ([(1, "n1", 100), (2, "n1", 200)], [1], 1.5, UNKNOWN),
         ([(1, "n1", 100), (2, "n1", 200), (3, "n1", 2300)], [1], 1.5, False),
         ([(1, "n1", 100), (2, "n1", 200), (3, "n1", 2300)], [], 1.5, False),

@@ -26,12 +26,17 @@ from harness.spec import Spec
 from tests.checkers.test_scope import found, read, write
 from tests.support.claims import MS, overlapping
 
-Timed = tuple[int, EventPayload]  # at a time in ms
+Timed = tuple[int, EventPayload]  # (time in ms, event)
 
 
 def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)) -> list[int]:
-    """Return the writes at risk in each failover, if n1 acknowledged one write a second, from 0.5 s
-    to 9.5 s. Servers have no persistence."""
+    """Return the number of writes at risk in each failover, given additional events.
+
+    n1 acknowledges one write per second from 0.5 s to 9.5 s. The servers have no persistence.
+
+    Args:
+        later: The primaries after n1, each as (start time in ms, node).
+    """
     run = overlapping([*(write("k", at, at + 1) for at in range(500, 10_000, 1000)),
                        read("k", 20_000)])  # fmt: skip
     changes = [(ms * MS, "s1", node) for ms, node in [(0, "n1"), *later]]
@@ -43,6 +48,7 @@ def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)
 
 
 def lag(samples: dict[int, int | None]) -> Timed:
+    """Return an event with the lag samples of n2, by time in ms. n3 never lags."""
     behind = {"n2": [*samples.values()], "n3": [0] * len(samples)}
     return 21_000, LagSeen(times=[ms * MS for ms in samples], behind=behind)
 

@@ -21,7 +21,7 @@ def read(value: int | None, call: int, ret: int) -> Row:
 
 
 def judge(*rows: Row, sure: set[int]) -> Verdict:
-    """`sure`: the values whose writes every replica had."""
+    """Check a history in which WAIT confirmed the values in `confirmed` on every replica."""
     made = overlapping(rows).history
     ops = [
         replace(op, everywhere=op.f == "write" and op.type == "ok" and op.value[1] in sure)
@@ -62,7 +62,7 @@ def test_nothing_is_checked_across_a_slot_migration() -> None:
     ended = FaultEnded(fault="move-slots", effective=True)
 
     def judged(write_at: int, read_at: int) -> Verdict:
-        """Judge a write and a read that lacks it; slots move from 10 to 20 ms."""
+        """Check a write and a later read that misses it. Slots migrate from 10 to 20 ms."""
         ops = []
         rows = [(write_at, "write", 1, True), (read_at, "read", None, False)]
         for at, f, value, everywhere in rows:

@@ -30,9 +30,9 @@ def read(call: int) -> Row:
         ([write(0, 1), write(500, 501), write(900, 901)], True),  # nobody tried in between
         ([write(0, 1), write(100, 300, "fail"), write(1300, 1301)], False),
         ([write(0, 1), write(100, 300, "fail"), write(1000, 1001)], True),
-        # Reads alone are no availability.
+        # Successful reads do not end a write outage.
         ([write(0, 1), write(100, 300, "info"), read(500), read(900), write(1300, 1301)], False),
-        # It did not come back.
+        # Writes never succeed again.
         ([write(0, 1), write(100, 300, "fail"), read(1500)], False),
         ([write(100, 300, "fail"), read(1500)], False),
         ([read(0), read(2000)], UNKNOWN),
@@ -58,6 +58,7 @@ def test_an_idle_application_has_no_outage() -> None:
 
 
 def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_fault() -> None:
+    """A client library may wait for a primary without failing, so only the gap shows the outage."""
     recorded = overlapping([write(0, 1), write(1000, 1001), write(4000, 4001), write(9000, 9001)])
     assert "apart" not in Availability(steady=False).check(recorded).why
     for op in operations(FaultBegan(fault="kill", number=0), None, 0, 1500 * MS):
@@ -114,14 +115,14 @@ def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
 @pytest.mark.parametrize(
     ("last", "longest_s"),
     [
-        ("fail", 20.001),  # nobody knows that it was back in between: no write had succeeded
-        ("ok", 8.0),  # its pause may be the clients' own
+        ("fail", 20.001),  # no write succeeded in between, so the outage continued
+        ("ok", 8.0),  # the clients may simply have been idle after the last failure
     ],
 )
 def test_failures_without_a_success_between_them_are_one_outage(
     last: str, longest_s: float
 ) -> None:
-    """Clients tried a shard every two seconds, and each pause ended the outage."""
+    """Clients try a shard every two seconds. The pauses must not split the outage."""
     tries = [("a", "ok", 0), *(("a", "fail", at) for at in range(2000, 11_000, 2000))]
     tries += [("b", "ok", at) for at in range(500, 22_500, 1000)]
     tries += [("a", last, 22_000), ("a", "ok", 22_001)]
@@ -143,7 +144,8 @@ def test_failures_without_a_success_between_them_are_one_outage(
         ([write(at, at + 1) for at in range(0, 10_000, 2000)], None),  # a low rate is no outage
         ([write(0, 1), write(1000, 3000, "info"), write(9000, 9001), write(10_000, 10_001)], "80%"),
         ([write(0, 1), write(1000, 3000, "info"), write(4000, 4001), write(10_000, 10_001)], None),
-        ([write(0, 9000), write(10_000, 10_001)], "90%"),  # who waits for an answer tries, too
+        # waiting for a reply also counts as an attempt
+        ([write(0, 9000), write(10_000, 10_001)], "90%"),
         ([write(0, 1), write(2, 10_000, "info")], "100%"),
     ],
 )
@@ -195,8 +197,11 @@ def test_an_outage_that_the_workload_meets_in_one_shard_after_another_is_one_out
 
 
 def longest_outage_ms(attempts: list[tuple[int, str, bool]], end: int, *, may_idle: bool) -> int:
-    """The oracle: an outage lasts from a failure to the next success. Clients that may idle for a
-    second are known to have failed only until their last failure."""
+    """The oracle: return the longest time from a failed attempt to the next success.
+
+    If `may_idle` is set and the clients pause for more than a second before that success, the
+    outage ends at their last failure.
+    """
     longest, first, last = 0, None, 0
     for at, _, ok in [*attempts, (end, "", None)]:
         if ok is False:
