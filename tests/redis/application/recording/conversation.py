@@ -1,4 +1,4 @@
-"""Conversations written by hand, as files of frames."""
+"""Builds recording files (`traffic.bin`) from requests and replies that a test specifies."""
 
 from __future__ import annotations
 
@@ -12,7 +12,12 @@ MS = 1_000_000
 
 
 class Tape:
-    """A file of frames. Each frame is a `step` later than the one before."""
+    """Writes a recording file, as the recorder would for an application and its servers.
+
+    Attributes:
+        step: The interval between consecutive frames, in ns.
+        time: The time of the last frame, in ns. A test may set it to skip ahead.
+    """
 
     def __init__(self, path, step=MS):
         self.path = path
@@ -21,6 +26,7 @@ class Tape:
         self._replies = {}
 
     def add(self, kind, connection, data=b""):
+        """Advance the time by one step and append a frame."""
         self.time += self.step
         with self.path.open("ab") as file:
             frames.write(file, Frame(kind, connection, self.time, data))
@@ -29,13 +35,13 @@ class Tape:
         self.add(frames.OPENED, connection, node.encode())
 
     def ask(self, line, connection=1):
-        """Send a command, of words that blanks separate."""
+        """Record a request, given as a list of arguments or as a space-separated string."""
         words = line if isinstance(line, list) else line.split(" ")
         words = [w if isinstance(w, bytes) else w.encode() for w in words]
         self.add(frames.REQUEST, connection, pack(words))
 
     def tell(self, reply, connection=1, *, heard=True):
-        """Have the server reply."""
+        """Record a reply from the server and, if `heard`, its delivery to the application."""
         self.add(frames.REPLY, connection, reply)
         self._replies[connection] = self._replies.get(connection, 0) + 1
         if heard:
@@ -45,6 +51,7 @@ class Tape:
                 )
 
     def say(self, line, reply=b"+OK\r\n", connection=1):
+        """Record a request and then its reply."""
         self.ask(line, connection)
         self.tell(reply, connection)
 
@@ -52,11 +59,12 @@ class Tape:
         self.add(frames.CLOSED, connection, by)
 
     def recording(self, server=None, **given):
+        """Convert the frames written so far to a `Recording` with history operations."""
         server = server or RecordedCommands()
         return operations(self.path, since=lambda time: time, ahead_ms=0, server=server, **given)
 
     def pairs(self):
-        """Return (type, f, group, words, reply) of each operation, in the order of invocations."""
+        """Return (type, f, key group, arguments, reply) per operation, in invocation order."""
         from harness.history.operations import History
 
         ops = list(self.recording().operations)
@@ -69,4 +77,5 @@ class Tape:
 
 
 def bulk(text):
+    """Encode bytes as a RESP bulk string."""
     return b"$%d\r\n%s\r\n" % (len(text), text)

@@ -1,7 +1,7 @@
-"""A relay between clients and a server of a test, which records what they say.
+"""A TCP proxy that records the traffic between a test's clients and its server.
 
-It is slow and simple, and shares no code with the recorder of links, so that what it records of
-real clients and servers checks the description of the file, too.
+The proxy is slow and simple, and shares no code with the harness's recorder. Its recordings of real
+clients and servers therefore also check the specification of the file format.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from harness.redis.resp import RequestParser, pack
 
 
 class Relay:
-    """Listens at `port`, and forwards to a server's. `path`: the file."""
+    """Listens on `self.port`, forwards to `server_port` and records the traffic in `path`."""
 
     def __init__(self, path, server_port):
         self._file = path.open("wb")
@@ -33,7 +33,7 @@ class Relay:
         return self
 
     def __exit__(self, kind, *_):
-        """Return when all connections are closed; after an error, close them."""
+        """Wait until all connections are closed. After an exception, close them first."""
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         for each in self._sockets if kind is not None else ():
@@ -98,7 +98,7 @@ def _received(connection):
 
 
 def _end(data, at):
-    """Return where the reply ends that begins at a position, None if it is not complete."""
+    """Return the end offset of the RESP reply at offset `at`, or None if it is incomplete."""
     line = data.find(b"\r\n", at)
     if line < 0:
         return None

@@ -22,15 +22,17 @@ MOVED = b"-MOVED %d 127.0.0.1:1\r\n" % slot_of("c")
 
 
 def confirmation(kind, channel=b"c", count=1, type=b"*"):
+    """Return the RESP message that confirms a subscription or an unsubscription."""
     name = b"$-1\r\n" if channel is None else bulk(channel)
     return type + b"3\r\n" + bulk(kind) + name + b":%d\r\n" % count
 
 
 class Followed:
-    """A pipeline of commands, separated by semicolons, and all that the server sent.
+    """The result of matching a pipeline ("GET a; GET b") to the replies of the server.
 
     Attributes:
-        commands: (database, command, reply) of each command, also of those in transactions.
+        commands: (database, command, reply) of each command, including those in transactions.
+        lost: The reason why replies could no longer be matched to commands, or None.
     """
 
     def __init__(self, pipeline, replies):
@@ -94,18 +96,18 @@ HELLO_3, PONG = b"%0\r\n", pack([b"pong", b""])
         ("MULTI; CLIENT REPLY OFF; EXEC; LAST", [OK, b"-ERR no\r\n", b"-EXECABORT\r\n", ONE]),
         ("MONITOR; MONITOR; LAST", [OK, b'+1.5 [0 lua] "get"\r\n', ONE]),
         ("MONITOR; LAST", [b"-NOPERM no\r\n", b"+1.5 [\r\n"]),
-        # Data that looks like a push.
+        # Ordinary replies that look like push messages.
         ("LAST", [MESSAGE]),
         ("LAST", [SUBSCRIBED]),
         ("HELLO 3; SUBSCRIBE c; LAST", [HELLO_3, PUSHED, MESSAGE]),
         ("SUBSCRIBE c; RESET; LAST", [SUBSCRIBED, MESSAGE, b"+RESET\r\n", MESSAGE]),
-        # Pushes that look like replies.
+        # Push messages that look like ordinary replies.
         ("HELLO 3; SUBSCRIBE c; LAST", [b"-NOPROTO no\r\n", SUBSCRIBED, MESSAGE, PONG]),
         ("HELLO 3; SUBSCRIBE c; HELLO 2; LAST", [HELLO_3, PUSHED, b"*0\r\n", MESSAGE, PONG]),
         ("SUBSCRIBE c; RESET x; LAST", [SUBSCRIBED, b"-ERR arity\r\n", MESSAGE, PONG]),
         ("MULTI; GET a; SUBSCRIBE c; EXEC; LAST",
          [OK, QUEUED, b">1\r\n+x\r\n", QUEUED, b"*2\r\n" + ONE + SUBSCRIBED, MESSAGE, PONG]),
-        # The channel's slot moves.
+        # The channel's slot migrates, so the server sends an unsolicited `sunsubscribe`.
         ("SSUBSCRIBE c; LAST", [SHARDED, UNSHARDED, ONE]),
         ("SSUBSCRIBE c; SSUBSCRIBE d; LAST",
          [SHARDED, UNSHARDED, confirmation(b"ssubscribe", b"d"), PONG]),

@@ -1,4 +1,4 @@
-"""Every command gets its own reply, whatever else a server says in between."""
+"""Each command is matched to its own reply, despite push messages and suppressed replies."""
 
 from __future__ import annotations
 
@@ -18,11 +18,16 @@ def subscribed(kind, channel, count):
 
 
 class Server:
-    """Answers as a server does; `reads`: the replies that reads must have, None for no reply."""
+    """Generates the commands of a connection and the replies of a correct server.
+
+    Attributes:
+        reads: The expected reply to each GET, or None if CLIENT REPLY suppresses it.
+        said: The commands in order, each with the messages that the server then sends.
+    """
 
     def __init__(self):
         self.reads = []
-        self.said = []  # (command or None, replies)
+        self.said = []  # (command, replies); the command is None for a push message
 
     def get(self, quiet=False):
         text = b"%d" % len(self.reads)
@@ -30,6 +35,7 @@ class Server:
         self.said.append((f"GET {text.decode()}", [] if quiet else [bulk(text)]))
 
     def say(self, step):
+        """Append the commands and replies of one of the `STEPS`."""
         match step:
             case "skip":
                 self.said.append(("CLIENT REPLY SKIP", []))
@@ -89,6 +95,6 @@ def test_replies_are_not_shifted_by_what_is_said_unasked(tmp_path_factory, steps
 
 
 def test_a_request_has_any_number_of_words():
-    """Without its words, each later reply would belong to the command after its own."""
+    """If a large request were dropped, later replies would be matched to the wrong commands."""
     words = (b"RPUSH", b"l", *[b""] * 70_000)
     assert unpack(pack(words)) == words

@@ -1,4 +1,4 @@
-"""The last reading asks for every key, whatever it holds, and for those that are gone."""
+"""The final read fetches every written key, whatever its type, including deleted keys."""
 
 from __future__ import annotations
 
@@ -45,6 +45,7 @@ def answer(words: tuple[bytes, ...]) -> bytes:
 
 
 def serve(sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = answer) -> None:
+    """Act as a server: reply to each request with `answer(arguments)` until the socket closes."""
     with sock, sock.makefile("rb") as requests:
         while head := requests.peek(1):
             assert head[:1] == b"*"
@@ -169,7 +170,7 @@ def test_a_reply_of_the_wrong_shape_is_left_to_the_checker(wrong: bytes) -> None
 
 
 def refuse(words: tuple[bytes, ...]) -> bytes:
-    """Refuse a database, the type of a key, and the value of another one."""
+    """Reply NOPERM to `SELECT 3`, `TYPE gone` and `GET a`, and normally to other commands."""
     if words in ((b"SELECT", b"3"), (b"TYPE", b"gone"), (b"GET", b"a")):
         return b"-NOPERM no\r\n"
     return answer(words)
@@ -197,8 +198,10 @@ def test_a_command_is_packed_as_it_is_read() -> None:
 
 
 def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A key without a primary is, and one that a server goes on to refuse; one that it refuses once
-    is read again."""
+    """Key `b` has no primary and `gone` is always refused, so both are unreadable.
+
+    Key `l` is refused only once, and is read by the next attempt.
+    """
     monkeypatch.setattr(final_read, "RETRY_DELAY_S", 0)
     asked: list[bytes] = []
 
@@ -235,7 +238,7 @@ def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> None:
-    """It would find values that nobody was seen to write."""
+    """A final read could return values whose writes are missing from the recording."""
     tape = Tape(tmp_path / TRAFFIC)
     tape.open()
     tape.say("SET k 1")
@@ -258,7 +261,7 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
     env = SimpleNamespace(end_recording=end_recording)
 
     def last(written: Any, number: int) -> Any:
-        pytest.fail("it was read")
+        pytest.fail("the final read was performed")
 
     asyncio.run(traffic.write(run, env, last, 0.0, RecordedCommands()))
     assert [each.what for each in notes] == [
@@ -269,7 +272,7 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("moved_s", [0, 3600, -3600])
 def test_a_clock_that_moved_makes_no_key_vanish_early(tmp_path: Path, moved_s: int) -> None:
-    """The time of a command is between those by the clock as it was before and after."""
+    """A command's time interval is widened to cover the clock before and after the jump."""
     tape = Tape(tmp_path / TRAFFIC)
     tape.open()
     tape.say("SET k 1 EX 60")

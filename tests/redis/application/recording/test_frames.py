@@ -1,4 +1,4 @@
-"""The file of frames is read as it was written, also if it was cut short."""
+"""A recording file is read back as it was written, even if it was truncated."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ FRAMES = st.builds(
 
 
 def written(*each: Frame) -> bytes:
+    """Return the bytes of a recording file that contains the given frames."""
     file = io.BytesIO()
     for frame in each:
         frames.write(file, frame)

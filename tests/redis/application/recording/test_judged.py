@@ -1,4 +1,4 @@
-"""What a right server says is never called wrong, from the frames to the verdicts."""
+"""From recorded frames to verdicts: a correct server causes no false positives."""
 
 from __future__ import annotations
 
@@ -24,10 +24,16 @@ WORDS = st.sampled_from(["SET a 1", "SET a 2", "SET b 1", "GET a", "GET b", "FLU
 
 
 def verdicts(tape, *, empty=True):
+    """Check a recording, and return the validity of each property by name."""
     return {name: verdict.valid for name, verdict in checked(tape, empty=empty).items()}
 
 
 def checked(tape, *, empty=True, **given):
+    """Check a recording, and return the `Verdict` of each property by name.
+
+    Args:
+        empty: Whether the servers were empty when the recording began.
+    """
     recording = tape.recording(**given)
     ops = list(recording.operations)
     ops += events.operations(replace(recording.seen, empty=empty), None, 0, tape.time + 1)
@@ -41,7 +47,7 @@ def checked(tape, *, empty=True, **given):
 
 
 class Database:
-    """A right server, of which commands are said on a tape."""
+    """A minimal correct server (GET, SET, flushes) whose traffic is recorded on a `Tape`."""
 
     def __init__(self, tape):
         self.tape = tape
@@ -59,6 +65,7 @@ class Database:
         return b"+OK\r\n"
 
     def transaction(self, lines, *, aborted):
+        """Record MULTI ... EXEC. If `aborted`, connection 2 first modifies a watched key."""
         if aborted:
             self.tape.say("WATCH a")
             self.tape.say("SET a 3", self.reply("SET a 3"), 2)
@@ -132,7 +139,7 @@ DELETE = "for _, k in ipairs(redis.call('keys', ARGV[1])) do redis.call('del', k
         (["EVAL", "return redis.call('incr', 'a')", "0"], b":2\r\n", b"1", False),
         (["EVAL", "return redis.call('flushdb')", "0"], b"+OK\r\n", None, True),
         (["EVAL", "return 1", "0"], b":1\r\n", None, False),
-        (["EVALSHA", "0" * 40, "0"], b":1\r\n", None, True),  # nobody saw the text
+        (["EVALSHA", "0" * 40, "0"], b":1\r\n", None, True),  # unknown script source
         (["FCALL", "f", "0"], b":1\r\n", None, True),
     ],
 )
@@ -180,7 +187,7 @@ def page(cursor, *keys):
         ([("DBSIZE", b":3\r\n")], True),
         ([("DBSIZE", b":2\r\n")], False),
         ([("DBSIZE", b":4\r\n")], False),
-        ([("SCAN 0", page(b"5", b"b"))], True),  # who knows what would have come
+        ([("SCAN 0", page(b"5", b"b"))], True),  # an unfinished scan may omit keys
         ([("SCAN 0 MATCH a*", page(b"0", b"a1", b"a2"))], True),
         ([("SCAN 0 MATCH a*", page(b"0", b"a1"))], False),
         ([("SCAN 0 TYPE list", page(b"0"))], True),
@@ -249,7 +256,7 @@ ODD = [
     ("SWAPDB 1 0", b"+OK\r\n"),
     ("FCALL f 0", b":1\r\n"),
     ("FCALL f 1 a", b":1\r\n"),
-    (["EVALSHA", "0" * 40, "0"], b":1\r\n"),  # nobody saw the text
+    (["EVALSHA", "0" * 40, "0"], b":1\r\n"),  # unknown script source
     (["EVAL", "return redis.call('set', 'k' .. math.random(9^6), 1)", "0"], b"+OK\r\n"),
     ("JSON.MSET j $ 1 k $ 1", b"+OK\r\n"),
     ("DEBUG POPULATE 1", b"+OK\r\n"),
@@ -266,7 +273,7 @@ LISTED = [
 @pytest.mark.parametrize("listed", LISTED, ids=str)
 @pytest.mark.parametrize("how", ["answered", "under way", "unanswered"])
 def test_what_cannot_be_followed_may_have_made_keys_until_a_flush(tmp_path, odd, listed, how):
-    """In each case there are other keys after it than any command has named."""
+    """Each listing shows a key that no recorded command has named."""
     for number, flushed in enumerate((False, True)):
         tape = Tape(tmp_path / f"{number}.bin")
         tape.open()
@@ -317,7 +324,7 @@ def test_a_script_may_find_keys_that_nobody_named(tmp_path):
 )
 @pytest.mark.parametrize("how", ["alone", "in a transaction", "unanswered"])
 def test_scripts_may_concern_other_databases(tmp_path, script, b, valid, how):
-    """Database 1 has b, and the script is called in database 0."""
+    """Key `b` is in database 1, and the script is called in database 0."""
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(1)
     tape.open(2)

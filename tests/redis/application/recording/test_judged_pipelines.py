@@ -1,4 +1,4 @@
-"""What is said beside the commands of a pipeline, from the frames to the verdicts."""
+"""From recorded frames to verdicts: pipelines that overlap with other connections."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_what_a_connection_sent_before_it_ended_keeps_its_order(tape, second, th
     ids=["OOM", "NOSCRIPT", "MOVED"],
 )  # fmt: skip
 def test_a_command_without_an_answer_may_have_been_refused(tape, refused, executed, seen):
-    """The server goes on with the next one."""
+    """After refusing a command, the server still executes the next command of the pipeline."""
     tape.say("SET a 1")
     ask(tape, 1, refused, executed)
     tape.close(1, by=frames.BY_SERVER)

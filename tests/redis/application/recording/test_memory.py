@@ -1,4 +1,4 @@
-"""A verdict takes a bounded memory, whatever an application says."""
+"""Checking a recording uses bounded memory, however much the application sends."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_what_there_is_no_room_for_is_left_out_from_one_moment_on(tape):
     assert whole.cut is None
 
     def never(written, number):
-        raise AssertionError("the last values are of later writes, too")
+        raise AssertionError("a final read would also see the writes after the truncation")
 
     made = tape.recording(most_bytes=20_000, last=never)
     told = list(made.operations)
@@ -48,7 +48,7 @@ def test_long_replies_that_are_equal_are_one_object(tape, tmp_path):
     said = ["0" * 90] * 10
     for number in (1, 1, 2, 1):
         tape.say("LRANGE a 0 -1", elements(number))
-    tape.say(["RPUSH", "b", *said], b":10\r\n")  # words that look like the reply below
+    tape.say(["RPUSH", "b", *said], b":10\r\n")  # the arguments equal the reply below
     tape.say("LRANGE b 0 -1", b"*10\r\n" + bulk(said[0].encode()) * 10)
     ops = list(tape.recording().operations)
     first, again, other, last, _, _ = (op.value[1][1] for op in ops if op.type == "ok")

@@ -15,6 +15,7 @@ MS = 1_000_000
 
 
 def line(ms, origin, arguments):
+    """Return a line of MONITOR output. `origin` is the client's port, or "lua"."""
     origin = origin if origin == "lua" else f"127.0.0.1:{origin}"
     return f"+{ms // 1000}.{ms % 1000:03d}000 [0 {origin}] {arguments}\r\n".encode()
 
@@ -24,6 +25,7 @@ def connection(*lines, port=b"7"):
 
 
 def traces(monitored, called_ms, returned_ms, reply=b":1\r\n"):
+    """Return the traces that MONITOR shows for the script call `CALL` in a time interval."""
     exchange = Exchange(CALL[0], CALL, called_ms * MS, 0, returned_ms * MS, reply)
     monitored.executed_ns(exchange)
     return monitored.traces(exchange, [CALL])
@@ -35,7 +37,7 @@ def test_the_execution_time_lies_between_request_and_reply():
     )
     get = Exchange(b"GET", (b"GET", b"k"), 10 * MS, 0, 20 * MS, b"$-1\r\n")
     assert monitored.executed_ns(get) == pytest.approx(12 * MS, abs=1000)
-    assert monitored.executed_ns(get) == 20 * MS, "without a line, the time is that of the reply"
+    assert monitored.executed_ns(get) == 20 * MS, "without a MONITOR line, the reply time is used"
 
 
 def test_a_trace_has_the_commands_of_its_script_with_their_bytes():

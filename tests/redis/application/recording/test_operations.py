@@ -1,4 +1,4 @@
-"""What a conversation is as operations of a history."""
+"""Conversion of recorded requests and replies to the operations of a history."""
 
 from __future__ import annotations
 
@@ -61,7 +61,8 @@ def test_commands_of_a_pipeline_overlap(tape):
         tape.tell(b":%d\r\n" % n)
     tape.say("INCR k0", b":9\r\n")
     ops = list(tape.recording().operations)
-    lanes = 1, 1_000_001, 2_000_001  # of connection 1
+    # Concurrent commands of connection 1 each get their own process number.
+    lanes = 1, 1_000_001, 2_000_001
     assert [(op.type, op.process) for op in ops] == [
         *(("invoke", n) for n in lanes), *(("ok", n) for n in lanes), ("invoke", 1), ("ok", 1)
     ]  # fmt: skip
@@ -201,7 +202,7 @@ def test_transactions_that_did_not_happen(tape):
 
 
 def test_a_transaction_may_change_databases(tape):
-    """Databases are checked separately, so it is one operation in each."""
+    """Databases are checked separately, so a transaction is one operation per database."""
     tape.say("MULTI")
     for line in ("SELECT 1", "SET a 1"):
         tape.say(line, b"+QUEUED\r\n")
@@ -239,7 +240,8 @@ def test_scripts_have_their_text_wherever_it_was_seen(tape):
     script = ("EVALSHA", sha, "1", "a")
     assert tape.pairs() == [
         ("ok", "script", "a", script, None),
-        *[("ok", "other", "a", ("EVALSHA", "f" * 40, "1", "a"), ("a",))] * 2,  # once as a sweep
+        # The unknown script appears twice: once as a database-wide operation.
+        *[("ok", "other", "a", ("EVALSHA", "f" * 40, "1", "a"), ("a",))] * 2,
         ("ok", "script", "a", script, None),
         ("ok", "exec", "a", ("EXEC", (), (("EVALSHA_RO", sha, "1", "a"),)), (None,)),
     ]
@@ -374,7 +376,12 @@ def test_what_was_said_as_a_whole(tape):
 
 
 def roles(tape, *primaries, said=()):
-    """Return the node of each read, and its role, of which the invocation knows, too."""
+    """Return the (node, role) of each read operation.
+
+    Args:
+        primaries: The changes of primary, as (time, shard, node).
+        said: The roles that the nodes reported.
+    """
     recording = tape.recording(primaries=primaries, said=said)
     pairs = [p for p in History(recording.operations).pairs() if p.invoke.f == "read"]
     assert all((p.invoke.node is None) == (p.done.role is None) for p in pairs)
@@ -382,7 +389,7 @@ def roles(tape, *primaries, said=()):
 
 
 def test_reads_of_replicas_are_told_apart_where_the_application_asked_for_them(tape):
-    """A connection says READONLY, or leads to a node that was no primary then."""
+    """An application chooses a replica by sending READONLY or by connecting to a non-primary."""
     tape.say("SET a 1")
     for connection, node in ((2, "n1"), (3, "n2"), (4, "n2")):
         tape.open(connection, node)
@@ -392,7 +399,7 @@ def test_reads_of_replicas_are_told_apart_where_the_application_asked_for_them(t
     assert roles(tape) == [("n1", "replica"), ("n2", "replica"), ("n2", None)]
     changes = (0, "s1", "n1"), (0, "s2", "n3"), (5000 * MS, "s1", "n2")
     assert roles(tape, *changes) == [("n1", None), ("n2", "replica"), ("n2", "replica")]
-    tape.time = 4900 * MS  # nobody may know yet who is the next one
+    tape.time = 4900 * MS  # the new primary may not be known yet
     tape.say("GET a", bulk(b"1"), 2)
     tape.time = 7000 * MS
     tape.open(5, "n2")
@@ -430,7 +437,7 @@ def test_a_connection_opened_during_a_failover_reads_from_the_primary_afterwards
     tape.time = 1500 * MS
     tape.open(2, "n2")
     tape.say("GET a", bulk(b"1"), 2)
-    tape.say("EVAL x 1 a", bulk(b"1"), 2)  # which may have written
+    tape.say("EVAL x 1 a", bulk(b"1"), 2)  # the script may have written
     tape.time = 2000 * MS
     tape.say("GET a", bulk(b"1"), 2)
     tape.say("EVAL x 1 a", bulk(b"1"), 2)
@@ -448,7 +455,7 @@ def test_a_connection_opened_during_a_failover_reads_from_the_primary_afterwards
 def test_who_comes_to_a_primary_just_before_it_is_replaced_reads_from_a_primary(
     tape, opened_ms, then, role
 ):
-    """One that is cut off goes on. Once it is replaced, Sentinels name it among the replicas."""
+    """A partitioned primary keeps serving. Once replaced, Sentinels list it as a replica."""
     said = [
         NodeRole(since=0, node="n2", role="primary"),
         NodeRole(since=1700 * MS, node="n2", role=then),
@@ -491,11 +498,12 @@ def test_a_connection_that_is_refused_is_not_lost(tape):
     [
         ("return redis.call('INCR', KEYS[1])", "script"),
         ("return redis.call('GET', KEYS[1])", "other"),
-        ("return redis.pcall('INCR', KEYS[1])", "other"),  # it goes on if a replica refuses that
+        # With pcall, the script continues if a replica refuses the write.
+        ("return redis.pcall('INCR', KEYS[1])", "other"),
     ],
 )
 def test_a_script_that_begins_with_a_write_was_executed_by_a_primary(tape, script, f):
-    """Else all that such an application does right after a failover would be left out."""
+    """Otherwise, every such script right after a failover would go unchecked."""
     tape.time = 1500 * MS
     tape.open(2, "n2")
     tape.say(["EVAL", script, "1", "a"], b":1\r\n", 2)
