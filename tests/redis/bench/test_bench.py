@@ -97,7 +97,7 @@ def test_latency_at_a_fixed_rate_includes_a_stall_of_the_server(tmp_path: Path) 
         stalling.join()
     assert reads[0] + writes[0] == 2000
     assert 350 < max(reads[3], writes[3]) < elapsed_ms
-    assert max(reads[2], writes[2]) > 300, "a fifth of the requests were late"
+    assert max(reads[2], writes[2]) > 300, "the stall must delay a fifth of the requests"
     assert sum(count == 0 for count, _ in slices) >= 6
 
 
@@ -135,7 +135,7 @@ def test_a_server_that_does_not_listen_or_shuts_down_is_an_error(tmp_path: Path)
         _core.load("127.0.0.1", 1, 0, 1.0, 0, 1, 1, 0.0, 1)
 
 
-# --- evaluation
+# --- comparison with the paper, and the report page
 
 
 def latency(p50: float, count: int = 100) -> Latency:
@@ -150,6 +150,10 @@ def point(server: str, mix: str, rate: float, p50: float) -> Point:
 
 
 def away(round_trip_ms: float, write: float, clean: float, hot: float) -> RemoteLogPoint:
+    """Return a measurement with a remote log. `write`, `clean` and `hot` are median latencies.
+
+    `hot` is for reads of keys with a pending write, and `clean` for other reads.
+    """
     return RemoteLogPoint(round_trip_ms=round_trip_ms, rate=10_000 / write, writes=latency(write),
                 reads=latency(clean), hot=latency(hot))  # fmt: skip
 
@@ -213,7 +217,7 @@ def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_p
     assert "A read of a key with a pending write waits" in browser.page_source
 
 
-# --- the command
+# --- the `harness bench` command
 
 
 @pytest.mark.real
@@ -283,7 +287,8 @@ def test_a_signal_ends_it_at_once_and_nothing_is_left(
 ) -> None:
     process = started(nothing_left, "--seconds", "60")
     process.send_signal(sent)
-    _, err = process.communicate(timeout=60)  # it would last 60 s for each of several loads
+    # Without the signal, each of several loads would run for 60 s.
+    _, err = process.communicate(timeout=60)
     assert (process.returncode, err.strip()) == (130, "harness: interrupted")
     assert not list(nothing_left.glob("harness-bench-*"))
 

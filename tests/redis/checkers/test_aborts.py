@@ -1,4 +1,4 @@
-"""EXEC happens unless a watched key was changed."""
+"""EXEC may abort only if a watched key was modified."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ ERROR = "WATCH abort"
 @pytest.mark.parametrize(
     ("key", "call", "end", "type", "valid"),
     [
-        (0, 2, 3, "ok", True),  # while it was watched
+        (0, 2, 3, "ok", True),  # a write while the key was watched
         (0, 0, 2, "ok", True),
-        (0, 0, 1, "info", True),  # it may have been late
-        (0, 0, 1, "ok", False),  # before
-        (0, 5, 6, "ok", False),  # after
-        (0, 2, 3, "fail", False),  # it did not happen
-        (1, 2, 3, "ok", False),  # of a key that was not watched
+        (0, 0, 1, "info", True),  # an indeterminate write may take effect later
+        (0, 0, 1, "ok", False),  # a write before WATCH
+        (0, 5, 6, "ok", False),  # a write after EXEC
+        (0, 2, 3, "fail", False),  # a failed write
+        (1, 2, 3, "ok", False),  # a write to a key that was not watched
     ],
 )
 def test_only_a_write_of_a_watched_key_is_a_reason(

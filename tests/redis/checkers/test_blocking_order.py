@@ -31,14 +31,19 @@ def push(value: int, call: int, ret: int, **more: Any) -> Row:
 
 
 def recorded(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Recorded:
-    """Return a history. `looks`: by when somebody asked, the numbers of the rows that wait."""
+    """Return a run with the given operations and with polls of the blocked clients.
+
+    Args:
+        looks: Maps the time of each poll, in ms, to the indices of the rows that it found blocked.
+        node: The node that is polled.
+    """
     asked = [Row("waiting", "ok", [0, None], [0, []], at, at + 1, node=node) for at in looks]
     made = overlapping([*rows, *asked])
     ops = list(made.history)
     places = {op.process: op.index for op in ops if op.type == "invoke"}
     for op in ops:
         if op.type == "invoke":
-            op.node = None  # each is meant for the primary
+            op.node = None  # every operation is addressed to the primary
         elif op.f == "waiting":
             waiting = list(looks.values())[int(op.process) - len(rows)]
             op.value = [0, [places[row] for row in waiting]]
@@ -64,7 +69,7 @@ def test_the_first_blocked_client_is_served_first() -> None:
 
 @pytest.mark.parametrize("second", [20, 5])
 def test_a_later_client_must_not_be_served_first(second: int) -> None:
-    """The later one was called after the look, or is named only by the next one."""
+    """The later pop is invoked after the first poll, or appears only in the second poll."""
     rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
     verdict = judge(*rows, looks={10: [0], 30: [0, 1]})
     assert kinds(verdict) == {claim.OVERTAKEN: 1}
@@ -114,7 +119,7 @@ def test_a_blocked_pop_must_receive_an_available_element(row: Row, node: str, fo
 
 
 def test_a_server_that_never_blocks_is_not_a_violation() -> None:
-    """Not even if its answer came late, and an element before that."""
+    """This holds even if the empty reply arrives late, after an element was pushed."""
     for ret in (1, 70):
         rows = pop(None, 0, ret), push(1, 50, 60), pop(1, 250, 260)
         assert not kinds(judge(*rows, looks={10: []}))
@@ -156,7 +161,7 @@ def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> No
 
 
 def test_a_completed_pop_is_not_blocked_whatever_its_client_name() -> None:
-    """The client has its name still when a server holds back its next command."""
+    """A client keeps the name of its last pop while the server delays its next command."""
     rows = pop(2, 0, 81), pop(1, 1, 8), push(1, 3, 4), push(2, 80, 82)
     assert not kinds(judge(*rows, looks={10: [0], 30: [0, 1]}))
 
@@ -165,7 +170,8 @@ def test_a_pop_is_over_when_a_node_names_it_no_more() -> None:
     left = pop(None, 0, 100, "info")
     found = pop_end_indices(recorded(left, looks={10: [0], 120: []}))
     assert list(found) == [0]
-    assert not pop_end_indices(recorded(left, looks={120: []}))  # it may not have arrived
+    # A pop that was never listed as blocked may not have reached the node yet.
+    assert not pop_end_indices(recorded(left, looks={120: []}))
 
 
 @pytest.mark.parametrize("fault", ["client-pause", "server-failover"])

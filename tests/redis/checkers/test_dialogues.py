@@ -31,7 +31,11 @@ _STEP = re.compile(r"(\w) (\d+)-(\d*) (.*?)(?: => (.*))?")
 
 
 def reply_of(text: str | None) -> Any:
-    """`!CODE`: an error; `[a,b]`: an array; `<a;b>`: the replies of a transaction."""
+    """Parse a reply in the notation of these tests.
+
+    `!CODE` is an error, `:1` an integer, `[a,b]` an array, and `<a;b>` the replies of a
+    transaction.
+    """
     if text is None or text == "nil":
         return None
     if text[0] == "<":
@@ -44,7 +48,11 @@ def reply_of(text: str | None) -> Any:
 
 
 def dialogue(number: int, text: str, **more: Any) -> list[Op]:
-    """Each line: the connection, from and until when in ms, the command, and its reply."""
+    """Return the invocation and the completion of the scenario that `text` describes.
+
+    Each line is `CONNECTION SENT-REPLIED COMMAND => REPLY`, with times in ms. For example: `a 0-1
+    SET k 1 => OK`.
+    """
     steps, heard = [], []
     for line in text.strip().splitlines():
         name, sent, answered, words, reply = _STEP.fullmatch(line.strip()).groups()
@@ -101,7 +109,7 @@ WATCHED = """
     b {}
 """
 DONE, NIL = "20-21 EXEC => <nil>", "20-21 EXEC => nil"
-# A dialogue, and replies with which it is right and wrong.
+# Each case: a scenario with a placeholder, its valid replacements and its invalid replacements.
 CASES = {
     "a stale read": ("a 0-1 SET k 1 => OK\nb 2-3 GET k => {}", ["1"], ["nil", "2"]),
     "a read during a write": ("a 0-9 SET k 1 => OK\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
@@ -174,7 +182,7 @@ def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
 def test_nothing_shows_a_write_before_a_disk_can_have_it(text: str) -> None:
     assert kinds(judged(text.format(5), fault=SLOW)) == [VISIBLE_BEFORE_DURABLE]
     assert judged(text.format(52), fault=SLOW).valid is True
-    assert judged(text.format(5)).valid is True, "nobody knows how long a sync takes"
+    assert judged(text.format(5)).valid is True, "without the fault, the fsync time is unknown"
     assert judged(text.format(5), fault=SLOW, logged=False).valid is True
 
 
@@ -254,7 +262,7 @@ def test_a_disconnected_client_pops_nothing() -> None:
     text = "q 0- BLPOP k 0.4\nq 3- hang up\na {0}-{0} RPUSH k w => :1\na 90-91 LLEN k => :{1}"
     assert kinds(judged(text.format(40, 0), simulated=True)) == [CONTRADICTION]
     assert judged(text.format(40, 1), simulated=True).valid is True
-    assert judged(text.format(5, 0), simulated=True).valid is True, "it may not know it yet"
+    assert judged(text.format(5, 0), simulated=True).valid is True, "the close may be in flight"
     assert judged(text.format(40, 0), simulated=True, fault=CUT).valid is True
     assert judged(text.format(40, 0)).valid is True
 
@@ -299,10 +307,10 @@ def test_without_a_write_nothing_is_proven() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "a 0-1 SET k 1 => OK\na 2-3 EVAL SET k 2 => <!ERR>\na 4-5 GET k => 1",  # by an ACL
+        "a 0-1 SET k 1 => OK\na 2-3 EVAL SET k 2 => <!ERR>\na 4-5 GET k => 1",  # an ACL denied SET
         "a 0-1 SET k 1 PX 10 => OK\nb 30-31 WATCH k => OK\n"
         "b 32-33 MULTI => OK\nb 32-33 EXEC => nil",
-        "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # which `unlike-the-model` tells
+        "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # `unlike-the-model` reports this reply
     ],
 )
 def test_replies_that_a_real_server_may_return_unlike_the_model(text: str) -> None:

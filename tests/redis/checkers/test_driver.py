@@ -47,7 +47,12 @@ def call(words: list[str], value: Any = None, error: str | None = None) -> Drive
 
 
 def recorded(sent: list[tuple[list[str], Any]], *calls: DriverCall, whole: bool = True) -> Recorded:
-    """Return a history of commands with their replies, each on another connection, and of calls."""
+    """Return a run with the commands that reached the server and the calls of the driver.
+
+    Args:
+        sent: (command, reply) pairs. Each command uses its own connection.
+        whole: Whether all traffic was recorded.
+    """
     history, open_ops = History(), []
 
     def add(time: int, kind: Any, process: int, f: str, value: Any) -> None:
@@ -81,16 +86,17 @@ def judged(history: Recorded, workload: str = "counter") -> Verdict:
 @pytest.mark.parametrize(
     ("sent", "made", "expected"),
     [
-        # Sent once, or again and refused to do it twice.
+        # The command was sent once, or its retry had no further effect.
         ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
         ([(COUNT, NONE), (["GET", "k"], "7")], call(COUNT, error="it is gone"), True),
         ([(ADD, 1), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 1), True),
-        # Sent twice: only what the key holds then tells whether it was done twice.
+        # The command was sent twice. The later value of the key shows whether it was applied twice.
         ([(COUNT, 7), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), APPLIED_TWICE),
         ([(COUNT, NONE), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), APPLIED_TWICE),
         ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "14")], call(COUNT, 7), APPLIED_TWICE),
         ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
-        # It was done twice, or two others were done that nobody answered.
+        # Ambiguous: the command was applied twice, or the two other unanswered commands were
+        # applied.
         (
             [
                 (["INCRBY", "k", "3"], NONE),
@@ -108,16 +114,16 @@ def judged(history: Recorded, workload: str = "counter") -> Verdict:
             APPLIED_TWICE,
         ),
         ([(PUSH, NONE), (PUSH, 1), (["LRANGE", "k", "0", "-1"], ["7"])], call(PUSH, 1), True),
-        # The first attempt had done it, so that the second one was told that it had not.
+        # The first attempt took effect, so the reply to the retry reports no effect.
         ([(ADD, NONE), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 0), EFFECT_DENIED),
         ([(LOCK, 1), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), EFFECT_DENIED),
         ([(LOCK, NONE), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), EFFECT_DENIED),
-        # Somebody was refused for an owner who had released the lock; or only while he had it.
+        # Another client is refused the lock: a violation after the owner's release, but not before.
         ([(LOCK, NONE), (LOCK, 1), (FREE, 1), (OTHER, -7)], call(LOCK, 1), APPLIED_TWICE),
         ([(LOCK, NONE), (LOCK, 1), (OTHER, -7), (FREE, 1), (OTHER, 1)], call(LOCK, 1), True),
-        # A command between them has the same sum as an answer that came late.
+        # The replies are recorded in a different order than the increments were applied.
         ([(["INCRBY", "k", "2"], 9), (COUNT, 7), (["GET", "k"], "9")], call(COUNT, 7), True),
-        # Whatever no server has said.
+        # The driver returns a reply that no server sent.
         ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 8), REPLY_INVENTED),
         ([], call(ADD, 1), REPLY_INVENTED),
     ],
@@ -148,11 +154,11 @@ def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
     verdict = judged(recorded(sent, call(other, 5), call(COUNT, 7)))
     assert verdict.valid == UNKNOWN
     assert "INCRBY k 7 at 0.000 s" in verdict.why
-    # What came after the loss is certain again.
+    # A duplicate after the data loss can be proven again.
     after = [(other, 5), (["INCRBY", "k", "1"], 1), (COUNT, 8), (COUNT, 15), (["GET", "k"], "15")]
     made = [call(other, 5), call(["INCRBY", "k", "1"], 1), call(COUNT, 15)]
     assert judged(recorded(after, *made)).evidence["violations"] == {APPLIED_TWICE: 1}
-    # The first attempt may be among what was lost.
+    # The first attempt may be one of the lost writes.
     before = [(COUNT, 7), (COUNT, 7), (["GET", "k"], "7")]
     assert judged(recorded(before, call(COUNT, 7))).valid == UNKNOWN
 

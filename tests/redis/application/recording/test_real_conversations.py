@@ -1,4 +1,4 @@
-"""What redis-py says to a real Redis becomes operations whose replies the engine gives, too."""
+"""The engine reproduces the replies in a recording of redis-py talking to a real Redis."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def port(tmp_path_factory):
 
 
 def shop(client):
-    """Use most of what redis-py has, one command after the other."""
+    """Call most features of redis-py, one command at a time."""
     client.flushall()
     client.script_flush()
     client.set("stock:7", 2, ex=1000)
@@ -80,7 +80,8 @@ def shop(client):
     listener = client.pubsub()
     listener.subscribe("news", "weather")
     for _ in range(2):
-        assert listener.get_message(timeout=30)  # else the message may come before the listener
+        # Wait for the subscriptions, or the message could be published too early.
+        assert listener.get_message(timeout=30)
     client.publish("news", "hello")
     assert listener.get_message(timeout=30)
     listener.unsubscribe()
@@ -121,7 +122,8 @@ def test_the_engine_gives_the_replies_that_were_recorded(port, tmp_path, protoco
         if words[0] == "EXEC":
             made = [reply(each, called) for each in words[2]]
         else:
-            swept = str(words[0]).startswith("FLUSH")  # what follows is its number
+            # The recording appends a number to a flush, which the engine must not receive.
+            swept = str(words[0]).startswith("FLUSH")
             made = reply(words[:1] if swept else words, called)
         if server.reply_to(op.f, words, made) != seen:
             differing.append((words, seen, made))

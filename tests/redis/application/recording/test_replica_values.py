@@ -1,4 +1,4 @@
-"""What replicas answer an application: anything old is right, and nothing that was never sent."""
+"""Replica reads of an application may be stale, but must return a value that was written."""
 
 import pytest
 
@@ -14,6 +14,7 @@ def array(*values):
 
 
 def begun(path):
+    """Return a tape with connection 1 to n1, and READONLY connection 2 to n2."""
     tape = Tape(path / "traffic.bin")
     tape.open()
     tape.open(2, "n2")

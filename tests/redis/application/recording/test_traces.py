@@ -1,4 +1,7 @@
-"""Scripts and functions from frames and MONITOR output to verdicts."""
+"""Scripts and functions, from recorded frames and MONITOR output to verdicts.
+
+A trace is the list of commands that a script executed, as MONITOR shows them.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ DOUBLE = "redis.call('SET', KEYS[1], 2 * (redis.call('GET', KEYS[1]) or 1))"
 
 
 class Traced(Call):
-    """Executes a command, and notes what its script executes."""
+    """Executes a command and appends the commands that its script calls to `trace`."""
 
     def run(self, command):
         if command[0] in self.denied:
@@ -57,7 +60,12 @@ class Traced(Call):
 
 
 class Server:
-    """A correct server whose commands go to a tape, and to the output of MONITOR."""
+    """A correct server that records its commands on a `Tape` and as MONITOR output.
+
+    Attributes:
+        observed: Whether the MONITOR output is available to the checker.
+        denied: The names of the commands that fail with an ACL error.
+    """
 
     def __init__(self, folder, *, observed=True):
         self.tape, self.state, self.observed = Tape(folder / "traffic.bin"), State(), observed
@@ -68,6 +76,7 @@ class Server:
         self("GET", "plain")
 
     def unrecorded(self, *words):
+        """Execute a command without recording it, and return its reply and trace."""
         context = Context(self.tape.time // MS, random.Random(self.tape.time))
         call = Traced(self.state, merged([COMMANDS, functions.COMMANDS]), context)
         call.trace, call.denied = [], self.denied
@@ -83,7 +92,11 @@ class Server:
         return reply
 
     def unanswered(self, *commands, durable):
-        """Execute commands on a second connection, which ends before any reply."""
+        """Execute commands on a second connection, which closes before any reply.
+
+        Args:
+            durable: Whether the server keeps the effects of the commands.
+        """
         self.tape.open(2)
         self.tape.add(frames.PORT, 2, b"8")
         for words in commands:

@@ -1,4 +1,4 @@
-"""Long values: as digests where these do, whole where a command looks into the value."""
+"""Long values are stored as digests, unless a command depends on their content."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_the_model_takes_a_digest_for_the_value():
 
 
 def written(tape, path, **given):
-    """Write the operations as a history; return it."""
+    """Write the tape's operations to a history file, and return the history read back."""
     ops = list(tape.recording(**given).operations)
     with path.open("wb") as file:
         for index, op in enumerate(ops):

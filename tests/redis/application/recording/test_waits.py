@@ -1,4 +1,7 @@
-"""Commands that wait for several keys may get any of them, and the first one if it is there."""
+"""A command that blocks on several keys may be served from any of them.
+
+If the command did not have to block, it must be served from the first non-empty key.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ WAITING = [
 
 
 def transaction(tape, write):
-    """Write first to r, and then to q."""
+    """Record a transaction that writes key `r` and then key `q`."""
     tape.say("MULTI")
     tape.say(write.format("r"), QUEUED)
     tape.say(write.format("q"), QUEUED)
