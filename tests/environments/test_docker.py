@@ -46,7 +46,7 @@ def run(
 
 @pytest.fixture
 def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
-    """After the test everything is as it was, but for images."""
+    """Assert that the test leaves no resources behind, except for images."""
     before = snapshot(client=engine.client(), folders=[tmp_path])
     yield
     assert differences(before, snapshot(client=engine.client(), folders=[tmp_path])) == {}
@@ -80,7 +80,7 @@ def test_redis_loses_what_wait_confirmed(engine: Engine, tmp_path: Path) -> None
 def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
     engine: Engine, tmp_path: Path
 ) -> None:
-    """`docker save` writes such a file; its server is found on the image's PATH."""
+    """The tar file is as `docker save` writes it; the server is found on the image's PATH."""
     binary = find_server("valkey")
     files = {**server_files(binary), "/usr/bin/valkey-server": binary}
     made = image.ensure(engine.client(), files, ["ENV PATH=/usr/bin"])
@@ -104,8 +104,10 @@ def commands(section: str) -> list[list[str]]:
 
 
 def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_path: Path) -> None:
-    """The documented commands, on containers with compose's labels, names and network. Short plans
-    replace their random faults."""
+    """Runs the documented commands on containers with Compose's labels, names and network.
+
+    Short plans replace the random faults of those commands.
+    """
     client = engine.client()
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--appendonly", "yes", "--appendfsync",
@@ -148,7 +150,7 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
 
 
 def test_a_replica_that_refuses_the_login_is_not_left_out(engine: Engine, tmp_path: Path) -> None:
-    """A run on the primary alone would show less than it says."""
+    """Skipping the replica would silently test less than the user asked for."""
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no"]
     follows = [*server, "--replicaof", "redis", "6379", "--requirepass", "a"]
@@ -163,7 +165,7 @@ def test_a_replica_that_refuses_the_login_is_not_left_out(engine: Engine, tmp_pa
 def test_a_container_of_several_networks_loses_all_and_gets_them_back(
     engine: Engine, tmp_path: Path
 ) -> None:
-    """Its log can't be read either: its driver only writes."""
+    """The containers also use the log driver `none`, so their logs cannot be read."""
     client = engine.client()
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--dir", "/tmp",
@@ -192,7 +194,7 @@ def test_a_container_of_several_networks_loses_all_and_gets_them_back(
 def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
     engine: Engine, tmp_path: Path
 ) -> None:
-    """As by `docker compose down` meanwhile."""
+    """Simulates `docker compose down` during the run."""
     client = engine.client()
     binary = find_server("redis")
     made = image.ensure(client, server_files(binary))
@@ -214,7 +216,7 @@ def test_the_reference_in_containers_of_somebody_else_is_audited(
     client = engine.client()
     changes = [f"ENV PYTHONPATH={PACKAGES}", *(f"ENV {n}={v!r}" for n, v in SECRETS.items())]
     engine.compose(image.ensure(client, package_files(), changes), "memorydb", memorydb_commands(3))
-    # At night a second run follows, whose log has the entries of the first.
+    # A soak run adds a second run, whose transaction log starts with the entries of the first.
     for fault in ("partition-az", "pause")[: amount(1, 2)]:
         ran = run(engine, tmp_path, "--target", "memorydb", "--compose-project", "memorydb",
                   *sequential_fault_options(tmp_path, fault), env=SECRETS)  # fmt: skip
@@ -225,7 +227,7 @@ def test_the_reference_in_containers_of_somebody_else_is_audited(
 
 @pytest.mark.real
 def test_containers_are_classified_by_their_replies(tmp_path: Path, redis_server: Path) -> None:
-    """Also where they want a password, as the data nodes may."""
+    """Nodes and Sentinels are recognized even if they require a password."""
     reserved = Ports()
     ports = [reserved.take() for _ in range(3)]
     file = tmp_path / "sentinel.conf"
@@ -235,7 +237,7 @@ def test_containers_are_classified_by_their_replies(tmp_path: Path, redis_server
         for port, words in zip(ports, ([file, "--sentinel"], ["--requirepass", "secret"]),
                                strict=False)
     ]  # fmt: skip
-    listening = socket.create_server((LOOPBACK, ports[2]))  # answers nothing
+    listening = socket.create_server((LOOPBACK, ports[2]))  # accepts, but never replies
     try:
         for server, port in zip(servers, ports, strict=False):
             server.until_it_listens(port)

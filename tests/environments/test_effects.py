@@ -1,8 +1,8 @@
-"""The table of faults by environment, in docs/faults.md: each tick has a measured effect.
+"""Each fault that docs/faults.md lists for an environment has a measured effect there.
 
-Some faults of disks, clocks and packets follow each other in a scripted run. At night, so do all
-faults of a target, and one without an effect there gets one run of its own, with random arguments.
-Where servers run already, they are a primary of Redis with two replicas.
+By default, a sample of disk, clock and packet faults runs in sequence from a plan. The soak test
+does this for all faults of a target; a fault that had no effect then gets a run of its own, with
+random arguments. Environments that attach to running servers get a Redis primary with two replicas.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ STARTED = {
 # Options for faults that need more than three nodes, several shards or a second fault.
 SHARDS = ("--nodes", "4", "--option", "shards=2")
 MORE = {"partition-ring": ("--nodes", "5"), "move-slots": SHARDS, "move-and-kill": SHARDS}
+# None marks a fault that is skipped, because it needs more than three hosts.
 THREE_HOSTS = {"partition-ring": None, **dict.fromkeys(("move-slots", "move-and-kill"), SHARDS[2:])}
 BESIDE = {"ambush": "ambush,failover"}
 OF_MACHINES = ("slow-disk", "clock-jump", "slow", "garble", "half-open", "full-disk", "power")
@@ -47,6 +48,15 @@ SEEDED = ("--rate", "100", "--seed", "1")
 
 @dataclass
 class Place:
+    """An environment, and how to run the harness in it.
+
+    Attributes:
+        options: The command-line options that select the environment.
+        targets: The command-line options of each target that is tested there.
+        prefix: A command that wraps the harness, e.g. to enter a network namespace.
+        env: Additional environment variables.
+    """
+
     name: str
     options: Sequence[str]
     targets: dict[str, Sequence[str]] = field(default_factory=lambda: STARTED)
@@ -54,6 +64,7 @@ class Place:
     env: dict[str, str] | None = None
 
     def effective(self, folder: Path, *options: str) -> set[str]:
+        """Run the harness, and return the faults that had an effect."""
         ran = harness(folder, *self.options, *options, prefix=self.prefix,
                       env=self.env, timeout=600)  # fmt: skip
         assert ran.results, ran.out + ran.err
@@ -64,7 +75,7 @@ class Place:
 
 
 def preloaded(engine: Engine, project: str) -> None:
-    """Start containers as compose does with the lines that the harness asks for."""
+    """Start a Compose project with the volume and variables that load the preload library."""
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--dir", "/data", "--appendonly", "yes",
               "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
@@ -103,7 +114,7 @@ def place_of(name: str, request: pytest.FixtureRequest) -> Place:
 
 
 def listed(place: Place) -> dict[str, str]:
-    """Return the faults that have a tick for an environment, each with a target that has it."""
+    """Map each fault that is available in the environment to a target that supports it."""
     found, _ = find_deployments()
     able = {}
     for name in reversed(place.targets):
@@ -114,6 +125,7 @@ def listed(place: Place) -> dict[str, str]:
 
 
 def without_effect(place: Place, faults: dict[str, str], folder: Path) -> list[str]:
+    """Return the faults that had no effect, neither in a shared run nor in a run of their own."""
     more = MORE if place.name in ("simulated", "local", "netns", "docker") else THREE_HOSTS
     left = {name: its for name, its in faults.items() if more.get(name, ()) is not None}
     for target, options in place.targets.items():

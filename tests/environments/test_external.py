@@ -25,6 +25,8 @@ from tests.support.daemon import redis_process
 
 
 class Servers:
+    """Running Redis servers, with a client for each; `nodes` is the value for --nodes."""
+
     def __init__(self, ports: list[int]) -> None:
         self.ports = ports
         self.nodes = ",".join(f"{LOOPBACK}:{port}" for port in ports)
@@ -36,7 +38,7 @@ class Servers:
 
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[Servers]:
-    """A primary and two replicas that may be asked to DEBUG SLEEP."""
+    """A primary and two replicas, with the DEBUG command enabled."""
     binary = server("redis-7.0", "valkey-9.1")
     reserved = Ports()
     ports = [reserved.take() for _ in range(3)]
@@ -49,7 +51,7 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
             )
             stack.callback(process.stop)
             client = stack.enter_context(redis.Redis(LOOPBACK, port))
-            process.until(partial(_replication_is_up, client), "the replica has not followed")
+            process.until(partial(_replication_is_up, client), "the replica did not connect")
         made = Servers(ports)
         yield made
         for client in made.clients:
@@ -75,7 +77,7 @@ def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_pat
     assert ran.effects(fault) >= 1
     assert ("reset (clients only)" in ran.out) is (fault == "reset")
     assert sorted(servers.roles()) == ["master", "slave", "slave"]
-    if fault != "server-failover":  # which changes `replicaof`
+    if fault != "server-failover":  # that fault changes `replicaof`
         assert [client.config_get("*") for client in servers.clients] == settings
     assert sum(client.dbsize() for client in servers.clients) == 0
 
@@ -154,7 +156,7 @@ def test_second_fault_on_the_same_setting_is_skipped(servers: Servers, tmp_path:
 def test_a_command_that_failed_halfway_is_healed_in_the_end(
     servers: Servers, tmp_path: Path
 ) -> None:
-    """The first try to heal fails, too, as over a lost connection."""
+    """The first attempt to heal fails too, as it might over a lost connection."""
     heal = "if [ -e tried ]; then rm on; else touch tried; false; fi"
     ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "half", "--fault-command",
                   "half", f"begin=touch on; false;heal={heal};probe=false",
@@ -167,7 +169,7 @@ def test_a_command_that_failed_halfway_is_healed_in_the_end(
 @pytest.mark.real
 def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path) -> None:
     """A tool may load the machine in the background until the fault is healed."""
-    probe = "grep -q sleep /proc/$(cat pid)/cmdline"  # a zombie has none
+    probe = "grep -q sleep /proc/$(cat pid)/cmdline"  # a zombie's cmdline is empty
     command = f"begin=sleep 77 & echo $! >pid;heal=kill $(cat pid);probe={probe}"
     ran = harness(tmp_path, "--nodes", servers.nodes, "--fault-command", "load", command,
                   *sequential_fault_options(tmp_path, "load"))  # fmt: skip

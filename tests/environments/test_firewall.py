@@ -1,4 +1,4 @@
-"""The rules of nftables, as text and in the kernel."""
+"""The generated nftables and tc rules: their text, and their effect in the kernel."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from harness.errors import EnvironmentFailed
 
 N1 = Endpoint(addresses=("10.9.0.1",))
 N2 = Endpoint(addresses=("10.9.0.2", "fd09::2"))
-# Two processes of one host that dial from their own ports, and a server that dials from any.
+# Two processes that share their host's address and connect from their own port ranges, and a server
+# that connects from any port.
 AZ1 = Endpoint(addresses=("10.9.0.1",), listens=(7000,), dials=(7001, 7099))
 AZ2 = Endpoint(addresses=("10.9.0.2",), listens=(7100,), dials=(7101, 7199))
 REDIS = Endpoint(addresses=("10.9.0.2",), listens=(6379,))
 
 
 def matches(source: Endpoint, sink: Endpoint) -> list[str]:
+    """Return the match expressions of the rules that drop traffic from `source` to `sink`."""
     text = firewall.ruleset("t", [Rule(source=source, sink=sink, counter="c0")], ["c0"])
     return [line.removeprefix("add rule inet t input ").removesuffix(" counter name c0 drop")
             for line in text.splitlines() if line.startswith("add rule")]  # fmt: skip
@@ -47,20 +49,22 @@ def test_table_names_are_identifiers() -> None:
 
 
 class Pair:
-    """Two namespaces joined by a pair of devices, with addresses of both families."""
+    """Two network namespaces, joined by a veth pair with IPv4 and IPv6 addresses."""
 
     names = ("firewalltest1", "firewalltest2")
 
     def __init__(self) -> None:
-        # As environments do it: /sys is that of this machine then.
+        # Use nsenter, as the environments do; it leaves this machine's /sys mounted.
         self.shells = [LocalShell("nsenter", f"--net=/run/netns/{name}") for name in self.names]
 
     def run(self, which: int, script: str) -> str:
         return asyncio.run(self.shells[which].run(script))
 
     def reaches(self, which: int, address: str) -> bool:
-        """Return whether a closed port refuses a connection. A blocked link gives no reply at
-        all.
+        """Whether the address is reachable from namespace number `which`.
+
+        The probe connects to a closed port, which refuses the connection unless the link is
+        blocked.
         """
         argv = ["ip", "netns", "exec", self.names[which], "timeout", "0.5", "bash", "-c",
                 f"</dev/tcp/{address}/9"]  # fmt: skip
@@ -95,6 +99,7 @@ def pair(namespaces: None) -> Iterator[Pair]:
 
 
 def cut(source: Endpoint, sink: Endpoint, lost: int = 1000) -> str:
+    """Return a script that drops `lost` per mille of the packets from `source` to `sink`."""
     rule = Rule(source=source, sink=sink, counter="c0", lost=lost)
     return f"nft -f - <<'R'\n{firewall.ruleset('harness_t', [rule], ['c0'])}R\n"
 
@@ -136,7 +141,7 @@ def test_loss_drops_a_share(pair: Pair) -> None:
 
 @pytest.mark.real
 def test_delay_class_receives_only_matching_packets(pair: Pair) -> None:
-    """With another queue than netem, which not every kernel has."""
+    """Uses the pfifo qdisc instead of netem, which not every kernel has."""
     delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
                           bytes_per_s=0)  # fmt: skip
     pair.run(0, shaping.netem_script("harness_t", [delay], "pfifo limit 1000"))
@@ -165,7 +170,7 @@ def test_a_queue_of_somebody_else_is_left_alone(pair: Pair) -> None:
 
 
 def test_delay_is_translated_to_netem_arguments() -> None:
-    """Its syntax is that of tc-netem(8): `delay TIME [JITTER]`, `rate RATE`."""
+    """The syntax is that of tc-netem(8): `delay TIME [JITTER]`, `rate RATE`."""
     sink = Endpoint(addresses=("10.9.0.2",))
     slow = shaping.Delay(sink=sink, delay_ms=100, jitter_ms=25, bytes_per_s=1000)
     assert shaping.leaf(slow) == "netem delay 100ms 25ms rate 8000bit"

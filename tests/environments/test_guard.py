@@ -67,7 +67,7 @@ def test_guard_runs_registered_cleanups_but_not_withdrawn_ones(
 
 @pytest.mark.real
 def test_guard_cleans_up_despite_a_full_disk(tmp_path: Path, own_journals: Path) -> None:
-    """The journal can't be written then, but the guard has read what it is to do."""
+    """The guard cannot write its journal, but still has the cleanup commands in memory."""
     made = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.guard", str(own_journals / "j.jsonl")],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,

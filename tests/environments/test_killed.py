@@ -31,12 +31,21 @@ from tests.support.leftovers import differences, snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
 GONE_S = 60.0
-KILLS = 3  # per environment and night, at new moments each night
-LATEST_S = 8.0  # a run, from its start to its report
+KILLS = 3  # per environment in a soak run, at random moments
+LATEST_S = 8.0  # the length of a run, from start to report
 
 
 @dataclass
 class Case:
+    """A run to kill, and how to detect the resources that it leaves behind.
+
+    Attributes:
+        options: The options of `harness run`.
+        observe: Returns a snapshot of the resources that the run may change.
+        prefix: A command that wraps the harness, e.g. to enter a network namespace.
+        env: Additional environment variables.
+    """
+
     options: list[str]
     see: Callable[[], dict[str, object]]
     prefix: list[str] = field(default_factory=list)
@@ -65,13 +74,13 @@ def until_restored(case: Case, before: dict[str, object]) -> None:
 
 
 def kill_while_it_starts(case: Case, folder: Path) -> None:
-    """Kill a run as soon as it has a folder for logs, which its environment makes first."""
+    """Kill a run as soon as its log folder exists, which the environment creates first."""
     results = folder / "starting"
     kill_when(case, results, lambda: list(results.glob("*/2*/logs")))
 
 
 def kill_in_a_fault(case: Case, folder: Path) -> None:
-    """Kill a run when its first fault has been injected: the history has invocation and result."""
+    """Kill a run once the history has the invocation and the result of its first fault."""
     results = folder / "faulty"
     kill_when(case, results, lambda: recorded(results).count(b'"start-') >= 2)
 
@@ -84,6 +93,7 @@ def kill_at_random(case: Case, folder: Path) -> None:
 
 @pytest.fixture(params=["local", "netns", "docker", soak("docker-attached"), "external"])
 def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Case]:
+    """A scenario for each environment that needs no SSH hosts."""
     name, own = request.param, [tmp_path]
     if name == "local":
         options = ["--target", "memorydb", "--nemesis", "partition,kill"]
@@ -171,7 +181,7 @@ def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
         os.kill(pid, signal.SIGKILL)
     process.wait()
     assert len(guards) == 1
-    assert list(tmp_path.glob("*/*/data/*")), "nothing was left to take back"
+    assert list(tmp_path.glob("*/*/data/*")), "the killed run left nothing to clean up"
     done = subprocess.run([sys.executable, "-m", "harness", "doctor", "--clean"],
                           capture_output=True, text=True, check=True, env=env)  # fmt: skip
     assert "failed" not in done.stdout

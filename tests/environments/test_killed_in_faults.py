@@ -36,8 +36,11 @@ HERE = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync", "full
 def kill_during(
     case: Case, faults: Sequence[str], folder: Path, later_s: float | None = None
 ) -> None:
-    """Kill a run when its last fault has been injected, or `later_s` after the injection began.
-    Wait until all is as it was."""
+    """Kill a run once its last fault is injected, and wait until everything is restored.
+
+    Args:
+        later_s: If set, kill the run this long after the injection began instead.
+    """
     events = 2 if later_s is None else 1  # the invocation, and the result
     before, seen = case.see(), set(folder.glob("*/2*/history.jsonl"))
     plan = [{"at_s": 0.3 + i / 10, "fault": f, "until_s": 100} for i, f in enumerate(faults)]

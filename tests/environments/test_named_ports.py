@@ -1,4 +1,4 @@
-"""Every environment that starts nodes gives each named port an address and fault links."""
+"""In every environment that starts nodes, each named port is reachable and can be partitioned."""
 
 from __future__ import annotations
 
@@ -31,10 +31,11 @@ from tests.extensions.environment import InProcess
 PORTS = ("client", "peer")
 SOURCE = Path(relay.__file__).read_bytes()
 TIMEOUT_S = 20
-CUT_S = 0.1  # a cut link never replies, so a short timeout cannot fail the test
+CUT_S = 0.1  # A partitioned link never replies, so a short timeout cannot fail the test.
 
 
 def make(name: str, folder: Path, **options):
+    """Create the environment `name` with two nodes."""
     return load("harness.environments", name)(
         EnvironmentOptions(nodes=2, run_dir=folder, **options)
     )
@@ -65,6 +66,7 @@ async def n1_to_n2(env, port: str, timeout_s: float = TIMEOUT_S) -> str:
 
 
 def check_links(env, *, announce: bool) -> None:
+    """Assert that every port is reachable, can be partitioned, and can be healed."""
     type("Relays", (Database,), {"ports": PORTS, "announce": announce})(env, TargetOptions())
     python = env.program("python", None) if isinstance(env, Remote) else sys.executable
 

@@ -39,7 +39,7 @@ def test_memorydb_stays_linearizable_while_the_kernel_cuts_its_links(tmp_path: P
 
 @pytest.mark.soak
 def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path) -> None:
-    """They have a password, as others may reach them."""
+    """The nodes require a password, because other processes can reach them."""
     ran = harness(tmp_path, *NETNS, "--target", "memorydb", "--nemesis", "kill", "--seed", "1",
                   "--application", TESTS, env={"SHOP_DAY_S": "5"})  # fmt: skip
     assert ran.code == 0, ran.out + ran.err

@@ -15,8 +15,10 @@ from harness.environments.ports import LOOPBACK, Ports
 
 
 def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
-    """Nor do those of another user, or of a container with the same network: they have another
-    folder of temporary files."""
+    """This also holds for runs with different temporary folders.
+
+    Such runs belong to another user, or to a container that shares the network.
+    """
     one, other = Ports(), Ports()
     try:
         taken = [one.take() for _ in range(5)] + [other.take() for _ in range(5)]

@@ -23,9 +23,10 @@ from harness.environments.ssh.process_tree import FUNCTIONS
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")]
 
-# Each argument is a chain of descendants, one letter per fork: c is a plain child, g has its own
-# process group, s its own session, and d is a daemon whose parent exits. With `launch` the first
-# process exits too. Every process that stays writes its pid; the ends of chains listen.
+# Each argument after the mode is a chain of descendants, one letter per fork: c is a plain child, g
+# has its own process group, s its own session, and d is a daemon whose parent exits. In the mode
+# `launch`, the first process exits too. Every surviving process records its pid, and the last
+# process of each chain listens on a port.
 FAMILY = """
 import os, socket, sys, time
 def stay(listens):
@@ -54,7 +55,7 @@ if sys.argv[1] != "launch":
 
 
 def family(mode: str, *chains: str) -> tuple[list[str], int]:
-    """Return the command, and the number of processes that stay."""
+    """Return the command that starts a process tree, and the number of surviving processes."""
     argv = [sys.executable, "-IS", "-c", FAMILY, mode, *chains]
     return argv, sum(map(len, chains)) + (mode != "launch")
 
@@ -88,7 +89,7 @@ def sh(script: str) -> str:
 
 @pytest.fixture
 def bystander() -> Iterator[None]:
-    """A process that no signal may reach."""
+    """An unrelated process; asserts afterwards that it was neither killed nor stopped."""
     with subprocess.Popen(["sleep", "60"]) as process:
         yield
         found = states([process.pid])
@@ -108,7 +109,7 @@ def test_signals_reach_every_descendant(tmp_path: Path, seed: int) -> None:
             await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
             pids = await pids_in(tmp_path / "data" / "n1", count)
             await asyncio.sleep(0.05)
-            await until(lambda: not exits)  # the exit of a launcher is not that of its server
+            await until(lambda: not exits)  # a launcher's exit is not the server's exit
             await processes.pause("n1")
             assert (processes.state("n1"), states(pids)) == ("paused", {"T"})
             os.kill(pids[-1], signal.SIGCONT)
