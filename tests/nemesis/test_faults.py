@@ -1,4 +1,4 @@
-"""Grudges, single faults, schedules, and where each fault is available."""
+"""Tests partition grudges, fault availability, single faults and fault schedules, using fakes."""
 
 from __future__ import annotations
 
@@ -91,6 +91,8 @@ def faults(*names):
 
 
 class Network:
+    """Records the set of blocked links of each applied grudge. `held` is what `stats` returns."""
+
     def __init__(self) -> None:
         self.applied: list[set[tuple[str, str]]] = []
         self.held: dict = {}
@@ -111,7 +113,7 @@ class Network:
 
 
 class FakeEnv:
-    """An environment that can kill, pause and cut, without real processes."""
+    """An environment that can kill, pause and partition nodes, without real processes."""
 
     name, simulated = "local", False
 
@@ -172,6 +174,13 @@ class FakeEnv:
 
 
 class FakeTarget:
+    """A target without servers.
+
+    Attributes:
+        refuses: How many of the next restarts fail.
+        leads: The current primary, or None if there is none.
+    """
+
     name = "plain"
     leaderless = False
     features = Features()
@@ -317,6 +326,7 @@ def seeded_context(seed: int = 0, *together: str) -> DrawContext:
 
 
 async def inject(s: System, name: str, drawn: DrawContext | None = None, **given) -> Injected:
+    """Inject a fault with randomly generated arguments, except for those passed as keywords."""
     fault = catalogue.fault(name)
     return await fault.inject(s, {**fault.draw(drawn or seeded_context(), s), **given})
 
@@ -509,7 +519,7 @@ def test_a_fault_that_fails_half_way_leaves_nothing_behind(name: str, method: st
         if name.startswith("partition"):
             assert s.env.network.applied[-1] == set()
         if name == "slow":
-            assert len(calls) > 3, "all links are as they were"
+            assert len(calls) > 3, "the links that were already slowed must be restored"
 
     asyncio.run(main())
 
@@ -640,6 +650,6 @@ def test_a_fault_on_the_primary_waits_for_an_election(monkeypatch: pytest.Monkey
         asked = start("kill", 1, victim="primary")
         (began,) = read([Pair(asked, await nemesis.invoke(asked))])
         assert s.env.dead == {"n2"}
-        assert began.time >= 0.09 * NANOS, "it is told after the election"
+        assert began.time >= 0.09 * NANOS, "the fault must be recorded after the election"
 
     world().run(main())

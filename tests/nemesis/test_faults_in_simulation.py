@@ -1,4 +1,4 @@
-"""Faults that need more than a network and processes: each in a simulated run of the reference."""
+"""Tests disk, clock, compound and resharding faults in simulated runs."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ from tests.support.scripted import fault, operation, simulate
 SHORT_LEASE = {"lease-ms": "200", "backoff-ms": "350"}
 
 
-# These faults have an effect only on a process with traffic. Other arguments are generated.
+# These faults have an effect only on a process with traffic, so they target the primary. All other
+# fault arguments are generated at random.
 ARGUMENTS = {"throttle": {"victim": "primary"}, "half-open": {"victim": "primary"}}
 # An operation every 20 ms: the clients take turns, and every seventh operation is a read.
 OPERATIONS = [
@@ -74,7 +75,7 @@ def test_reference_database_tolerates_effective_faults(
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_stale_read_under_clock_freeze_gives_unknown_verdict(tmp_path: Path, seed: int) -> None:
-    """Client 2 stays with the frozen primary, which finds its read when it resumes."""
+    """Client 2 stays connected to the frozen primary, which serves its read after it resumes."""
     script = [
         operation(0.1, 2, "read", [0, None]),
         operation(1.5, 0, "write", [0, 100]),
@@ -209,6 +210,7 @@ def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> N
 
 
 def planned(folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500) -> CheckedRun:
+    """Run and check a single simulated node under faults given as (start, name, arguments, end)."""
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
                 nodes=1, seed=1, rate=rate)  # fmt: skip
     plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]

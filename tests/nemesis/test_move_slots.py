@@ -14,6 +14,7 @@ MANY = [f"key {n}" for n in range(200)]
 
 
 def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> SlotMigration:
+    """Return the migration that the fault chooses when the workload has used the given keys."""
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
     system = assemble(spec, Path("/nonexistent")).system
     system.keys.update(dict.fromkeys(keys))

@@ -25,7 +25,7 @@ BEGIN, STOPPED, HEAL = 100, 110, 200  # the injection takes from BEGIN until STO
 
 
 def history_with_pause(*requests: tuple[int, int, str, str]) -> Recorded:
-    """Return a history with a pause of n1, and requests: (sent, replied, node, type)."""
+    """Return a history with a pause of n1, and requests given as (sent, replied, node, type)."""
     began = operations(FaultBegan(fault="pause", did={"node": "n1"}), None, 0, BEGIN)
     began[1].time = STOPPED
     ops = [*began, *operations(FaultEnded(fault="pause", effective=True), None, 0, HEAL)]
@@ -65,7 +65,10 @@ def test_the_verdict_names_the_node_that_replied() -> None:
 
 
 class LauncherEnvironment:
-    """An environment in which signals stop only the launchers of servers, unless `stops`."""
+    """An environment whose servers may keep replying while they are paused.
+
+    If `stops` is false, it behaves as if the signal had stopped only a server's launcher process.
+    """
 
     simulated = False
     nodes = ("n1", "n2")

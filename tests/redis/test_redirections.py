@@ -1,4 +1,8 @@
-"""Applications stay on the links of the harness, wherever servers that run already send them."""
+"""Tests that addresses in the replies of external servers are rewritten.
+
+Redirections and topology replies must lead an application back to the harness' proxies, so that all
+of its traffic is recorded.
+"""
 
 from __future__ import annotations
 
@@ -57,16 +61,16 @@ def names() -> AddressRewriter:
             b"*4\r\n$9\r\n127.0.0.1\r\n:7\r\n$1\r\na\r\n%1\r\n$8\r\nhostname\r\n$9\r\n127.0.0.1\r\n",
         ),
         (b"-ERR no 10.0.0.2:6380\r\n", b"-ERR no 10.0.0.2:6380\r\n"),
-        (  # CLUSTER SLOTS, also of a node that does not know its own host
+        (  # CLUSTER SLOTS, including a node that does not know its own host
             b"*1\r\n*4\r\n:0\r\n:9\r\n*3\r\n$-1\r\n:6379\r\n$1\r\na\r\n*3\r\n$3\r\ndb1\r\n:6379\r\n$1\r\nb\r\n",
             b"*1\r\n*4\r\n:0\r\n:9\r\n*3\r\n$9\r\n127.0.0.1\r\n:7\r\n$1\r\na\r\n"
             b"*3\r\n$9\r\n127.0.0.1\r\n:7\r\n$1\r\nb\r\n",
         ),
-        (  # of CLUSTER SHARDS
+        (  # CLUSTER SHARDS
             b"%3\r\n$4\r\nport\r\n:6380\r\n$2\r\nip\r\n$8\r\n10.0.0.2\r\n$8\r\nendpoint\r\n$8\r\n10.0.0.2\r\n",
             b"%3\r\n$4\r\nport\r\n:8\r\n$2\r\nip\r\n$9\r\n127.0.0.1\r\n$8\r\nendpoint\r\n$9\r\n127.0.0.1\r\n",
         ),
-        (  # of CLUSTER NODES and INFO
+        (  # CLUSTER NODES and INFO
             text(b"a 10.0.0.2:6380@16380 master\nb :6379@16379 myself\n"),
             text(b"a 127.0.0.1:8@16380 master\nb 127.0.0.1:7@16379 myself\n"),
         ),
@@ -74,7 +78,7 @@ def names() -> AddressRewriter:
             text(b"master_host:db1\r\nmaster_port:6379\r\nslave0:ip=10.0.0.2,port=6380,lag=0\r\n"),
             text(b"master_host:127.0.0.1\r\nmaster_port:7\r\nslave0:ip=127.0.0.1,port=8,lag=0\r\n"),
         ),
-        (  # of ROLE and SENTINEL
+        (  # ROLE and SENTINEL
             b"*3\r\n$5\r\nslave\r\n$8\r\n10.0.0.1\r\n:6379\r\n",
             b"*3\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:7\r\n",
         ),
@@ -86,7 +90,7 @@ def names() -> AddressRewriter:
             message(b"+switch-master", b"m 10.0.0.1 6379 10.0.0.2 6380"),
             message(b"+switch-master", b"m 127.0.0.1 7 127.0.0.1 8"),
         ),
-        (  # a message of an application
+        (  # an application's own message is not rewritten
             message(b"news", b"10.0.0.1 6379"), message(b"news", b"10.0.0.1 6379"),
         ),
     ],

@@ -1,4 +1,4 @@
-"""No lost write passes silently, whichever command made it.
+"""Tests that a lost write is reported, for every write command of the server.
 
 One real failover loses one acknowledged execution of every write command that the server lists, and
 the application never reads the keys again. Set HARNESS_REDIS_SERVER to test another binary, and
@@ -66,14 +66,14 @@ class Client:
 
 
 class Examples:
-    """The examples for one server binary.
+    """The example write commands that one server binary supports.
 
     Attributes:
-        names: The write commands that the server has.
+        names: The names of the server's write commands.
     """
 
     def __init__(self, binary: Path, port: int) -> None:
-        """`port`: of an auxiliary server of that binary, which is also the target of MIGRATE."""
+        """Query a running server of this binary on `port`. It is also the target of MIGRATE."""
         self.binary = binary
         with contextlib.closing(Client(port)) as client:
             commands = client("COMMAND")
@@ -89,7 +89,7 @@ class Examples:
         self.names = sorted((writes | {"EVAL", "EVALSHA", "FCALL"}) - WITHOUT_EXAMPLE.keys())
 
     def send(self, client: Client, names: Sequence[str], part: slice) -> None:
-        """Send some commands of each example."""
+        """Send the slice `part` of the commands of each named example."""
         for name in names:
             values = {**self._values, "K": key_of(name), "S": f"{key_of(name)}:second"}
             client("SELECT", DATABASES.get(name, 0))
@@ -112,10 +112,15 @@ def examples(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Examples]:
 def fail_over(
     examples: Examples, names: Sequence[str], folder: Path, *, lossy: bool = True
 ) -> Recorded:
-    """Run some examples and a failover, which loses the last command of each if it is `lossy`."""
+    """Run the named examples and then a failover, and return the history.
+
+    If `lossy` is true, the replica is partitioned first, so the last command of each example is
+    lost.
+    """
 
     def replicate(client: Client) -> None:
-        client("SET", "replicated", 1)  # WAIT covers only writes that were replicated at all
+        # WAIT covers only writes that are replicated, so end with a write that always is.
+        client("SET", "replicated", 1)
         assert client("WAIT", 1, 100_000) == 1
 
     async def application(run: RunContext) -> None:
@@ -174,8 +179,10 @@ class OneExample(Recorded):
 
 
 def lose(examples: Examples, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
-    """Lose the writes of some examples in one failover; return the worse of each example's outcomes
-    in the whole history and alone."""
+    """Lose the writes of the named examples in one failover, and return how each is reported.
+
+    Each example is checked both within the whole history and alone. The worse outcome counts.
+    """
     recorded = fail_over(examples, names, folder)
     together = reported(recorded, names)
     alone = {name: reported(OneExample(recorded, name), [name])[name] for name in names}
