@@ -1,4 +1,4 @@
-"""What is claimed of an application's recorded commands."""
+"""Tests the properties that are checked on an application's recorded commands."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ BEGAN_MS = 1_800_000_000_000
 
 
 def sent(*commands: tuple[Any, ...], f: str = "write") -> Recorded:
-    """Return a history of commands, each with its reply, that were sent one after the other."""
+    """Return a sequential history of commands, each given as (arguments, reply)."""
     history = History()
     for i, (words, reply) in enumerate(commands):
         times = [BEGAN_MS + i, BEGAN_MS + i + 1]
@@ -92,6 +92,7 @@ def test_a_key_that_was_changed_in_an_unknown_way_is_judged_from_its_next_value_
 
 
 def judged(served: ServerWithClients) -> dict[str, Verdict]:
+    """Check the simulated server's history, and return the verdict of each property."""
     recorded = served.recorded()
     return {name: claim.check(recorded) for name, claim in application().claims().items()}
 
@@ -117,7 +118,7 @@ def test_a_right_server_is_never_accused(seed: int, options: dict[str, Any]) -> 
 
 
 def wrong_reply(reply: Any) -> Any:
-    """Return another reply of the same kind."""
+    """Return an incorrect reply of the same type as the given reply."""
     if isinstance(reply, int):
         return reply + 1
     if isinstance(reply, tuple):
@@ -145,7 +146,7 @@ def test_a_wrong_reply_is_found(seed: int) -> None:
 
 
 def unique(rng: random.Random, number: int) -> list[Any]:
-    """Return a write that leaves a trace of its own."""
+    """Return a write of a unique element, so that a later read shows whether it was lost."""
     element = f"e{number}-{rng.randrange(10**6)}"
     return rng.choice(
         [["RPUSH", "l", element], ["SADD", "z", element], ["HSET", "h", element, "1"],
@@ -234,7 +235,7 @@ def test_replies_that_nobody_judges_are_named() -> None:
 
 
 def test_a_wrong_reply_is_no_loss_of_the_flush_before() -> None:
-    """Before it the keys of a server that ran already may have held anything."""
+    """Before the flush, the keys of an external server may have held any value."""
     recorded = sent((["FLUSHALL"], "OK"), (["INCR", "a"], 1), (["INCR", "a"], 3))
     for op in events.operations(TrafficSeen(), None, len(recorded.history), MS * 9):
         recorded.history.append(op)
@@ -244,14 +245,14 @@ def test_a_wrong_reply_is_no_loss_of_the_flush_before() -> None:
 
 
 def test_a_flush_that_did_not_happen_is_seen_at_once() -> None:
-    """No key names it, so the search through the last operations had left it out."""
+    """FLUSHDB names no key, but the search must still include it among a key's operations."""
     verdicts = application().claims()
     recorded = sent((["SET", "a", "1"], "OK"), (["FLUSHDB"], "OK"), (["GET", "a"], "1"))
     assert worst(claim.check(recorded).valid for claim in verdicts.values()) is False
 
 
 def test_databases_have_keys_of_their_own() -> None:
-    """So a flush of one leaves the others alone, whatever their keys are called."""
+    """Flushing one database must not affect the others, even if their keys have the same names."""
     said = [
         ("a", ["SET", "a", "v"], "OK"),
         ("1", ["SET", "1", "v"], "OK"),
@@ -282,7 +283,7 @@ def test_a_loss_without_a_failover_is_only_of_the_last_value(between: list[str])
 
 
 def test_commands_of_a_queue_are_told_apart_by_their_replies() -> None:
-    """Fifty are under way at once, and are answered in any order: to try each order takes years."""
+    """Fifty pushes are in flight at once, so trying every order would be infeasible."""
     ops, rng = [], random.Random(1)
     for begin in range(0, 400, 50):
         order = rng.sample(range(50), 50)
@@ -334,7 +335,7 @@ def test_no_more_replicas_acknowledge_a_write_than_there_are(
      (["SET", "k", "1", "XX"], "OK", False)],
 )  # fmt: skip
 def test_a_lock_that_was_taken_tells_its_value(words: list[str], reply: Any, known: bool) -> None:
-    """Before, the key may have held anything."""
+    """The model does not support JSON.SET, so the key's value is unknown after that command."""
     recorded = sent((["JSON.SET", "k", "$", "1"], ["k"]), (words, reply), (["GET", "k"], "2"))
     for op in recorded.history[:2]:
         op.f = "other"
@@ -343,7 +344,7 @@ def test_a_lock_that_was_taken_tells_its_value(words: list[str], reply: Any, kno
 
 
 def counted(rng: random.Random, number: int) -> list[Any]:
-    """Return a write to one of a few keys, or a count of them all."""
+    """Return a command on one of a few keys, or a DBSIZE that counts those keys."""
     key = f"k{rng.randrange(6)}"
     return rng.choice([["SET", key, "1"], ["DEL", key], ["GET", key], ["RPUSH", "l", "1"],
                        ["LPOP", "l"], ["DBSIZE"]])  # fmt: skip

@@ -1,4 +1,4 @@
-"""A violation is described by its meaning for the application, not by the bytes on the wire."""
+"""Tests that violations are described by their effect on the application, not as raw bytes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PICKLE = "!\x80\x05\x95… (254 bytes, sha256 2a365061c5a2a365)"
 
 
 def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
-    cases = [  # the keys, a write that is replicated, a write that is lost, and the final read
+    cases = [  # key prefix, key count, replicated write, lost write, final read, its reply
         ("page:", 5, "", "SET {} new EX 60", "GET {}", None),
         ("session:", 4, "SET {} old EX 86400", "SET {} new EX 86400", "GET {}", "old"),
         ("cart:", 2, "SET {} old", "DEL {}", "GET {}", "old"),

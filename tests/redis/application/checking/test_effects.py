@@ -1,4 +1,8 @@
-"""A write is lost if it still had an effect, and not if the application had undone it itself."""
+"""Tests which writes a failover is reported to have lost.
+
+A write counts as lost only if it would still have an effect. It does not count if the application
+had already overwritten or undone it, or if it has expired.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,8 @@ from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
 
 MS = 10**6
-TAKING_ALL = {"DEL", "GETDEL", "LTRIM", "RENAME"}  # what is there, whoever left it
+# These commands remove or move existing data, whichever write produced it.
+TAKING_ALL = {"DEL", "GETDEL", "LTRIM", "RENAME"}
 READS = [
     ["GET", "s"], ["LRANGE", "l", "0", "-1"], ["HGETALL", "h"], ["SMEMBERS", "z"],
     ["ZRANGE", "o", "0", "-1", "WITHSCORES"], ["XRANGE", "x", "-", "+"], ["GET", "n"],
@@ -36,8 +41,7 @@ READS = [
 
 
 def command(rng: random.Random, number: int) -> list[str]:
-    """Return a write to a key of any type, which adds something new, or takes or replaces what may
-    be there."""
+    """Return a random write that adds a new element, or removes or replaces a recent one."""
     new, old = f"e{number}", f"e{rng.randrange(max(1, number - 8), number + 1)}"
     field, place = f"f{rng.randrange(2)}", str(rng.randrange(-1, 2))
     power = str(2**number)  # so that no two sums are equal
@@ -67,7 +71,7 @@ def replies(state: State, commands: list[list[str]]) -> list[Any]:
 
 
 def shown(kept: list[list[str]], commands: list[list[str]]) -> str:
-    """Return what reads show after some commands."""
+    """Return the replies to `READS`, as text, after executing `kept` and then `commands`."""
     state = State(sharded=True)
     replies(state, [*kept, *commands])
     return repr(replies(state, READS))
@@ -117,9 +121,11 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
     [
         ([], [["SET", "a", "1", "PX", "1000"]], []),
         ([], [["SET", "a", "1", "PX", "9000"]], [0]),
-        ([["SET", "a", "0"]], [["SET", "a", "1", "PX", "1000"]], [0]),  # which is there again
+        # the old value has come back
+        ([["SET", "a", "0"]], [["SET", "a", "1", "PX", "1000"]], [0]),
         ([], [["SET", "a", "1"], ["EXPIRE", "a", "1"]], []),
-        ([], [["SET", "a", "1", "PX", "1000"], ["PERSIST", "a"]], [1]),  # the first one may be kept
+        # the SET may have survived and expired
+        ([], [["SET", "a", "1", "PX", "1000"], ["PERSIST", "a"]], [1]),
     ],
 )
 def test_what_has_expired_since_is_not_lost(
@@ -132,8 +138,11 @@ def test_what_has_expired_since_is_not_lost(
 
 
 def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int]]:
-    """Check commands given as (time in ms, node, command, reply), of which n2 is the primary from
-    1 s on. Return when each lost write was sent, and when the operation that shows the loss was."""
+    """Check commands given as (time in ms, node, command, reply). n2 is the primary from 1 s on.
+
+    Returns:
+        For each lost write, its send time and the send time of the operation that reveals the loss.
+    """
     history = History()
     for process, (ms, node, command, reply) in enumerate(sent):
         words = command.split()

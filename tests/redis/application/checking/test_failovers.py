@@ -1,4 +1,8 @@
-"""What failovers have lost is found by one moment for all keys, whoever was the primary when."""
+"""Tests how the writes that failovers lost are identified.
+
+A failover loses a suffix of the old primary's writes, so one cutoff time must explain all keys. A
+term is the period in which one node is the primary.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +30,15 @@ MS = 10**6
 
 
 def push_or_pop(rng: random.Random, number: int) -> list[Any]:
-    """Return a command whose reply tells much of what was there before."""
+    """Return a queue or counter command, whose reply reveals much of the previous state."""
     return rng.choice([["LPUSH", "q", f"job{number}-{rng.random()}"], ["RPOP", "q"], ["INCR", "n"]])
 
 
 def failed_over(served: ServerWithClients, draw: Any, lost: int) -> list[Any]:
-    """Have a server execute commands of which the next primary lacks the last ones; return these as
-    (time, words)."""
+    """Execute commands, then fail over to a node that lacks the last `lost` of them.
+
+    Return the time and the arguments of each lost command whose reply was not nil.
+    """
     saved = {}
 
     def heard(executed: int) -> None:
@@ -49,6 +55,7 @@ def failed_over(served: ServerWithClients, draw: Any, lost: int) -> list[Any]:
 def with_primaries(
     served: ServerWithClients, changes: list[tuple[int, str, str | None]]
 ) -> Recorded:
+    """Return the server's history, with an event that records the changes of primary."""
     recorded = served.recorded()
     last = recorded.history[-1]
     for op in events.operations(Primaries(changes=changes), None, last.index + 1, last.time + 1):
@@ -94,7 +101,7 @@ def test_thousands_of_lost_keys_take_no_search_each() -> None:
 
 
 def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
-    """It is seen as the primary only some time after its first answers."""
+    """The harness observes the promotion only some time after the node's first replies."""
     served = ServerWithClients(random.Random(1), clients=1)
     served.run(3)
     served.roll_back(served.state, "n2")
@@ -102,7 +109,7 @@ def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
     served.now_ms = 5000
     served.roll_back(served.state, "n1")
     served.run(3)
-    served.now_ms = 60_000  # a longer silence later is none before its term
+    served.now_ms = 60_000  # this later, longer gap must not be taken as the start of the term
     served.roll_back(served.state, "n1")
     served.run(1)
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
@@ -117,7 +124,7 @@ def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
 def test_a_node_that_was_replaced_answers_with_old_values(
     read: str, beside: bool, valid: bool
 ) -> None:
-    """But where a write was under way, an old value may be right."""
+    """The old value is correct if the newer write was still in flight (`beside`)."""
     said = [
         ("n1", 0, 1, "write", ["SET", "k", "1"], "OK"),
         ("n2", 10, 25 if beside else 11, "write", ["SET", "k", "2"], "OK"),
@@ -139,7 +146,7 @@ def test_a_node_that_was_replaced_answers_with_old_values(
 
 @pytest.mark.parametrize("primaries", [["n1"], ["n2", "n1"]])
 def test_a_primary_that_is_back_without_its_data_has_lost_all(primaries: list[str]) -> None:
-    """Also what the one before had left to it."""
+    """The loss includes the writes that the node had replicated from the previous primary."""
     served = ServerWithClients(random.Random(1), clients=2, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for node in primaries:
@@ -191,7 +198,7 @@ def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
 
 
 def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
-    """Any moment explains a key that was new; that of the fault is tried first, and too early."""
+    """The fault's time is tried first as the cutoff. It explains the new key b, but not key a."""
     history = History()
     for ms, node, words, reply in [
         (900, "n1", ["INCR", "a"], 1), (1000, "", [], None), (1100, "n1", ["INCR", "a"], 2),
@@ -229,7 +236,7 @@ def test_a_later_silence_begins_no_term() -> None:
 
 
 def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty() -> None:
-    """No single moment explains that: the second one had what the first one did."""
+    """A cutoff in one term cannot explain this loss, because the second primary had all writes."""
     served = ServerWithClients(random.Random(1), clients=1, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for node in ("n1", "n2"):
@@ -248,8 +255,10 @@ def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty()
 
 
 def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
-    """Return the words of the writes that are lost. Each primary begins with a state, or goes on
-    with that of the one before, and executes some commands."""
+    """Run one term for each (initial state, commands), and return the commands reported as lost.
+
+    An initial state of None means that the primary continues with the state of its predecessor.
+    """
     served = ServerWithClients(random.Random(1), clients=1, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for number, (state, commands) in enumerate(terms):
@@ -276,7 +285,7 @@ def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
 def test_what_the_application_had_replaced_itself_is_not_lost(
     before: list[list[str]], after: list[list[str]]
 ) -> None:
-    """Neither before the data was lost, nor before anybody saw that."""
+    """This holds for an overwrite before the failover, and for one before the key is next read."""
     kept, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
     other = ServerWithClients(random.Random(1), clients=1)
     other.run(1, lambda rng, i: kept)
@@ -285,8 +294,11 @@ def test_what_the_application_had_replaced_itself_is_not_lost(
 
 
 def test_a_write_that_changed_something_after_all_is_lost() -> None:
-    """It seemed to be kept, until a later primary showed what was there before it. What was
-    trimmed is not there again."""
+    """Both the DEL and the push are lost, in different failovers.
+
+    The push seems to be retained until the last primary starts empty. The LTRIM is not reported,
+    because the element that it removed does not come back.
+    """
     push, trim, read = ["RPUSH", "q", "a", "b"], ["LTRIM", "q", "0", "0"], ["LRANGE", "q", "0", "9"]
     other = ServerWithClients(random.Random(1), clients=1)
     other.run(1, lambda rng, i: push)

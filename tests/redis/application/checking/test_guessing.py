@@ -1,4 +1,7 @@
-"""Guessed effects make more writes checkable, and never hide a loss."""
+"""Tests guessing the effects of nondeterministic commands in scripts, such as SPOP.
+
+A guess makes more writes checkable, and must never hide a loss.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +22,7 @@ PENDING = [
     ("XDEL", "k", "2-1"),
 ]  # fmt: skip
 CLAIM = script("$('XAUTOCLAIM', 'k', 'g', 'd', 1, 0)")
+# Each case is (setup commands, writes that the failover may lose, commands after the failover).
 CASES = {
     "pop": (SET, [("SADD", "k", 3)], [script("$('SPOP', 'k')")]),
     "returned pop": (SET, [("SADD", "k", 3)], [script("return $('SPOP', 'k')")]),
@@ -74,7 +78,10 @@ def test_a_loss_that_changes_the_size_of_a_set_is_never_valid(tmp_path, seed):
 
 
 def unanswered(server):
-    """Send a script that the model cannot follow and that never runs, then an INCR that does."""
+    """Send two commands that get no reply: a script that never runs, and an INCR that does.
+
+    The model cannot predict the script's effect, because the script uses TIME.
+    """
     server.tape.open(3)
     call = script("$('SET', 'k', $('TIME')[1])")
     server.tape.ask([str(word).encode() for word in call], 3)
@@ -89,6 +96,7 @@ def test_an_unanswered_script_is_left_out_if_other_commands_explain_the_replies(
 
 
 def reply_to(line, reply):
+    """Return a step that records the command `line` with the given reply."""
     return lambda server: server.tape.say(line, reply)
 
 

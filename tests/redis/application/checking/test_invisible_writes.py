@@ -1,4 +1,4 @@
-"""A write whose loss contradicts no reply counts as unchecked."""
+"""Tests that a write counts as unchecked if its loss would not contradict any reply."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lost writes of an application, told by the term of a primary and the look of their keys."""
+"""Tests the summary of an application's lost writes, by primary term and key name pattern."""
 
 from __future__ import annotations
 
@@ -46,6 +46,7 @@ def write(at_s: float, node: str, key: str, value: str = "paid") -> Pair:
 
 
 def recorded(roles: list[tuple[float, str, str | None]], *events: tuple[float, object]) -> Recorded:
+    """Return a history of role changes (seconds, node, role) and events (seconds, event)."""
     changes = [
         NodeRole(since=int(at * S), node=node, role=role, history=f"{node}{at}")
         for at, node, role in roles
@@ -58,6 +59,8 @@ def recorded(roles: list[tuple[float, str, str | None]], *events: tuple[float, o
 
 
 def lost(*pairs: tuple[Pair, Pair]) -> list[LostWrite]:
+    """Build a `LostWrite` from each pair of a write and the operation that reveals its loss."""
+
     def done(pair: Pair) -> AppOperation:
         return by_database([pair], RecordedCommands())["0"][0]
 
@@ -111,13 +114,13 @@ def test_a_primary_that_came_back_without_its_data_is_its_own_successor() -> Non
     (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(20, "n2", "a"))))
     assert str(term).endswith("; n1 was primary again at 5.000 s")
     (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(4.9, "n1", "a"))))
-    assert term.next == ("n1", 5)  # it had answered before it was asked for its role
+    assert term.next == ("n1", 5)  # n1 replied to a client before the harness polled its role
     (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(3.9, "n1", "a"))))
-    assert term.next is None  # the loss was seen before
+    assert term.next is None  # the loss was observed before the restart
 
 
 def test_a_primary_that_did_not_say_so_is_known_from_where_clients_were_sent() -> None:
-    """It was not asked, or had not noticed that it was replaced meanwhile."""
+    """A node's role may not have been polled, or the node may not know that it was replaced."""
     routed: list[tuple[int, str, str | None]] = [
         (0, "s1", "n1"), (5 * S, "s1", "n2"), (6 * S, "s1", None), (7 * S, "s1", "n3"),
         (9 * S, "s1", "n1"), (10 * S, "s1", None), (11 * S, "s1", "n1"),

@@ -1,4 +1,4 @@
-"""Commands that a connection sends without waiting for answers are executed in their order."""
+"""Tests that the pipelined commands of one connection must take effect in the order sent."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application, judged
 from tests.support.server_histories import ServerWithClients, Words
 
-LANE = 1_000_000  # a connection has a process for each command that it has under way
-Sent = tuple[int, int, int, Words, Any]  # connection, when called and answered, words, reply
+LANE = 1_000_000  # each in-flight command of a connection has its own process ID
+Sent = tuple[int, int, int, Words, Any]  # connection, call ms, return ms, arguments, reply
 
 
 def history(*commands: Sent) -> Recorded:
@@ -47,7 +47,7 @@ def valid(recorded: Recorded) -> Any:
 
 @pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
 def test_the_last_write_of_a_pipeline_stays(second: int, right: bool) -> None:
-    """If another connection sent the second one, any order would do."""
+    """If another connection sends the second write, both orders are valid."""
     recorded = history(
         (1, 0, 5, ["SET", "a", "1"], "OK"),
         (second, 1, 6, ["SET", "a", "2"], "OK"),
@@ -81,7 +81,8 @@ def test_a_right_server_is_never_accused_for_a_pipeline(
 
 
 def test_answers_in_another_order_than_the_requests_need_no_search() -> None:
-    """Redis executes what came together, and then answers the last connection first."""
+    """Redis executes the requests that arrive together, and replies to the last connection
+    first."""
     rng, data, commands = random.Random(1), dict[str, int](), list[Sent]()
     for begin in range(0, 3000, 100):
         for connection in range(5):
@@ -100,7 +101,7 @@ def test_answers_in_another_order_than_the_requests_need_no_search() -> None:
 
 
 def test_a_search_ends_though_each_state_stands_for_thousands(monkeypatch) -> None:
-    """A write without an answer may have come after its key had expired."""
+    """Each INCR without a reply may have run before or after its key expired."""
     keys = [f"k{n}" for n in range(14)]
     sent = [(1, 2 * n, 2 * n + 1, ["SET", k, "5", "EX", "600"], "OK") for n, k in enumerate(keys)]
     sent += [(2 + n, 50 + n, 70 + n, ["INCR", key], None) for n, key in enumerate(keys)]

@@ -1,4 +1,4 @@
-"""A read tells whether a command would have its reply, as an execution of it does."""
+"""Tests that a command's precondition reads predict its reply exactly as executing it would."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ REPLIES = st.integers(-3, 5) | st.sampled_from([None, "a", "b", "c"])
 
 
 def executed(keyspace: Any, f: str, words: tuple[str, ...], reply: Any) -> bool:
+    """Execute a command in the model, and return whether the given reply is possible."""
     return keyspace.execute(f, (words, reply, 0, 1), True)
 
 

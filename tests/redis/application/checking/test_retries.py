@@ -1,4 +1,4 @@
-"""An unanswered write that is sent again is found, however often the application sends it."""
+"""Tests that the retry of a write without a reply is detected, however often the write is sent."""
 
 from __future__ import annotations
 
@@ -27,8 +27,12 @@ from tests.redis.application.recording.conversation import Tape
     ],
 )
 def test_retries(tmp_path, command, sent, expected):
-    """`sent`: the connections that send the command; `?` gets no reply, `~` gets one after the
-    application has given up, and `!` is refused."""
+    """`sent` lists the connections that send the command, each with an optional suffix.
+
+    - `?`: the command gets no reply.
+    - `~`: the reply arrives after the application has given up.
+    - `!`: the command is refused.
+    """
     tape = Tape(tmp_path / "traffic.bin")
     for connection in (1, 2, 3):
         tape.open(connection)

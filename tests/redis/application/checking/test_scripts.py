@@ -1,4 +1,4 @@
-"""What is claimed of an application whose scripts do what a server is free to choose."""
+"""Tests the checks of Lua scripts whose results depend on the server's time, IDs or ordering."""
 
 from __future__ import annotations
 
@@ -35,8 +35,10 @@ return redis.call('INCR', KEYS[2])"""
 
 
 def verdicts(*sent: tuple[Any, ...]) -> dict[str, Any]:
-    """Judge commands, each (words, reply) or (words, reply, called, returned) with times in
-    milliseconds."""
+    """Check commands, and return the verdict of each property.
+
+    Each command is (arguments, reply), optionally followed by its call and return times in ms.
+    """
     ops = []
     for i, (words, reply, *times) in enumerate(sent):
         called, returned = times or (2 * i, 2 * i + 1)

@@ -1,4 +1,7 @@
-"""Neither the segments of a search nor an undelivered reply change a verdict."""
+"""Tests that verdicts do not depend on how the search splits a history into segments.
+
+Also tests writes whose reply the server sent but the application never received.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from harness.redis.application.checking.search import MIN_SEGMENT_OPS
 from tests.redis.application.recording.conversation import Tape, bulk
 from tests.redis.application.recording.test_judged import QUEUED, checked, verdicts
 
-SAME_NODE, NEW_PRIMARY = 2, 3  # connections
+SAME_NODE, NEW_PRIMARY = 2, 3  # connection numbers
 
 
 @pytest.fixture
@@ -22,6 +25,7 @@ def tape(tmp_path):
 
 
 def send_undelivered(tape, command):
+    """Record a command whose reply the server sends, but the application never receives."""
     tape.ask(command)
     tape.tell(b"+OK\r\n", heard=False)
     tape.close()
