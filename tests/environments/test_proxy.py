@@ -23,6 +23,7 @@ from tests.support.conditions import closed_port
 
 pytestmark = pytest.mark.real
 
+# A grudge that blocks both directions between the client "c" and the server "s".
 BOTH = {"s": frozenset({"c"}), "c": frozenset({"s"})}
 
 
@@ -49,6 +50,8 @@ Test = Callable[[ProxyControl, int, Echo], Awaitable[None]]
 
 
 def with_proxy(tmp_path: Path, test: Test) -> None:
+    """Run `test(proxy, port, echo)`, where `port` leads through the proxy to an echo server."""
+
     async def main() -> None:
         echo, proxy = Echo(), ProxyControl(tmp_path / "proxy.log", 0)
         server = await asyncio.start_server(echo.serve, LOOPBACK, 0)
@@ -79,7 +82,7 @@ async def silent(reader: asyncio.StreamReader, seconds: float = 0.15) -> bool:
 
 
 async def holds(proxy: ProxyControl, count: int) -> None:
-    """Wait until the proxy holds this many bytes from the client."""
+    """Wait until the proxy holds back exactly `count` bytes from the client."""
     while (await proxy.stats())["c", "s"]["held_now"] != count:
         await asyncio.sleep(0.01)
 
@@ -336,7 +339,7 @@ def test_recording_is_private_and_deleted_if_the_harness_is_killed(
         await proxy.open()
         await proxy.record(file)
         assert file.stat().st_mode & 0o777 == 0o600
-        if killed:  # its end of the pipe closes, and nothing else is said
+        if killed:  # as after SIGKILL: the pipe closes without a final command
             proxy._process.stdin.close()
             await proxy._process.wait()
         await proxy.close()
@@ -355,7 +358,7 @@ def test_recording_stops_at_its_size_limit_while_traffic_continues(
         await proxy.record(file, **most)
         port = await proxy.public("c", "s", [LOOPBACK])
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        for _ in range(50):  # a command without a meaning, and a number as the reply
+        for _ in range(50):  # the echoed bytes also parse as an integer reply
             assert await exchange(reader, writer, b":1\r\n") == b":1\r\n"
         assert (await proxy.heard()).commands == 50
         with pytest.raises(
@@ -420,7 +423,7 @@ def test_held_bytes_are_bounded_after_healing_if_the_sink_does_not_read(tmp_path
 
 
 def test_a_socket_that_was_just_reset_does_not_stop_the_healing(tmp_path: Path) -> None:
-    """Found in CI: shutting down a socket whose peer has reset it raises ENOTCONN."""
+    """Shutting down a socket that its peer has reset raises ENOTCONN."""
 
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)

@@ -1,4 +1,4 @@
-"""TLS between other programs and servers ends at the fault proxy, which copies plain bytes."""
+"""The fault proxy terminates the TLS of applications, and forwards plain bytes to servers."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from harness.environments.ports import LOOPBACK
 from tests.environments.test_proxy import BOTH, Echo, exchange, with_proxy
 
 pytestmark = pytest.mark.real
-BIG = 5 << 20  # bytes: more than all buffers on the way
+BIG = 5 << 20  # larger than all buffers on the path
 
 
 async def opened(proxy: ProxyControl, folder: Path) -> int:
-    """Return the port at which programs reach the echo server with TLS."""
+    """Enable TLS in the proxy, and return the port that leads to the echo server."""
     await proxy.secure(folder)
     return await proxy.public("c", "s", [LOOPBACK])
 

@@ -52,7 +52,7 @@ def recorded(folder: Path, spec: Spec, application: Application) -> list[Frame]:
 
 
 def test_commands_replies_and_delivery_are_recorded(tmp_path: Path) -> None:
-    folder = tmp_path / os.fsdecode(b"caf\xe9")  # which is no UTF-8
+    folder = tmp_path / os.fsdecode(b"caf\xe9")  # a name that is not valid UTF-8
     folder.mkdir()
 
     async def application(env: ServesApplications) -> None:
@@ -111,7 +111,7 @@ def test_one_address_leads_to_the_primary_of_the_moment(tmp_path: Path) -> None:
         host, port = env.public_address(PRIMARY)
         async with Redis(host=host, port=port, protocol=2) as client:
             assert (await client.role())[0] == b"master"
-            await env.follow("n2")  # the harness' targets are led there after a failover
+            await env.follow("n2")  # the harness calls this after a failover
             assert (await client.role())[0] == b"slave"
         assert env.public_address(PRIMARY) == (host, port)
 
@@ -157,7 +157,7 @@ async def of_sentinel(env: ServesApplications) -> AsyncIterator[Redis]:
 def test_redirected_application_traffic_is_recorded(
     tmp_path: Path, spec: Spec, client_of: ClientOf
 ) -> None:
-    """Neither the links between the servers are, nor the connections of the harness itself."""
+    """Neither traffic between servers nor the harness's own connections are recorded."""
     names = "abcdefgh"
 
     async def application(env: ServesApplications) -> None:
@@ -167,7 +167,8 @@ def test_redirected_application_traffic_is_recorded(
 
     got = recorded(tmp_path, spec, application)
     requests = [frame.data for frame in got if frame.kind == frames.REQUEST]
-    writes = dict.fromkeys(each for each in requests if b"SET\r\n" in each)  # once more if moved
+    # a redirected write is sent twice
+    writes = dict.fromkeys(each for each in requests if b"SET\r\n" in each)
     assert list(writes) == [encoded("SET", name, "1") for name in names]
     said = {each.split(b"\r\n")[2] for each in requests}
     assert said <= {b"SET", b"CLIENT", b"CLUSTER", b"COMMAND", b"SENTINEL", b"HELLO", b"INFO"}

@@ -1,4 +1,4 @@
-"""Commands of this machine that environments run."""
+"""How environments obtain root privileges for the commands that they run locally."""
 
 from __future__ import annotations
 

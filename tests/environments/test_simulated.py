@@ -171,10 +171,10 @@ def test_a_clock_error_below_a_millisecond_is_no_effect(
             ahead_ms = abs(effect.measured["ahead_ms"])
             assert effect.effective == (ahead_ms >= 1) or abs(ahead_ms - 1) < 0.001, "rounded"
             wall, _ = await env.clock_error(effect.measured["node"])
-            assert wall == 0, "set right again"
+            assert wall == 0, "healing resets the clock"
             seen.add(effect.effective)
             ahead.add(effect.measured["ahead_ms"] > 0)
-        assert ahead == {True, False}, "forward and back"
+        assert ahead == {True, False}, "clocks move both forward and backward"
         assert seen == effects
 
     play(tmp_path, scenario)
@@ -227,7 +227,7 @@ def test_a_node_that_does_not_start_keeps_no_other_down(tmp_path: Path) -> None:
         system.target.refuses = set()  # type: ignore[attr-defined]
         assert await power.heal() == (True, {"nodes": ["n1"]})
         assert system.down == set()
-        assert (await power.heal()).effective is False, "nothing was off"
+        assert (await power.heal()).effective is False, "no node was powered off"
 
     play(tmp_path, scenario)
 

@@ -1,4 +1,4 @@
-"""Nodes on hosts: three sshd in network namespaces of this machine."""
+"""Nodes on SSH hosts, which are three sshd processes in local network namespaces."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SSH = ("--env", "ssh")
 
 @pytest.fixture
 def clean(ssh: SshHosts) -> Iterator[None]:
-    """After the test the hosts are as they were."""
+    """Assert that the test leaves the hosts unchanged."""
     before = settled(ssh)
     yield
     wait_until_restored(ssh, before, 30)
@@ -42,7 +42,10 @@ def state(ssh: SshHosts) -> dict[str, object]:
 
 
 def settled(ssh: SshHosts) -> dict[str, object]:
-    """Return the state once the watchdogs of earlier runs have ended: they look once a second."""
+    """Return a snapshot of the hosts once the watchdogs of earlier runs have exited.
+
+    A watchdog polls once a second, so it briefly outlives its run.
+    """
     for _ in range(50):
         found = state(ssh)
         if not any(("watchdog.sh") in command for command in found["processes"]):  # type: ignore[attr-defined]
@@ -62,7 +65,10 @@ def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float
 
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> None:
-    """Processes on one host are told apart: a node is cut off from the log, and an AZ from all."""
+    """Partitions must distinguish the processes of one host.
+
+    One fault isolates a node from the transaction log, and another isolates one AZ.
+    """
     ran = harness(
         tmp_path,
         "--target",
@@ -121,7 +127,7 @@ def services(ssh: SshHosts) -> Iterator[None]:
             partial(_replication_is_up, address), f"the server of {address} is not ready"
         )
     yield
-    for supervisor in supervisors:  # first, as it would start the services again
+    for supervisor in supervisors:  # first, or they would restart the services
         supervisor.process.terminate()
         supervisor.process.wait()
         supervisor.stop()
@@ -171,7 +177,7 @@ def test_a_failover_of_services_loses_orders_of_an_application(
 
 @pytest.mark.usefixtures("services")
 def test_a_server_that_ends_by_itself_is_noticed(ssh: SshHosts, tmp_path: Path) -> None:
-    """Its supervisor has started it again at once."""
+    """The crash must be detected although the supervisor restarts the server immediately."""
     pid = ssh.folder / ssh.names[1] / "service" / "redis" / "supervise" / "pid"
     options = (*SSH, *ssh.options, "--service", "redis", "--time-limit", "4", "--rate", "200")
     with ThreadPoolExecutor() as pool:
@@ -272,7 +278,8 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
         took = wait_until_restored(ssh, before | {"devices": state(ssh)["devices"]}, 40)
-        assert took > short_watchdog.GONE_S / 2  # it was the watchdog
+        # The delay shows that the watchdog's timeout, not the harness, caused the cleanup.
+        assert took > short_watchdog.GONE_S / 2
     finally:
         subprocess.run(["ip", "link", "set", DEVICE, "up"], check=True)
         process.kill()

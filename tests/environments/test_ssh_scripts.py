@@ -1,4 +1,4 @@
-"""The scripts that run on hosts, run here."""
+"""The shell scripts for SSH hosts, executed on the local machine."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def sh(script: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The folder of a run whose harness is silent from the first, and may be so for 2 s."""
+    """The folder of a run whose harness never sends a heartbeat, with a timeout of 2 s."""
     monkeypatch.setattr(scripts, "HEARTBEAT_TIMEOUT_S", 2)
     made = tmp_path / "harness-run-test"
     assert sh(scripts.begin(str(made))).returncode == 0
@@ -38,7 +38,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 def test_watchdog_retries_until_cleanup_succeeds(folder: Path) -> None:
-    """A server that can't be started again at first, as on a full disk, is not given up."""
+    """For example, a server may at first fail to restart because the disk is full."""
     mended, tried = folder.parent / "mended", folder.parent / "tried"
     more = f"echo >> {tried}; [ -e {mended} ]"
     installed = sh(scripts.install(str(folder), scripts.undo(str(folder), "harness_test", more)))
@@ -57,7 +57,7 @@ def test_a_run_that_was_killed_before_it_had_a_watchdog_leaves_nothing(folder: P
 def test_the_next_run_removes_the_folder_of_one_that_never_began(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a restart of the host."""
+    """A restart of the host can leave such a folder behind."""
     monkeypatch.setattr(scripts, "FOLDERS", str(folder.parent / "harness-run-"))
     clean = scripts.clean(str(os.getuid()))
     sh(clean)
@@ -67,7 +67,7 @@ def test_the_next_run_removes_the_folder_of_one_that_never_began(
     assert not folder.exists()
 
 
-@pytest.mark.parametrize("shell", ["sh", "/bin/sh"])  # systemd-run tells the whole path
+@pytest.mark.parametrize("shell", ["sh", "/bin/sh"])  # systemd-run uses the full path of the shell.
 def test_a_run_that_goes_on_is_not_cleaned(folder: Path, monkeypatch: pytest.MonkeyPatch,
                                            shell: str) -> None:  # fmt: skip
     monkeypatch.setattr(scripts, "FOLDERS", str(folder.parent / "harness-run-"))
@@ -86,7 +86,10 @@ def test_a_run_that_goes_on_is_not_cleaned(folder: Path, monkeypatch: pytest.Mon
 
 
 def test_no_process_starts_after_watchdog_cleanup(folder: Path) -> None:
-    """A run that was silent for a while, as on a laptop that slept, has no watchdog any more."""
+    """If the harness misses heartbeats, e.g. on a sleeping laptop, the watchdog ends the run.
+
+    A process that started after that would have no watchdog to stop it.
+    """
     start = scripts.start(str(folder), "n1", ["touch", "started"], {}, {}, 1)
     assert sh(start).returncode == 0
     wait_until((folder / "data" / "n1" / "started").exists)
@@ -97,7 +100,7 @@ def test_no_process_starts_after_watchdog_cleanup(folder: Path) -> None:
 
 
 def test_service_that_exits_at_once_is_reported() -> None:
-    """Its supervisor starts it, and it ends at once, as with damaged data."""
+    """The supervisor starts the service, which exits immediately, as it would on corrupt data."""
     functions = (
         "service_start() { sleep 0.2 & pid=$!; }\nservice_alive() { [ -e /proc/$pid ]; }\npid=x\n"
     )
@@ -109,7 +112,7 @@ def test_service_that_exits_at_once_is_reported() -> None:
 
 
 def test_the_ports_of_a_server_are_those_of_its_sockets(tmp_path: Path) -> None:
-    """In Redis Cluster nodes talk over a second port."""
+    """Redis Cluster nodes listen on a second port, the cluster bus."""
     reserved = Ports()
     ports = [reserved.take(), reserved.take()]
     made = redis_process(
@@ -120,7 +123,7 @@ def test_the_ports_of_a_server_are_those_of_its_sockets(tmp_path: Path) -> None:
     try:
         made.until(
             lambda: {int(p.split(":")[1], 16) for p in sh(script).stdout.split()} == {*ports},
-            "the script names other ports",
+            "the script does not report the server's ports",
         )
     finally:
         made.stop()

@@ -17,7 +17,7 @@ interpret = driving._interpret
 
 
 class Faults:
-    """The generator of the nemesis, on the clock of the plan."""
+    """Wraps the nemesis generator with a clock that stops while a fault operation is in flight."""
 
     def __init__(self, inner):
         self.inner = inner
@@ -45,7 +45,7 @@ class Faults:
 
 
 class Clients:
-    """The generator of the clients, with its time limit on the clock of the plan."""
+    """Wraps the client generator so that its time limit uses the clock of the fault plan."""
 
     def __init__(self, limited, faults):
         self.inner, self.limit, self.faults = limited.inner, limited.nanos, faults

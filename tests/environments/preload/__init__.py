@@ -1,1 +1,1 @@
-"""Tests of the preloaded library, and of what undoes its journal."""
+"""Tests of the preload library, and of the rollback of its journal after a power loss."""

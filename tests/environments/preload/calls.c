@@ -1,4 +1,4 @@
-// Changes the data directory by the calls that its arguments name, in order. See test_calls.py.
+// Modifies the data directory with the calls that the arguments name, in order. See test_calls.py.
 // The directory starts with the files "a" and "b". Each step must succeed.
 #define _GNU_SOURCE
 #include <aio.h>
@@ -15,10 +15,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+// Make a system call with the machine instruction, which bypasses libc and the preload library.
 static long instruction(long call, long a, long b, long c, long d) {
 #ifdef __x86_64__
   register long r10 __asm__("r10") = d;
-  __asm__ volatile("syscall" : "+a"(call) : "D"(a), "S"(b), "d"(c), "r"(r10) : "rcx", "r11", "memory");
+  __asm__ volatile("syscall"
+                   : "+a"(call)
+                   : "D"(a), "S"(b), "d"(c), "r"(r10)
+                   : "rcx", "r11", "memory");
   return call;
 #else
   register long x8 __asm__("x8") = call, x0 __asm__("x0") = a, x1 __asm__("x1") = b;
@@ -28,23 +32,27 @@ static long instruction(long call, long a, long b, long c, long d) {
 #endif
 }
 
+// Return the read end of a pipe that holds "XY", or -1.
 static int piped(void) {
   int ends[2];
   return pipe(ends) || write(ends[1], "XY", 2) != 2 ? -1 : ends[0];
 }
 
+// Make a raw system call on `fd` in a child process. Returns 0 on success, or -1.
 static int in_child(long call, int fd) {
   int status;
   if (!fork()) _exit(instruction(call, fd, 0, 0, 0) < 0);
   return wait(&status) < 0 || status ? -1 : 0;
 }
 
+// Wait for an asynchronous I/O request, and return its result.
 static int finished(struct aiocb* request) {
   while (aio_error(request)) usleep(1000);
   return aio_return(request);
 }
 
-// Put a request into a new io_uring and enter it. Succeeds without one where the kernel refuses.
+// Put a request into a new io_uring and enter the ring. If the kernel has no io_uring, print that
+// and succeed.
 static int enter_ring(int opcode) {
   int parameters[30] = {0}, ring = syscall(425, 1, parameters);
   if (ring < 0) return puts("no io_uring");
@@ -64,22 +72,25 @@ static int forbid_seccomp(void) {
 
 static int overwrite(char* mapped) { return mapped == MAP_FAILED ? -1 : (*mapped = 'X'); }
 
-#define STEP(name, call) \
-  if (!strcmp(step, name)) result = (call); else
+#define STEP(name, call)   \
+  if (!strcmp(step, name)) \
+    result = (call);       \
+  else
 #define OPENS(name, call) STEP(name, fd = (call))
 #define STREAM(name, call) OPENS(name, (file = (call)) ? fileno(file) : -1)
 #define PRINTS(name, call) STEP(name, (long)(call) < 0 ? -1 : fflush(file))
 #define CWD AT_FDCWD
 
 int main(int argc, char** argv) {
-  volatile int rdwr = O_RDWR, synchronous = O_RDWR | O_DSYNC;  // not constant: __open_2
+  // Volatile flags are not compile-time constants, so a fortified build calls __open_2.
+  volatile int rdwr = O_RDWR, synchronous = O_RDWR | O_DSYNC;
   const char* volatile text = "XY";
   struct iovec part = {"XY", 2};
   struct aiocb request = {0};
   char name[] = "tXXXXXX", suffixed[] = "tXXXXXX.s", link_name[40];
   FILE* file = NULL;
   fpos_t start;
-  int fd = 9;  // as inherited
+  int fd = 9;  // inherited across the step "exec"
   for (int i = 1; i < argc; i++) {
     const char* step = argv[i];
     long result;

@@ -1,4 +1,4 @@
-"""A data directory with the library, and programs that run on it."""
+"""Fixtures that run programs with the preload library on a temporary data directory."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ class DropUnsynced(random.Random):
 
 
 class PreloadedDisk:
+    """A data directory whose programs run with the preload library."""
+
     def __init__(self, folder: Path) -> None:
         self.data = folder
         self.bypassed: tuple[str, ...] = ()  # bypasses reported at the last power loss
@@ -32,6 +34,7 @@ class PreloadedDisk:
         self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}
 
     def order(self, order: str = "tell", value: int = 0) -> Counters:
+        """Send a control command to the library, and return its counters."""
         return asyncio.run(self.machine.order(order, value))
 
     def run(self, *argv: str) -> str:
@@ -44,7 +47,7 @@ class PreloadedDisk:
         return self.run(sys.executable, "-I", "-S", "-c", f"import os, time\n{code}")
 
     def cut(self, rng: random.Random | None = None, *, ext4: bool = False) -> dict[str, bytes]:
-        """Cut the power; return the files that are left."""
+        """Simulate a power loss, and return the files that remain."""
         shell, data = LocalShell(), str(self.data)
         cache, files = power.parse_inspection(
             asyncio.run(shell.run(power.inspect_script(data))), renames_write=ext4
@@ -61,6 +64,7 @@ class PreloadedDisk:
 
 @pytest.fixture
 def bench(tmp_path: Path) -> PreloadedDisk:
+    """A fresh `PreloadedDisk`, with a space in its path."""
     if sys.platform != "linux":
         pytest.skip("the library is for Linux")
     return PreloadedDisk(tmp_path / "a disk")
