@@ -14,14 +14,14 @@
 namespace harness {
 
 constexpr int32_t NEVER = INT32_MAX;  // the return time of an operation of unknown outcome
-constexpr int32_t ANY = -1;           // as `Op::req`: the operation is legal in every state
-// As `Op::req`: the operation is opaque, so only the model's step function knows its effect.
-// `Op::ins` is then the id of the distinct operation to pass to that function.
+constexpr int32_t ANY = -1;           // as `Op::required`: the operation is legal in every state
+// As `Op::required`: the operation is opaque, so only the model's step function knows its effect.
+// `Op::installed` is then the id of the distinct operation to pass to that function.
 constexpr int32_t OPAQUE = -2;
-constexpr int32_t KEEP = -1;  // as `Op::ins`: the operation leaves the state unchanged
+constexpr int32_t KEEP = -1;  // as `Op::installed`: the operation leaves the state unchanged
 
 // Scrambles the bits of `x`, for use as a hash.
-inline uint64_t mix(uint64_t x) {
+inline uint64_t mix_bits(uint64_t x) {
   x ^= x >> 32;
   x *= 0xd6e8feb86659fd93ull;
   x ^= x >> 32;
@@ -29,21 +29,22 @@ inline uint64_t mix(uint64_t x) {
   return x ^ (x >> 32);
 }
 
-// Encodes, for `Op::req`, that the operation is legal in every state except `state`. Such an
+// Encodes, for `Op::required`, that the operation is legal in every state except `state`. Such an
 // operation leaves the state unchanged. A failed compare-and-set is an example.
-constexpr int32_t all_but(int32_t state) { return -3 - state; }
-constexpr bool is_all_but(int32_t requires_) { return requires_ <= -3; }
+constexpr int32_t all_states_except(int32_t state) { return -3 - state; }
+constexpr bool excludes_one_state(int32_t requires_) { return requires_ <= -3; }
 
 // An operation on one key. States are ids from 0, and 0 is the initial state.
 //
 // - `call`, `ret`: the ranks of the invocation and the completion.
-// - `req`: the state that the operation requires, or ANY, OPAQUE or all_but(state).
-// - `ins`: the state that the operation installs, or KEEP.
+// - `required`: the state that the operation requires, or ANY, OPAQUE or all_states_except(state).
+// - `installed`: the state that the operation installs, or KEEP.
 struct Op {
-  int32_t call, ret, req, ins;
-  bool read_only() const { return ins == KEEP; }
-  bool legal(int32_t state) const {
-    return req == ANY || req == state || (is_all_but(req) && req != all_but(state));
+  int32_t call, ret, required, installed;
+  bool is_read_only() const { return installed == KEEP; }
+  bool is_legal_in(int32_t state) const {
+    return required == ANY || required == state ||
+           (excludes_one_state(required) && required != all_states_except(state));
   }
 };
 
@@ -87,9 +88,10 @@ void sort_by_rank(std::vector<T>& items, RankOf rank_of) {
 // A call sorts before a return with the same timestamp, so equal timestamps never order two
 // operations. Timestamps that are already distinct and dense, such as indexes in a history, are
 // only shifted to start at 0.
-class Ranks {
+class TimestampRanks {
  public:
-  Ranks(std::span<const int64_t> call, std::span<const int64_t> ret) : call_(call), ret_(ret) {
+  TimestampRanks(std::span<const int64_t> call, std::span<const int64_t> ret)
+      : call_(call), ret_(ret) {
     size_t n = call.size();
     int64_t first = INT64_MAX, last = INT64_MIN;
     bool backwards = false;
@@ -102,7 +104,7 @@ class Ranks {
     first_ = first;
     uint64_t range = n ? static_cast<uint64_t>(last) - static_cast<uint64_t>(first) : 0;
     // Shifted timestamps serve as ranks only if they are dense, fit in 32 bits and are distinct.
-    if (range >= 16 * n + 64 || range >= NEVER / 2 || has_ties(range)) sort();
+    if (range >= 16 * n + 64 || range >= NEVER / 2 || has_ties(range)) rank_by_sorting();
   }
 
   int32_t call(size_t i) const {
@@ -135,7 +137,7 @@ class Ranks {
   }
 
   // Computes the ranks by sorting all calls and returns.
-  void sort() {
+  void rank_by_sorting() {
     size_t n = call_.size();
     struct Event {
       int64_t time;
@@ -166,18 +168,18 @@ class Ranks {
 // starting a new partition takes constant time.
 class StateMap {
  public:
-  void begin() {  // starts a partition; the initial state gets id 0
+  void start_partition() {  // starts a partition; the initial state gets id 0
     identity_ = false;
     dense_.clear();
     size_ = 0;
-    of(0);
+    dense_id(0);
   }
-  void begin_with_all(int32_t states) {  // starts a partition that uses the global ids
+  void start_with_global_ids(int32_t states) {  // starts a partition that uses the global ids
     identity_ = true;
     size_ = states;
   }
   // Returns the dense id of a global state, and assigns the next free id to a new state.
-  int32_t of(int32_t state) {
+  int32_t dense_id(int32_t state) {
     if (identity_) {
       size_ = std::max(size_, state + 1);
       return state;
@@ -189,7 +191,7 @@ class StateMap {
     dense_.push_back(state);
     return sparse_[s] = size_++;
   }
-  int32_t global(int32_t state) const { return identity_ ? state : dense_[state]; }
+  int32_t global_id(int32_t state) const { return identity_ ? state : dense_[state]; }
   int32_t size() const { return size_; }
   int64_t bytes() const { return 4 * static_cast<int64_t>(sparse_.size() + dense_.size()); }
 
@@ -203,8 +205,8 @@ class StateMap {
 struct Partition {
   std::span<Op> ops;
   std::span<int32_t> row;
-  // Whether any operation requires OPAQUE, and whether any requires all_but().
-  bool opaque = false, all_buts = false;
+  // Whether any operation requires OPAQUE, and whether any requires all_states_except().
+  bool opaque = false, has_exclusions = false;
 };
 
 // The result for one key.
@@ -214,9 +216,9 @@ struct Verdict {
   const char* how = "";
   // If valid, a linearization; if invalid, the operations that conflict, where known.
   std::vector<int32_t> order;
-  // the number of search states visited
+  // The number of search states visited.
   int64_t configurations = 0;
-  // the memory that the search used
+  // The memory that the search used.
   int64_t bytes = 0;
   int32_t stuck = -1;  // the operation that cannot be linearized, or -1
 };

@@ -37,46 +37,49 @@ namespace {
 
 // Returns a view of `column`, which must have `n` rows.
 template <typename T>
-std::span<const T> rows(const Column<T>& column, size_t n) {
+std::span<const T> checked_span(const Column<T>& column, size_t n) {
   if (column.size() != n) throw std::invalid_argument("the columns differ in length");
   return {column.data(), n};
 }
 
-nb::list as_tuples(const std::vector<Verdict>& verdicts) {
+nb::list verdicts_to_tuples(const std::vector<Verdict>& verdicts) {
   nb::list all;
   for (const Verdict& v : verdicts)
     all.append(nb::make_tuple(v.valid, v.how, v.order, v.configurations, v.bytes, v.stuck));
   return all;
 }
 
-nb::bytes as_bytes(const std::vector<int32_t>& column) {
+nb::bytes column_to_bytes(const std::vector<int32_t>& column) {
   return nb::bytes(reinterpret_cast<const char*>(column.data()), column.size() * sizeof(int32_t));
 }
 
-Values values_of(const Column<int32_t>& f, const Column<int32_t>& shape, const Column<int32_t>& a,
-                 const Column<int32_t>& b, const Column<int32_t>& c, const Column<int64_t>& ret) {
+ValueColumns make_value_columns(const Column<int32_t>& f, const Column<int32_t>& shape,
+                                const Column<int32_t>& a, const Column<int32_t>& b,
+                                const Column<int32_t>& c, const Column<int64_t>& ret) {
   size_t n = f.size();
-  return {rows(f, n), rows(shape, n), rows(a, n), rows(b, n), rows(c, n), rows(ret, n)};
+  return {checked_span(f, n), checked_span(shape, n), checked_span(a, n),
+          checked_span(b, n), checked_span(c, n),     checked_span(ret, n)};
 }
 
 // Implements `_core.letters`: numbers the distinct operations of a history.
 nb::tuple find_distinct_ops(Column<int32_t> f, Column<int32_t> shape, Column<int32_t> a,
                             Column<int32_t> b, Column<int32_t> c, Column<int64_t> ret) {
-  DistinctOps found = distinct(values_of(f, shape, a, b, c, ret));
-  return nb::make_tuple(as_bytes(found.distinct_op), found.first_row);
+  DistinctOps found = number_distinct_ops(make_value_columns(f, shape, a, b, c, ret));
+  return nb::make_tuple(column_to_bytes(found.distinct_op), found.first_row);
 }
 
 // Implements `_core.registers`: computes the state that each row requires and installs.
 nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int32_t> shape,
                            Column<int32_t> a, Column<int32_t> b, Column<int32_t> c,
                            Column<int64_t> ret, int32_t differed) {
-  Values values = values_of(f, shape, a, b, c, ret);
+  ValueColumns values = make_value_columns(f, shape, a, b, c, ret);
   for (int32_t name : values.f)
     if (name < 0 || name >= static_cast<int32_t>(roles.size()))
       throw std::out_of_range("an operation without a role");
-  auto transitions = registers(values, {roles.data(), roles.size()}, differed);
+  auto transitions = encode_register_ops(values, {roles.data(), roles.size()}, differed);
   if (!transitions) return nb::none();
-  return nb::make_tuple(as_bytes(transitions->requires_), as_bytes(transitions->installs));
+  return nb::make_tuple(column_to_bytes(transitions->requires_),
+                        column_to_bytes(transitions->installs));
 }
 
 // Returns whether an operation refers only to states below `states`. `opaque` is the number of
@@ -84,8 +87,8 @@ nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int3
 bool has_valid_states(int32_t requires_, int32_t installs, int32_t states, int64_t opaque) {
   if (requires_ == OPAQUE) return installs >= 0 && installs < opaque;
   if (installs < KEEP || installs >= states || requires_ >= states) return false;
-  if (!is_all_but(requires_)) return true;
-  return requires_ > all_but(states) && installs == KEEP;
+  if (!excludes_one_state(requires_)) return true;
+  return requires_ > all_states_except(states) && installs == KEEP;
 }
 
 // The input of `StringAppendModel`: the string of each state, and the suffix that each distinct
@@ -93,10 +96,10 @@ bool has_valid_states(int32_t requires_, int32_t installs, int32_t states, int64
 using AppendStrings = std::optional<std::pair<std::vector<std::string>, std::vector<std::string>>>;
 
 // Builds the callbacks of a model, from Python functions or from the native string-append model.
-class Model {
+class ModelAdapter {
  public:
-  Model(bool recurs, const nb::object& step, const nb::object& reaches, const AppendStrings& texts,
-        std::span<const int32_t> requires_)
+  ModelAdapter(bool recurs, const nb::object& step, const nb::object& reaches,
+               const AppendStrings& texts, std::span<const int32_t> requires_)
       : has_callbacks_(!step.is_none() || texts) {
     if (texts) callbacks_ = texts_.emplace(texts->first, requires_, texts->second).callbacks();
     callbacks_.recurs = recurs;
@@ -114,7 +117,7 @@ class Model {
         return nb::cast<bool>(reaches(state, later));
       };
   }
-  Model(const Model&) = delete;
+  ModelAdapter(const ModelAdapter&) = delete;
 
   ModelCallbacks* callbacks() { return has_callbacks_ ? &callbacks_ : nullptr; }
 
@@ -125,7 +128,8 @@ class Model {
 };
 
 // Throws if the columns refer to a state or a distinct operation that does not exist.
-void validate_ops(const Columns& columns, const nb::object& step, const AppendStrings& texts) {
+void validate_ops(const HistoryColumns& columns, const nb::object& step,
+                  const AppendStrings& texts) {
   size_t distinct_ops = columns.requires_.size();
   if (columns.states < 1) throw std::out_of_range("no initial state");
   for (int32_t x : columns.distinct_op)
@@ -152,20 +156,20 @@ nb::tuple check(Column<int64_t> call, Column<int64_t> ret, std::optional<Column<
   size_t n = call.size();
   if (n >= NEVER / 2) throw std::invalid_argument("more than a billion operations");
   size_t distinct_ops = distinct_op ? requires_.size() : n;
-  Columns columns{rows(call, n),
-                  rows(ret, n),
-                  {},
-                  {},
-                  rows(requires_, distinct_ops),
-                  rows(installs, distinct_ops),
-                  states};
-  if (key) columns.key = rows(*key, n);
-  if (distinct_op) columns.distinct_op = rows(*distinct_op, n);
+  HistoryColumns columns{checked_span(call, n),
+                         checked_span(ret, n),
+                         {},
+                         {},
+                         checked_span(requires_, distinct_ops),
+                         checked_span(installs, distinct_ops),
+                         states};
+  if (key) columns.key = checked_span(*key, n);
+  if (distinct_op) columns.distinct_op = checked_span(*distinct_op, n);
   for (int32_t k : columns.key)
     if (k < 0 || k == INT32_MAX) throw std::out_of_range("a key out of range");
   validate_ops(columns, step, texts);
-  Model model(recurs, step, reaches, texts, columns.requires_);
-  Poll poll = [&]() -> const char* {
+  ModelAdapter model(recurs, step, reaches, texts, columns.requires_);
+  StopCheck poll = [&]() -> const char* {
     nb::gil_scoped_acquire gil;
     if (PyErr_CheckSignals() != 0) throw nb::python_error();
     if (exhausted.is_none()) return nullptr;
@@ -181,36 +185,37 @@ nb::tuple check(Column<int64_t> call, Column<int64_t> ret, std::optional<Column<
     operations = keys.operations();
     verdicts = keys.check(poll);
   }
-  return nb::make_tuple(operations, as_tuples(verdicts));
+  return nb::make_tuple(operations, verdicts_to_tuples(verdicts));
 }
 
 // Implements `_core.Few`: checks subsets of one key's operations. Owns the model, whose callbacks
-// `Subsets` uses.
-class SubsetChecker {
+// `SubsetChecker` uses.
+class PythonSubsetChecker {
  public:
-  SubsetChecker(Column<int64_t> call, Column<int64_t> ret, Column<int32_t> distinct_op,
-                Column<int32_t> requires_, Column<int32_t> installs, int32_t states, bool recurs,
-                const nb::object& step, const nb::object& reaches, const AppendStrings& texts) {
+  PythonSubsetChecker(Column<int64_t> call, Column<int64_t> ret, Column<int32_t> distinct_op,
+                      Column<int32_t> requires_, Column<int32_t> installs, int32_t states,
+                      bool recurs, const nb::object& step, const nb::object& reaches,
+                      const AppendStrings& texts) {
     size_t n = call.size(), distinct_ops = requires_.size();
-    Columns columns{rows(call, n),
-                    rows(ret, n),
-                    {},
-                    rows(distinct_op, n),
-                    rows(requires_, distinct_ops),
-                    rows(installs, distinct_ops),
-                    states};
+    HistoryColumns columns{checked_span(call, n),
+                           checked_span(ret, n),
+                           {},
+                           checked_span(distinct_op, n),
+                           checked_span(requires_, distinct_ops),
+                           checked_span(installs, distinct_ops),
+                           states};
     validate_ops(columns, step, texts);
-    model_ = std::make_unique<Model>(recurs, step, reaches, texts, columns.requires_);
-    subsets_ = std::make_unique<Subsets>(columns, model_->callbacks());
+    model_ = std::make_unique<ModelAdapter>(recurs, step, reaches, texts, columns.requires_);
+    subsets_ = std::make_unique<SubsetChecker>(columns, model_->callbacks());
   }
 
   nb::tuple check(Column<int32_t> chosen, Column<uint8_t> open, int64_t configurations,
                   int64_t bytes) {
-    auto subset = rows(chosen, chosen.size());
+    auto subset = checked_span(chosen, chosen.size());
     for (int32_t row : subset)
       if (row < 0 || static_cast<size_t>(row) >= subsets_->size())
         throw std::out_of_range("a row out of range");
-    Poll poll = []() -> const char* {
+    StopCheck poll = []() -> const char* {
       nb::gil_scoped_acquire gil;
       if (PyErr_CheckSignals() != 0) throw nb::python_error();
       return nullptr;
@@ -218,66 +223,69 @@ class SubsetChecker {
     Verdict verdict;
     {
       nb::gil_scoped_release released;
-      verdict = subsets_->check(subset, rows(open, subset.size()), {configurations, bytes}, poll);
+      verdict =
+          subsets_->check(subset, checked_span(open, subset.size()), {configurations, bytes}, poll);
     }
     return nb::make_tuple(verdict.valid, verdict.configurations);
   }
 
  private:
-  std::unique_ptr<Model> model_;
-  std::unique_ptr<Subsets> subsets_;
+  std::unique_ptr<ModelAdapter> model_;
+  std::unique_ptr<SubsetChecker> subsets_;
 };
 
 // Implements `_core.containers`: checks one queue, stack or priority queue per key.
-nb::list containers(int discipline, Column<int64_t> call, Column<int64_t> ret,
-                    std::optional<Column<int32_t>> key, Column<int32_t> kind, Column<int32_t> value,
-                    int32_t keys) {
+nb::list check_container_columns(int discipline, Column<int64_t> call, Column<int64_t> ret,
+                                 std::optional<Column<int32_t>> key, Column<int32_t> kind,
+                                 Column<int32_t> value, int32_t keys) {
   size_t n = call.size();
   if (discipline < FIRST || discipline > LEAST) throw std::out_of_range("unknown discipline");
   std::span<const int32_t> key_of;
-  if (key) key_of = rows(*key, n);
+  if (key) key_of = checked_span(*key, n);
   for (int32_t k : key_of)
     if (k < 0 || k >= keys) throw std::out_of_range("a key out of range");
-  auto kinds = rows(kind, n), values = rows(value, n);
+  auto kinds = checked_span(kind, n), values = checked_span(value, n);
   for (size_t i = 0; i < n; i++)
     if ((kinds[i] != INSERT && kinds[i] != REMOVE) || values[i] < -1 || values[i] >= NEVER / 2)
       throw std::out_of_range("not an operation of a container");
   std::vector<Verdict> verdicts;
   {
     nb::gil_scoped_release released;
-    verdicts = check_containers(static_cast<Discipline>(discipline), rows(call, n), rows(ret, n),
-                                key_of, kinds, values, keys);
+    verdicts = check_containers(static_cast<RemovalOrder>(discipline), checked_span(call, n),
+                                checked_span(ret, n), key_of, kinds, values, keys);
   }
-  return as_tuples(verdicts);
+  return verdicts_to_tuples(verdicts);
 }
 
 // Returns (count, median, 99th percentile, maximum), with the latencies in ms.
-nb::tuple quantiles(std::vector<uint32_t>& latencies) {
+nb::tuple summarize_latencies(std::vector<uint32_t>& latencies) {
   return nb::make_tuple(latencies.size(), quantile_ms(latencies, 0.5), quantile_ms(latencies, 0.99),
                         quantile_ms(latencies, 1));
 }
 
 // Implements `_core.load`: runs the load generator without the GIL, and returns its measurements.
-nb::tuple load(const std::string& host, int port, int clients, double seconds, int read_percent,
-               int value_bytes, int64_t keys, double rate, uint64_t seed) {
+nb::tuple run_load(const std::string& host, int port, int clients, double seconds, int read_percent,
+                   int value_bytes, int64_t keys, double rate, uint64_t seed) {
   if (clients < 1 || keys < 1 || value_bytes < 0 || seconds <= 0)
     throw std::invalid_argument("clients, keys and seconds must be more than 0");
-  Measured measured;
+  LoadResults measured;
   {
     nb::gil_scoped_release released;
     auto check_signals = [] {
       nb::gil_scoped_acquire gil;
       if (PyErr_CheckSignals() != 0) throw nb::python_error();
     };
-    measured = LoadRun({host, port, clients, seconds, read_percent, value_bytes, keys, rate, seed},
-                       check_signals)
-                   .run();
+    measured =
+        LoadGenerator({host, port, clients, seconds, read_percent, value_bytes, keys, rate, seed},
+                      check_signals)
+            .run();
   }
   nb::list slices;
-  for (const Slice& slice : measured.slices)
+  for (const TimeSlice& slice : measured.slices)
     slices.append(nb::make_tuple(slice.count, static_cast<double>(slice.longest_ns) / 1e6));
-  return nb::make_tuple(measured.seconds, quantiles(measured.reads), quantiles(measured.writes),
-                        slices, measured.errors, measured.first_error);
+  return nb::make_tuple(measured.seconds, summarize_latencies(measured.reads),
+                        summarize_latencies(measured.writes), slices, measured.errors,
+                        measured.first_error);
 }
 
 }  // namespace
@@ -295,23 +303,23 @@ NB_MODULE(_core, m) {
         nb::arg("over").none(), nb::arg("zones"), nb::arg("orders"), nb::arg("threads"),
         "Check every key. Return (the number of operations that affect the result, a list of "
         "(valid, how, order, configurations, bytes, stuck) by key).");
-  nb::class_<SubsetChecker>(m, "Few", "Checks subsets of the operations of one key.")
+  nb::class_<PythonSubsetChecker>(m, "Few", "Checks subsets of the operations of one key.")
       .def(nb::init<Column<int64_t>, Column<int64_t>, Column<int32_t>, Column<int32_t>,
                     Column<int32_t>, int32_t, bool, const nb::object&, const nb::object&,
                     const AppendStrings&>(),
            nb::arg("call"), nb::arg("ret"), nb::arg("letter"), nb::arg("requires"),
            nb::arg("installs"), nb::arg("states"), nb::arg("recurs"), nb::arg("step").none(),
            nb::arg("reaches").none(), nb::arg("texts").none())
-      .def("check", &SubsetChecker::check, nb::arg("rows"), nb::arg("open"),
+      .def("check", &PythonSubsetChecker::check, nb::arg("rows"), nb::arg("open"),
            nb::arg("configurations"), nb::arg("bytes"),
            "Check the given rows. Return (valid, configurations), as `check` does.");
-  m.def("containers", &containers, nb::arg("discipline"), nb::arg("call"), nb::arg("ret"),
-        nb::arg("key").none(), nb::arg("kind"), nb::arg("value"), nb::arg("keys"),
+  m.def("containers", &check_container_columns, nb::arg("discipline"), nb::arg("call"),
+        nb::arg("ret"), nb::arg("key").none(), nb::arg("kind"), nb::arg("value"), nb::arg("keys"),
         "Check queues, stacks or priority queues. Return a result per key, as `check` does.");
   m.def(
       "edn_lines",
       [](nb::bytes text) -> nb::object {
-        auto lines = EdnToJson({text.c_str(), text.size()}, true).lines([](size_t) {});
+        auto lines = EdnToJson({text.c_str(), text.size()}, true).translate([](size_t) {});
         return lines ? nb::object(nb::bytes(lines->text().data(), lines->size())) : nb::none();
       },
       nb::arg("text"),
@@ -325,11 +333,11 @@ NB_MODULE(_core, m) {
         "shape.");
   m.def(
       "commands",
-      [](nb::bytes data) { return RequestParser({data.c_str(), data.size()}).commands(); },
+      [](nb::bytes data) { return RequestParser({data.c_str(), data.size()}).parse_commands(); },
       nb::arg("data"),
       "Parse RESP requests. Return (the leading complete commands, their end offset).");
   m.def(
-      "load", &load, nb::arg("host"), nb::arg("port"), nb::arg("clients"), nb::arg("seconds"),
+      "load", &run_load, nb::arg("host"), nb::arg("port"), nb::arg("clients"), nb::arg("seconds"),
       nb::arg("read_percent"), nb::arg("value_bytes"), nb::arg("keys"), nb::arg("rate"),
       nb::arg("seed"),
       "Run clients that GET and SET. Returns (seconds, reads, writes, slices of 50 ms, errors, "

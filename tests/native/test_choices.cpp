@@ -1,5 +1,5 @@
-// Tests `ChoiceSolver` against brute force, and the validity of the cycles that `ShortCycle` finds.
-// Run by test_core.py, with sanitizers.
+// Tests `ChoiceSolver` against brute force, and the validity of the cycles that `ShortCycleSearch`
+// finds. Run by test_core.py, with sanitizers.
 #include "isolation/choice_solver.hpp"
 #include "isolation/cycles.hpp"
 
@@ -40,24 +40,25 @@ bool is_acyclic(const Problem& problem, unsigned taken) {
   std::vector<Edge> edges = problem.known;
   for (size_t i = 0; i < problem.choices.size(); i++)
     for (auto [from, to] : problem.choices[i][taken >> i & 1].edges) edges.push_back({from, to, 1});
-  return Digraph(problem.nodes, edges).sorted(1).size() == static_cast<size_t>(problem.nodes);
+  return Digraph(problem.nodes, edges).topological_order(1).size() ==
+         static_cast<size_t>(problem.nodes);
 }
 
 }  // namespace
 
-TEST_CASE("choices are decided as by trying all") {
+TEST_CASE("the solver and its unsatisfiable core agree with brute force") {
   std::mt19937 random(1);
   int possible = 0, impossible = 0;
   for (int round = 0; round < 5'000; round++) {
     Problem problem = random_problem(random);
     Digraph graph(problem.nodes, problem.known);
-    TopologicalOrder order(problem.known, graph, 1, graph.sorted(1));
+    TopologicalOrder order(problem.known, graph, 1, graph.topological_order(1));
     ChoiceSolver choices(order);
     auto found = ChoiceSolver::Result::decided;
     // Add the choices one at a time between solver runs, as `ExecutionSearch` does.
     for (auto& [first, second] : problem.choices) {
       choices.add(first, second, random() % 2);
-      found = choices.decide(1'000'000'000, [] {});
+      found = choices.solve(1'000'000'000, [] {});
       if (found == ChoiceSolver::Result::impossible) break;
     }
     bool any = false;
@@ -68,7 +69,7 @@ TEST_CASE("choices are decided as by trying all") {
     if (!any) {
       // The choices in the unsatisfiable core must be unsatisfiable on their own.
       Problem fewer{problem.nodes, problem.known, {}};
-      auto core = choices.core().choices;
+      auto core = choices.unsatisfiable_core().choices;
       for (size_t i = 0; i < problem.choices.size(); i++)
         if (std::find(core.begin(), core.end(), static_cast<int32_t>(i)) != core.end())
           fewer.choices.push_back(problem.choices[i]);
@@ -80,17 +81,17 @@ TEST_CASE("choices are decided as by trying all") {
   CHECK(impossible > 500);
 }
 
-TEST_CASE("one of several options is taken, as by trying all") {
+TEST_CASE("the solver agrees with brute force when one of several options is required") {
   std::mt19937 random(3);
   int possible = 0, impossible = 0;
   for (int round = 0; round < 5'000; round++) {
     Problem problem = random_problem(random);
     problem.choices.resize(std::min<size_t>(problem.choices.size(), 3));
     Digraph graph(problem.nodes, problem.known);
-    TopologicalOrder order(problem.known, graph, 1, graph.sorted(1));
+    TopologicalOrder order(problem.known, graph, 1, graph.topological_order(1));
     ChoiceSolver choices(order);
     for (auto& [first, second] : problem.choices) choices.add(first, second, random() % 2);
-    auto found = choices.decide(1'000'000'000, [] {});
+    auto found = choices.solve(1'000'000'000, [] {});
     // Ranges of choices, each standing for one call of `require`.
     std::vector<std::pair<size_t, size_t>> groups;
     for (int i = random() % 4; i > 0 && found == ChoiceSolver::Result::decided; i--) {
@@ -102,15 +103,15 @@ TEST_CASE("one of several options is taken, as by trying all") {
       if (options.empty()) continue;
       groups.push_back({problem.choices.size(), problem.choices.size() + options.size()});
       for (const Option& option : options) problem.choices.push_back({option, Option{}});
-      choices.require(options, random() % options.size());
-      found = choices.decide(1'000'000'000, [] {});
+      choices.require_one_of(options, random() % options.size());
+      found = choices.solve(1'000'000'000, [] {});
     }
     bool any = false;
     for (unsigned taken = 0; taken < 1u << problem.choices.size(); taken++) {
       bool is_valid = is_acyclic(problem, taken);
       for (auto [begin, end] : groups) {
         unsigned mask = ((1u << end) - 1) & ~((1u << begin) - 1);
-        // a set bit selects the empty option, so one bit must be clear
+        // A set bit selects the empty option, so one bit must be clear.
         is_valid &= (~taken & mask) != 0;
       }
       any |= is_valid;
@@ -122,7 +123,7 @@ TEST_CASE("one of several options is taken, as by trying all") {
   CHECK(impossible > 500);
 }
 
-TEST_CASE("a short cycle is one, and is found where there is any") {
+TEST_CASE("the cycle search returns a valid cycle exactly when the graph is cyclic") {
   std::mt19937 random(2);
   int cyclic = 0;
   for (int round = 0; round < 5'000; round++) {
@@ -135,13 +136,13 @@ TEST_CASE("a short cycle is one, and is found where there is any") {
     std::erase_if(edges, [](const Edge& edge) { return edge.from == edge.to; });
     Digraph graph(nodes, edges);
     for (uint8_t kinds = 1; kinds < 4; kinds++) {
-      std::vector<int32_t> cycle = ShortCycle(graph, nodes).find(kinds);
-      bool is_sorted = graph.sorted(kinds).size() == static_cast<size_t>(nodes);
+      std::vector<int32_t> cycle = ShortCycleSearch(graph, nodes).find(kinds);
+      bool is_sorted = graph.topological_order(kinds).size() == static_cast<size_t>(nodes);
       REQUIRE(cycle.empty() == is_sorted);
       cyclic += !is_sorted;
       for (size_t i = 0; i < cycle.size(); i++) {
         bool follows = false;
-        graph.each(cycle[i], [&](int32_t to, uint8_t mask) {
+        graph.for_each_edge(cycle[i], [&](int32_t to, uint8_t mask) {
           follows |= to == cycle[(i + 1) % cycle.size()] && (mask & kinds);
         });
         REQUIRE(follows);

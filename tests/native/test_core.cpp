@@ -25,15 +25,15 @@ void random_times(std::mt19937& rng, size_t n, std::vector<int64_t>& call,
 }
 
 // A register history, as the columns that `KeyChecker` takes.
-struct Registers {
+struct RegisterHistory {
   std::vector<int64_t> call, ret;
   std::vector<int32_t> requires_, installs;
   int32_t states;
 };
 
 // Returns a random history of reads, writes, and successful and failed compare-and-sets.
-Registers random_registers(std::mt19937& rng, size_t n, int32_t states) {
-  Registers history{{}, {}, {}, {}, states};
+RegisterHistory random_register_history(std::mt19937& rng, size_t n, int32_t states) {
+  RegisterHistory history{{}, {}, {}, {}, states};
   random_times(rng, n, history.call, history.ret);
   for (size_t i = 0; i < n; i++) {
     auto state = static_cast<int32_t>(rng() % static_cast<uint32_t>(states));
@@ -46,7 +46,7 @@ Registers random_registers(std::mt19937& rng, size_t n, int32_t states) {
         history.requires_.push_back(other), history.installs.push_back(state);
         break;
       case 2:
-        history.requires_.push_back(all_but(state)), history.installs.push_back(KEEP);
+        history.requires_.push_back(all_states_except(state)), history.installs.push_back(KEEP);
         break;
       default:
         history.requires_.push_back(state), history.installs.push_back(KEEP);
@@ -59,8 +59,8 @@ Registers random_registers(std::mt19937& rng, size_t n, int32_t states) {
 // linearized from `state`, by trying every order. `step(i, state)` applies operation i, and returns
 // whether it is legal.
 template <typename State, typename Step>
-bool any_order(const std::vector<int64_t>& call, const std::vector<int64_t>& ret, uint32_t done,
-               const State& state, const Step& step) {
+bool has_linearization(const std::vector<int64_t>& call, const std::vector<int64_t>& ret,
+                       uint32_t done, const State& state, const Step& step) {
   size_t n = call.size();
   int64_t first_return = UNKNOWN;
   bool complete = true;
@@ -71,43 +71,43 @@ bool any_order(const std::vector<int64_t>& call, const std::vector<int64_t>& ret
   for (size_t i = 0; i < n; i++) {
     if (done >> i & 1 || call[i] > first_return) continue;
     State next = state;
-    if (step(i, next) && any_order(call, ret, done | 1u << i, next, step)) return true;
+    if (step(i, next) && has_linearization(call, ret, done | 1u << i, next, step)) return true;
   }
   return false;
 }
 
-bool linearizable(const Registers& r) {
-  return any_order(r.call, r.ret, 0, int32_t{0}, [&](size_t i, int32_t& state) {
+bool is_linearizable_by_brute_force(const RegisterHistory& r) {
+  return has_linearization(r.call, r.ret, 0, int32_t{0}, [&](size_t i, int32_t& state) {
     Op op{0, 0, r.requires_[i], r.installs[i]};
-    if (!op.legal(state)) return false;
-    if (op.ins != KEEP) state = op.ins;
+    if (!op.is_legal_in(state)) return false;
+    if (op.installed != KEEP) state = op.installed;
     return true;
   });
 }
 
 // Checks a history with `KeyChecker`, and returns the verdict of each key.
-std::vector<Verdict> decide(const Registers& r, const std::vector<int32_t>& key, bool zones,
-                            int threads) {
-  Columns columns{r.call, r.ret, key, {}, r.requires_, r.installs, r.states};
+std::vector<Verdict> check_keys(const RegisterHistory& r, const std::vector<int32_t>& key,
+                                bool zones, int threads) {
+  HistoryColumns columns{r.call, r.ret, key, {}, r.requires_, r.installs, r.states};
   KeyChecker keys(columns, nullptr, {{1'000'000, 1 << 30}, zones, true, threads});
   return keys.check([]() -> const char* { return nullptr; });
 }
 
 }  // namespace
 
-TEST_CASE("a call at the instant of a return comes before it") {
+TEST_CASE("a call ranks before a return with the same timestamp") {
   std::vector<int64_t> call{10, 20}, ret{20, UNKNOWN};
-  Ranks ranks(call, ret);
+  TimestampRanks ranks(call, ret);
   CHECK(ranks.call(1) < ranks.ret(0));
   CHECK(ranks.ret(1) == NEVER);
 }
 
 TEST_CASE("an operation that returns before its call is an error") {
   std::vector<int64_t> call{10}, ret{9};
-  CHECK_THROWS_AS(Ranks(call, ret), std::invalid_argument);
+  CHECK_THROWS_AS(TimestampRanks(call, ret), std::invalid_argument);
 }
 
-TEST_CASE("ranks keep the order of times, dense or not") {
+TEST_CASE("ranks preserve the order of both dense and sparse timestamps") {
   for (uint32_t seed = 0; seed < 50; seed++) {
     std::mt19937 rng(seed);
     std::vector<int64_t> call, ret;
@@ -115,7 +115,7 @@ TEST_CASE("ranks keep the order of times, dense or not") {
     if (seed % 2)
       for (size_t i = 0; i < call.size(); i++)
         call[i] *= 1'000'003, ret[i] *= ret[i] == UNKNOWN ? 1 : 1'000'003;
-    Ranks ranks(call, ret);
+    TimestampRanks ranks(call, ret);
     for (size_t i = 0; i < call.size(); i++)
       for (size_t k = 0; k < call.size(); k++) {
         if (call[i] < call[k]) CHECK(ranks.call(i) < ranks.call(k));
@@ -125,7 +125,7 @@ TEST_CASE("ranks keep the order of times, dense or not") {
   }
 }
 
-TEST_CASE("sorting by rank sorts") {
+TEST_CASE("sort_by_rank sorts ordered, almost ordered and shuffled input") {
   std::mt19937 rng(1);
   for (int32_t spread : {1, 3, 1000})
     for (size_t disorder : {size_t{0}, size_t{2}, size_t{500}}) {
@@ -139,66 +139,68 @@ TEST_CASE("sorting by rank sorts") {
     }
 }
 
-TEST_CASE("an operation is legal in the state that it requires, in any, or in all but one") {
-  CHECK(Op{0, 1, 3, KEEP}.legal(3));
-  CHECK_FALSE(Op{0, 1, 3, KEEP}.legal(2));
-  CHECK(Op{0, 1, ANY, 5}.legal(2));
-  CHECK(Op{0, 1, all_but(3), KEEP}.legal(2));
-  CHECK_FALSE(Op{0, 1, all_but(3), KEEP}.legal(3));
+TEST_CASE("an operation can require one state, any state, or any state except one") {
+  CHECK(Op{0, 1, 3, KEEP}.is_legal_in(3));
+  CHECK_FALSE(Op{0, 1, 3, KEEP}.is_legal_in(2));
+  CHECK(Op{0, 1, ANY, 5}.is_legal_in(2));
+  CHECK(Op{0, 1, all_states_except(3), KEEP}.is_legal_in(2));
+  CHECK_FALSE(Op{0, 1, all_states_except(3), KEEP}.is_legal_in(3));
 }
 
-TEST_CASE("states of a partition are dense, and begin anew with the next") {
+TEST_CASE("state ids are dense and restart from 0 in each partition") {
   StateMap states;
   for (int round = 0; round < 3; round++) {
-    states.begin();
-    CHECK(states.of(0) == 0);
-    CHECK(states.of(1000) == 1);
-    CHECK(states.of(7) == 2);
-    CHECK(states.of(1000) == 1);
-    CHECK(states.global(2) == 7);
+    states.start_partition();
+    CHECK(states.dense_id(0) == 0);
+    CHECK(states.dense_id(1000) == 1);
+    CHECK(states.dense_id(7) == 2);
+    CHECK(states.dense_id(1000) == 1);
+    CHECK(states.global_id(2) == 7);
     CHECK(states.size() == 3);
   }
 }
 
-TEST_CASE("a configuration that used more than a nogood is one") {
-  Nogoods<2> nogoods(2);
-  Nogoods<2>::Mask mask{5, 9}, other{5, 8};
+TEST_CASE("a nogood subsumes configurations that used more operations of unknown outcome") {
+  NogoodCache<2> nogoods(2);
+  NogoodCache<2>::Mask mask{5, 9}, other{5, 8};
   int64_t scanned = 0;
   nogoods.add(mask, 3, 1, {1, 2});
-  CHECK(nogoods.has(mask, 3, 1, {1, 2}, scanned));
-  CHECK(nogoods.has(mask, 3, 1, {4, 2}, scanned));
-  CHECK_FALSE(nogoods.has(mask, 3, 1, {0, 2}, scanned));
-  CHECK_FALSE(nogoods.has(mask, 3, 2, {1, 2}, scanned));
-  CHECK_FALSE(nogoods.has(mask, 4, 1, {1, 2}, scanned));
-  CHECK_FALSE(nogoods.has(other, 3, 1, {1, 2}, scanned));
+  CHECK(nogoods.contains(mask, 3, 1, {1, 2}, scanned));
+  CHECK(nogoods.contains(mask, 3, 1, {4, 2}, scanned));
+  CHECK_FALSE(nogoods.contains(mask, 3, 1, {0, 2}, scanned));
+  CHECK_FALSE(nogoods.contains(mask, 3, 2, {1, 2}, scanned));
+  CHECK_FALSE(nogoods.contains(mask, 4, 1, {1, 2}, scanned));
+  CHECK_FALSE(nogoods.contains(other, 3, 1, {1, 2}, scanned));
   nogoods.add(mask, 3, 1, {0, 1});
-  CHECK(nogoods.has(mask, 3, 1, {0, 2}, scanned));
+  CHECK(nogoods.contains(mask, 3, 1, {0, 2}, scanned));
   nogoods.clear(2);
-  CHECK_FALSE(nogoods.has(mask, 3, 1, {1, 2}, scanned));
+  CHECK_FALSE(nogoods.contains(mask, 3, 1, {1, 2}, scanned));
 }
 
-TEST_CASE("many nogoods are kept apart") {
-  Nogoods<1> nogoods(0);
+TEST_CASE("the nogood cache distinguishes thousands of entries") {
+  NogoodCache<1> nogoods(0);
   int64_t scanned = 0;
   for (uint64_t i = 0; i < 5000; i++)
     nogoods.add({i}, static_cast<int32_t>(i % 7), static_cast<int32_t>(i % 11), {});
   for (uint64_t i = 0; i < 5000; i++) {
-    CHECK(nogoods.has({i}, static_cast<int32_t>(i % 7), static_cast<int32_t>(i % 11), {}, scanned));
-    CHECK_FALSE(nogoods.has({i}, static_cast<int32_t>(i % 7) + 7, static_cast<int32_t>(i % 11), {},
-                            scanned));
+    CHECK(nogoods.contains({i}, static_cast<int32_t>(i % 7), static_cast<int32_t>(i % 11), {},
+                           scanned));
+    CHECK_FALSE(nogoods.contains({i}, static_cast<int32_t>(i % 7) + 7, static_cast<int32_t>(i % 11),
+                                 {}, scanned));
   }
 }
 
-TEST_CASE("a register is decided as by trying every order") {
+TEST_CASE("register verdicts agree with brute force") {
   int valid = 0, invalid = 0;
   for (uint32_t seed = 0; seed < 1500; seed++) {
     std::mt19937 rng(seed);
-    Registers history = random_registers(rng, 3 + seed % 6, 2 + static_cast<int32_t>(seed % 3));
-    bool expected = linearizable(history);
+    RegisterHistory history =
+        random_register_history(rng, 3 + seed % 6, 2 + static_cast<int32_t>(seed % 3));
+    bool expected = is_linearizable_by_brute_force(history);
     for (bool zones : {false, true}) {
       CAPTURE(seed);
       CAPTURE(zones);
-      Verdict verdict = decide(history, {}, zones, 1)[0];
+      Verdict verdict = check_keys(history, {}, zones, 1)[0];
       REQUIRE(verdict.valid == (expected ? 1 : 0));
     }
     (expected ? valid : invalid)++;
@@ -207,14 +209,14 @@ TEST_CASE("a register is decided as by trying every order") {
   CHECK(invalid > 200);
 }
 
-TEST_CASE("keys are decided by several threads as by one") {
+TEST_CASE("verdicts are the same with several threads as with one") {
   std::mt19937 rng(7);
-  Registers all{{}, {}, {}, {}, 3};
+  RegisterHistory all{{}, {}, {}, {}, 3};
   std::vector<int32_t> key;
   std::vector<int> expected;
   for (int32_t k = 0; k < 300; k++) {
-    Registers one = random_registers(rng, 8, 3);
-    expected.push_back(linearizable(one) ? 1 : 0);
+    RegisterHistory one = random_register_history(rng, 8, 3);
+    expected.push_back(is_linearizable_by_brute_force(one) ? 1 : 0);
     for (size_t i = 0; i < one.call.size(); i++) {
       all.call.push_back(one.call[i]);
       all.ret.push_back(one.ret[i]);
@@ -224,27 +226,27 @@ TEST_CASE("keys are decided by several threads as by one") {
     }
   }
   for (int threads : {1, 4}) {
-    std::vector<Verdict> verdicts = decide(all, key, true, threads);
+    std::vector<Verdict> verdicts = check_keys(all, key, true, threads);
     REQUIRE(verdicts.size() == expected.size());
     for (size_t k = 0; k < expected.size(); k++) CHECK(verdicts[k].valid == expected[k]);
   }
 }
 
-TEST_CASE("a search ends at its budget, undecided") {
+TEST_CASE("a search with a minimal budget does not report an invalid history as valid") {
   std::mt19937 rng(3);
-  Registers history = random_registers(rng, 24, 2);
+  RegisterHistory history = random_register_history(rng, 24, 2);
   for (int64_t& time : history.ret) time = 100;  // all overlap
   for (int64_t& time : history.call) time = 0;
   history.requires_.assign(24, 1), history.installs.assign(24, 1);  // nothing is legal first
   history.requires_[0] = ANY, history.installs[0] = 0;
-  Columns columns{history.call,     history.ret,   {}, {}, history.requires_,
-                  history.installs, history.states};
+  HistoryColumns columns{history.call,     history.ret,   {}, {}, history.requires_,
+                         history.installs, history.states};
   KeyChecker keys(columns, nullptr, {{1, 1 << 30}, false, false, 1});
   CHECK(keys.check([]() -> const char* { return nullptr; })[0].valid != 1);
 }
 
-TEST_CASE("containers are decided as by trying every order") {
-  for (Discipline discipline : {FIRST, LAST, LEAST}) {
+TEST_CASE("queue, stack and priority queue verdicts agree with brute force") {
+  for (RemovalOrder discipline : {FIRST, LAST, LEAST}) {
     int decided[2] = {0, 0};
     for (uint32_t seed = 0; seed < 1500; seed++) {
       std::mt19937 rng(seed);
@@ -258,7 +260,7 @@ TEST_CASE("containers are decided as by trying every order") {
         kind.push_back(insert ? INSERT : REMOVE);
         value.push_back(insert ? inserted++ : static_cast<int32_t>(rng() % 4) - 1);
       }
-      bool expected = any_order(
+      bool expected = has_linearization(
           call, ret, 0, std::vector<int32_t>{}, [&](size_t i, std::vector<int32_t>& held) {
             if (kind[i] == INSERT) {
               held.push_back(value[i]);

@@ -18,7 +18,7 @@ namespace {
 
 // Returns a random bulk string whose contents look like RESP syntax, to catch a scanner that fails
 // to skip them.
-std::string bulk(std::mt19937& rng, char kind = '$') {
+std::string random_bulk_string(std::mt19937& rng, char kind = '$') {
   std::string text(rng() % 40, 'x');
   for (char& c : text) c = "\r\n*$:a"[rng() % 6];
   return kind + std::to_string(text.size()) + "\r\n" + text + "\r\n";
@@ -31,7 +31,7 @@ std::string random_reply(std::mt19937& rng, int depth = 0) {
       "#t\r\n",  ",1.5\r\n",    "(123\r\n", "*0\r\n",  "%0\r\n",  "~0\r\n"};
   uint32_t kind = rng() % (depth < 4 ? 8 : 4);
   if (kind < 2) return LINES[rng() % LINES.size()];
-  if (kind < 4) return bulk(rng, "$=!"[rng() % 3]);
+  if (kind < 4) return random_bulk_string(rng, "$=!"[rng() % 3]);
   size_t elements = 1 + rng() % 4;
   char aggregate = "*~>%|"[rng() % 5];
   std::string result = aggregate + std::to_string(elements) + "\r\n";
@@ -45,23 +45,24 @@ std::string random_request(std::mt19937& rng) {
   if (rng() % 8 == 0) return "PING  'a b'\r\n";
   size_t argc = 1 + rng() % 4;
   std::string result = "*" + std::to_string(argc) + "\r\n";
-  for (size_t i = 0; i < argc; i++) result += bulk(rng);
+  for (size_t i = 0; i < argc; i++) result += random_bulk_string(rng);
   return result;
 }
 
 // Splits a stream that arrives in random chunks into complete messages.
-std::vector<std::string> split(std::mt19937& rng, Sender sender, const std::string& stream) {
-  Splitter splitter(sender);
+std::vector<std::string> split_in_random_chunks(std::mt19937& rng, Sender sender,
+                                                const std::string& stream) {
+  MessageSplitter splitter(sender);
   std::vector<std::string> found(1);
   for (size_t from = 0; from < stream.size();) {
     std::string chunk = stream.substr(from, 1 + rng() % 30);
     from += chunk.size();
     for (size_t at = 0;;) {
       size_t begin = at;
-      Splitter::Result what = splitter.take(chunk, at);
-      REQUIRE(what != Splitter::Result::BROKEN);
+      MessageSplitter::Result what = splitter.scan(chunk, at);
+      REQUIRE(what != MessageSplitter::Result::NOT_RESP);
       found.back() += chunk.substr(begin, at - begin);
-      if (what == Splitter::Result::PART) break;
+      if (what == MessageSplitter::Result::INCOMPLETE) break;
       found.emplace_back();
     }
   }
@@ -71,10 +72,10 @@ std::vector<std::string> split(std::mt19937& rng, Sender sender, const std::stri
 }
 
 // A connection through the proxy, with the client's and the server's socket for the test to use.
-struct Ends {
+struct ProxiedSockets {
   int client, server;
 
-  Ends(Traffic& traffic, size_t upstream, size_t back, const std::string& node = "") {
+  ProxiedSockets(Traffic& traffic, size_t upstream, size_t back, const std::string& node = "") {
     int one[2], other[2];
     REQUIRE(socketpair(AF_UNIX, SOCK_STREAM, 0, one) == 0);
     REQUIRE(socketpair(AF_UNIX, SOCK_STREAM, 0, other) == 0);
@@ -83,8 +84,8 @@ struct Ends {
     server = other[0];
     traffic.connect(traffic.accept(one[1], upstream, back, node), other[1]);
   }
-  Ends(const Ends&) = delete;
-  ~Ends() {
+  ProxiedSockets(const ProxiedSockets&) = delete;
+  ~ProxiedSockets() {
     close(client);
     close(server);
   }
@@ -127,7 +128,7 @@ TEST_CASE("message boundaries do not depend on chunking") {
         frames.push_back(sender == Sender::CLIENT ? random_request(rng) : random_reply(rng));
         stream += frames.back();
       }
-      CHECK(split(rng, sender, stream) == frames);
+      CHECK(split_in_random_chunks(rng, sender, stream) == frames);
     }
   }
 }
@@ -135,17 +136,19 @@ TEST_CASE("message boundaries do not depend on chunking") {
 TEST_CASE("input that is not RESP is detected") {
   auto take = [](Sender sender, std::string_view input) {
     size_t at = 0;
-    return Splitter(sender).take(input, at);
+    return MessageSplitter(sender).scan(input, at);
   };
   for (std::string_view input : {"\x16\x03\x01", "*1\r\n+a", "*x", "*1\r\n$-1\r\n", "*1\n", "*1\r2",
                                  "*1\r\r", "*1\r\n$4\nPING\n\n"})
-    CHECK(take(Sender::CLIENT, input) == Splitter::Result::BROKEN);
-  CHECK(take(Sender::SERVER, "HTTP/1.1") == Splitter::Result::BROKEN);
+    CHECK(take(Sender::CLIENT, input) == MessageSplitter::Result::NOT_RESP);
+  CHECK(take(Sender::SERVER, "HTTP/1.1") == MessageSplitter::Result::NOT_RESP);
 }
 
-TEST_CASE("damaged requests and replies do no harm") {
+TEST_CASE("the recorder and the rewriter handle corrupted requests and replies safely") {
   const std::string none = "/dev/null";
-  RewriteAddresses rename = [](const std::string&, const std::string& reply) { return reply; };
+  AddressRewriteCallback rename = [](const std::string&, const std::string& reply) {
+    return reply;
+  };
   const std::array<std::string, 8> HEADS = {"*1\n$4\nPING\n\n",
                                             "*2\r\n$4\r\nAUTH\r\n",
                                             "CONFIG GET *\r\n",
@@ -173,23 +176,23 @@ TEST_CASE("damaged requests and replies do no harm") {
     AddressRewriter rewriter(rename, "n1");
     std::string requests = damaged(rng, Sender::CLIENT), replies = damaged(rng, Sender::SERVER);
     for (const std::string& each : {requests, replies}) {
-      args_of(each);
+      split_args(each);
       command_name(each);
-      without_passwords(each);
+      redact_config_reply(each);
     }
     std::string got;
     for (size_t at = 0; at < std::max(requests.size(), replies.size()); at += 20) {
       // Each chunk is a separate allocation, so that the sanitizer detects reads past its end.
       if (at < requests.size()) {
         std::string chunk = requests.substr(at, 20);
-        connection.sent(chunk);
+        connection.on_request_bytes(chunk);
         rewriter.on_request(chunk);
       }
       if (at < replies.size()) {
         std::string chunk = replies.substr(at, 20);
-        connection.replied(chunk);
+        connection.on_reply_bytes(chunk);
         got += rewriter.on_reply(chunk);
-        connection.delivered(chunk.size());
+        connection.on_delivered(chunk.size());
       }
     }
     connection.end();
@@ -201,7 +204,7 @@ TEST_CASE("only replies that may contain addresses are rewritten, each as a whol
   for (uint32_t seed = 0; seed < 300; seed++) {
     std::mt19937 rng(seed);
     size_t renamed = 0;
-    RewriteAddresses rename = [&](const std::string& process, const std::string& reply) {
+    AddressRewriteCallback rename = [&](const std::string& process, const std::string& reply) {
       renamed++;
       return process + "(" + reply + ")";
     };
@@ -241,12 +244,12 @@ TEST_CASE("only replies that may contain addresses are rewritten, each as a whol
   }
 }
 
-TEST_CASE("faults lose and reorder nothing, and the ends arrive behind the bytes") {
+TEST_CASE("faults lose and reorder nothing, and each close arrives after the data") {
   for (uint32_t seed = 0; seed < 12; seed++) {
     std::mt19937 rng(seed);
     Traffic traffic(seed);
-    size_t upstream = traffic.flow(), back = traffic.flow();
-    Ends ends(traffic, upstream, back);
+    size_t upstream = traffic.create_flow(), back = traffic.create_flow();
+    ProxiedSockets ends(traffic, upstream, back);
     std::string requests = random_bytes(rng, 1'000'000), replies = random_bytes(rng, 700'000),
                 got[2];
     std::thread threads[] = {
@@ -278,12 +281,12 @@ TEST_CASE("passwords are not recorded") {
   {
     Recorder recorder(open(path.c_str(), O_WRONLY | O_CREAT, 0600));
     ConnectionRecorder connection(recorder, "n1");
-    connection.sent(
+    connection.on_request_bytes(
         "AUTH secret\r\n\"\\x41uth\" 'me' secret\r\nhello 3 auth me secret setname x\r\n"
         "*4\r\n$6\r\nconfig\r\n$3\r\nSET\r\n$11\r\nRequirePass\r\n$6\r\nsecret\r\n"
         "ACL SETUSER me >secret\r\nMIGRATE h 1 k 0 1 AUTH2 me secret\r\n"
         "SENTINEL SET m auth-pass secret\r\nCONFIG GET *\r\nSET a shown\r\n");
-    connection.replied("*2\r\n$10\r\nmasterauth\r\n$6\r\nsecret\r\n+OK\r\n");
+    connection.on_reply_bytes("*2\r\n$10\r\nmasterauth\r\n$6\r\nsecret\r\n+OK\r\n");
     CHECK(recorder.totals.commands == 9);
     CHECK(recorder.end() == 0);
   }

@@ -25,13 +25,13 @@ namespace {
 
 // A read-only view of a Python object's buffer, such as bytes or an mmap. The buffer stays valid
 // until the view is destroyed.
-class Buffer {
+class PythonBuffer {
  public:
-  explicit Buffer(nb::object owner) {
+  explicit PythonBuffer(nb::object owner) {
     if (PyObject_GetBuffer(owner.ptr(), &view_, PyBUF_SIMPLE)) nb::raise_python_error();
   }
-  Buffer(const Buffer&) = delete;
-  ~Buffer() { PyBuffer_Release(&view_); }
+  PythonBuffer(const PythonBuffer&) = delete;
+  ~PythonBuffer() { PyBuffer_Release(&view_); }
   std::string_view text() const {
     return {static_cast<const char*>(view_.buf), static_cast<size_t>(view_.len)};
   }
@@ -65,17 +65,17 @@ class PageReleaser {
 
 // Returns whether a JSON value looks like a transaction: a list of steps such as ["r", key, value]
 // or, if `grouped`, a pair [group, steps].
-bool has_steps(std::string_view value, bool grouped) {
+bool looks_like_transaction(std::string_view value, bool grouped) {
   JsonScanner json(value);
   if (!json.consume('[') || json.consume(']')) return false;
   if (grouped) {
-    json.value();
+    json.consume_value();
     if (!json.consume(',') || !json.consume('[')) return false;
   }
   if (!json.consume('[')) return false;
   json.skip_space();
   if (json.peek() != '"') return false;
-  std::string_view what = json.value();
+  std::string_view what = json.consume_value();
   return what == "\"r\"" || what == "\"w\"" || what == "\"append\"" || what == "\"read\"" ||
          what == "\"write\"" || what == "\"delete\"" || what == "\"select\"";
 }
@@ -87,32 +87,32 @@ bool may_be_keyed(std::string_view value, bool is_cas) {
   if (!json.consume('[') || json.consume(']')) return false;
   json.skip_space();
   if (json.peek() == '[') return false;
-  json.value();
+  json.consume_value();
   if (!json.consume(',')) return false;
-  json.value();
-  if (is_cas && json.consume(',')) json.value();
+  json.consume_value();
+  if (is_cas && json.consume(',')) json.consume_value();
   return json.consume(']');
 }
 
 // A scanned history file in JSON or EDN, which Python sees as `_core.Text`. EDN is translated to
 // JSON Lines first, so that one scanner serves both formats.
-class Text {
+class ScannedHistory {
  public:
-  // `own`, `drops_nil` and `keyed` are described at `Dialect`. `mapped` is whether `data` is a
+  // `own`, `drops_nil` and `keyed` are described at `ReadOptions`. `mapped` is whether `data` is a
   // memory-mapped file; see `PageReleaser`.
-  Text(nb::object data, bool own, bool edn, bool drops_nil, bool keyed, bool mapped)
+  ScannedHistory(nb::object data, bool own, bool edn, bool drops_nil, bool keyed, bool mapped)
       : buffer_(data), text_(buffer_.text()), mapped_(mapped) {
     if (edn) {
       EdnToJson translator(text_, own);  // drops `:index` unless the harness wrote the history
-      auto lines = translator.lines(page_releaser());
-      left_out_index_ = translator.left_out_index;
+      auto lines = translator.translate(page_releaser());
+      dropped_index_ = translator.dropped_index;
       if (!lines) throw UnsupportedInput();
       json_ = std::move(*lines);
       text_ = json_.text();
       mapped_ = false;
     }
-    operations_ =
-        std::make_unique<Operations>(text_, Dialect{own, drops_nil, keyed}, page_releaser());
+    operations_ = std::make_unique<OperationScanner>(text_, ReadOptions{own, drops_nil, keyed},
+                                                     page_releaser());
   }
 
   size_t size() const { return operations_->all.size(); }
@@ -121,7 +121,7 @@ class Text {
   // Returns the names of the fields that client events have, including a dropped `:index`.
   std::vector<std::string> fields() const {
     std::vector<std::string> found = operations_->fields();
-    if (left_out_index_ && std::ranges::find(found, "index") == found.end())
+    if (dropped_index_ && std::ranges::find(found, "index") == found.end())
       found.insert(found.begin(), "index");
     return found;
   }
@@ -130,7 +130,7 @@ class Text {
   bool is_timed() const { return operations_->timed; }
   bool has_transactions(bool grouped) const {
     for (const Operation& each : operations_->all)
-      if (has_steps(each.value(), grouped)) return true;
+      if (looks_like_transaction(each.value(), grouped)) return true;
     return false;
   }
   bool is_keyed() const {
@@ -142,12 +142,12 @@ class Text {
   // Returns (call position, return position, invocation event, completion event or None).
   nb::tuple operation(size_t i) const {
     const Operation& op = operations_->all.at(i);
-    nb::object end = op.ret < 0 ? nb::none() : nb::object(event(op.end_line));
-    return nb::make_tuple(op.call, op.ret, event(op.line), end);
+    nb::object end = op.ret < 0 ? nb::none() : nb::object(event_text(op.end_line));
+    return nb::make_tuple(op.call, op.ret, event_text(op.line), end);
   }
 
   // Returns the index of the operation invoked at position `call`, or -1.
-  int64_t at(int64_t call) const {
+  int64_t find_by_call(int64_t call) const {
     auto& all = operations_->all;
     auto found = std::lower_bound(all.begin(), all.end(), call,
                                   [](const Operation& op, int64_t c) { return op.call < c; });
@@ -159,7 +159,7 @@ class Text {
   std::unique_ptr<IsolationChecker> transactions(bool grouped, bool timed,
                                                  const std::string& initial) {
     auto read = [&](const std::set<int32_t>& whole) {
-      return TextSteps(operations_->all, grouped, initial, whole, page_releaser()).steps();
+      return JsonStepParser(operations_->all, grouped, initial, whole, page_releaser()).steps();
     };
     nb::gil_scoped_release gil;
     return std::make_unique<IsolationChecker>(read, timed, initial.starts_with('['));
@@ -171,24 +171,24 @@ class Text {
   nb::dict columns(bool keyed, bool primary) const;
 
  private:
-  Buffer buffer_;
+  PythonBuffer buffer_;
   TextBuffer json_;  // the translation, if the input is EDN
   std::string_view text_;
-  bool mapped_, left_out_index_ = false;
-  std::unique_ptr<Operations> operations_;
+  bool mapped_, dropped_index_ = false;
+  std::unique_ptr<OperationScanner> operations_;
 
   PageReleaser page_releaser() const { return {text_, mapped_}; }
 
   // Returns the JSON text of the event that starts at byte offset `at`.
-  nb::bytes event(size_t at) const {
-    std::string_view text = JsonScanner(text_.substr(at)).value();
+  nb::bytes event_text(size_t at) const {
+    std::string_view text = JsonScanner(text_.substr(at)).consume_value();
     return nb::bytes(text.data(), text.size());
   }
 };
 
 // Returns a column as bytes, and frees it.
 template <typename T>
-nb::bytes bytes_of(std::vector<T>& column) {
+nb::bytes take_as_bytes(std::vector<T>& column) {
   std::vector<T> owned = std::move(column);
   return nb::bytes(reinterpret_cast<const char*>(owned.data()), owned.size() * sizeof(T));
 }
@@ -204,7 +204,7 @@ class ValueTable {
   explicit ValueTable(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {}
 
   // Returns the id of the value with the JSON text `text`, and assigns the next id to a new value.
-  int32_t number(std::string_view text) {
+  int32_t id_of(std::string_view text) {
     Token token = values.token(text);
     if (token == NIL) return 0;
     if (token >= 0 && token < small_below_) {
@@ -217,17 +217,18 @@ class ValueTable {
   }
 
   // Returns the integer value of each id, with 0 for non-integers.
-  nb::list numbers() const {
+  nb::list integer_values() const {
     nb::list found;
     for (Token token : tokens) found.append(ValueTokens::is_number(token) ? token / 2 : 0);
     return found;
   }
   // Returns (id, JSON text) for each value that is neither nil nor an integer.
-  nb::list others() const {
+  nb::list non_integer_values() const {
     nb::list found;
     for (size_t i = 1; i < tokens.size(); i++)
       if (!ValueTokens::is_number(tokens[i]))
-        found.append(nb::make_tuple(i, tokens[i] == EMPTY ? "[]" : values.texts()[tokens[i] / 2]));
+        found.append(
+            nb::make_tuple(i, tokens[i] == EMPTY_LIST ? "[]" : values.texts()[tokens[i] / 2]));
     return found;
   }
 
@@ -242,7 +243,7 @@ class ValueTable {
   }
 };
 
-nb::dict Text::columns(bool keyed, bool primary) const {
+nb::dict ScannedHistory::columns(bool keyed, bool primary) const {
   std::vector<int64_t> call, ret;
   std::vector<int32_t> key, f, shape, parts[3];
   std::vector<int32_t> used(operations_->names.size(), -1);  // by function name: its id in `names`
@@ -255,9 +256,9 @@ nb::dict Text::columns(bool keyed, bool primary) const {
     PageReleaser release_pages = page_releaser();
     nb::gil_scoped_release gil;
     for (const Operation& each : operations_->all) {
-      if (each.ended == Ended::fail || (primary && each.elsewhere)) continue;
+      if (each.ended == CompletionType::fail || (primary && each.bypasses_primary)) continue;
       call.push_back(each.call);
-      ret.push_back(each.ended == Ended::ok ? each.ret : FOREVER);
+      ret.push_back(each.ended == CompletionType::ok ? each.ret : FOREVER);
       if (used[each.f] < 0) {
         used[each.f] = static_cast<int32_t>(names.size());
         names.push_back(operations_->names[each.f]);
@@ -267,9 +268,9 @@ nb::dict Text::columns(bool keyed, bool primary) const {
       JsonScanner json(text);
       if (keyed) {
         if (!json.consume('[')) throw UnsupportedInput();
-        key.push_back(keys.number(json.value()) - 1);
+        key.push_back(keys.id_of(json.consume_value()) - 1);
         if (key.back() < 0 || !json.consume(',')) throw UnsupportedInput();
-        text = json.value();
+        text = json.consume_value();
         if (!json.consume(']')) throw UnsupportedInput();
       }
       // A flat list of two or three elements, such as the argument of a cas, is split into the
@@ -280,12 +281,12 @@ nb::dict Text::columns(bool keyed, bool primary) const {
       while (flat && count < 3) {
         list.skip_space();
         flat = list.peek() != '[' && list.peek() != '{';
-        if (flat) numbers[count++] = values.number(list.value());
+        if (flat) numbers[count++] = values.id_of(list.consume_value());
         if (!flat || !list.consume(',')) break;
       }
       if (!flat || count < 2 || !list.consume(']')) {
         count = 0;
-        numbers[0] = values.number(text);
+        numbers[0] = values.id_of(text);
         numbers[1] = numbers[2] = 0;
       }
       shape.push_back(count);
@@ -294,23 +295,23 @@ nb::dict Text::columns(bool keyed, bool primary) const {
     }
   }
   nb::dict found;
-  found["call"] = bytes_of(call);
-  found["ret"] = bytes_of(ret);
-  found["key"] = bytes_of(key);
-  found["f"] = bytes_of(f);
-  found["shape"] = bytes_of(shape);
-  for (int i = 0; i < 3; i++) found[nb::str(&"abc"[i], 1)] = bytes_of(parts[i]);
+  found["call"] = take_as_bytes(call);
+  found["ret"] = take_as_bytes(ret);
+  found["key"] = take_as_bytes(key);
+  found["f"] = take_as_bytes(f);
+  found["shape"] = take_as_bytes(shape);
+  for (int i = 0; i < 3; i++) found[nb::str(&"abc"[i], 1)] = take_as_bytes(parts[i]);
   found["names"] = names;
-  found["values"] = nb::make_tuple(values.numbers(), values.others());
-  found["keys"] = nb::make_tuple(keys.numbers(), keys.others());
+  found["values"] = nb::make_tuple(values.integer_values(), values.non_integer_values());
+  found["keys"] = nb::make_tuple(keys.integer_values(), keys.non_integer_values());
   return found;
 }
 
-// A scanned history file in the format of the isolation checker Plume; see `SessionLines`. Python
+// A scanned history file in the format of the isolation checker Plume; see `PlumeParser`. Python
 // sees it as `_core.Sessions`.
-class Sessions {
+class ScannedPlumeHistory {
  public:
-  explicit Sessions(nb::object data) : buffer_(data), lines_(buffer_.text()) {}
+  explicit ScannedPlumeHistory(nb::object data) : buffer_(data), lines_(buffer_.text()) {}
 
   size_t size() const { return lines_.begins.size() - 1; }
   // Returns the session id and the source lines of transaction `i`.
@@ -323,38 +324,38 @@ class Sessions {
     auto read = [&](const std::set<int32_t>&) {
       // The first call takes the steps that the constructor parsed. Later calls parse again.
       Steps found = std::exchange(lines_.steps, {});
-      return found.size() ? std::move(found) : SessionLines(buffer_.text()).steps;
+      return found.size() ? std::move(found) : PlumeParser(buffer_.text()).steps;
     };
     return std::make_unique<IsolationChecker>(read, false);
   }
 
  private:
-  Buffer buffer_;
-  SessionLines lines_;
+  PythonBuffer buffer_;
+  PlumeParser lines_;
 };
 
 }  // namespace
 
 void harness::bind_formats(nb::module_& m) {
   nb::exception<UnsupportedInput>(m, "Unusual", PyExc_ValueError);
-  nb::class_<Text>(m, "Text", "A scanned history file.")
+  nb::class_<ScannedHistory>(m, "Text", "A scanned history file.")
       .def(nb::init<nb::object, bool, bool, bool, bool, bool>(), "data"_a, "own"_a, "edn"_a,
            "drops_nil"_a, "keyed"_a, "mapped"_a)
-      .def("__len__", &Text::size)
-      .def_prop_ro("names", &Text::names)
-      .def_prop_ro("fields", &Text::fields)
-      .def_prop_ro("nil_reads", &Text::nil_reads)
-      .def_prop_ro("is_sorted", &Text::is_sorted)
-      .def_prop_ro("is_timed", &Text::is_timed)
-      .def_prop_ro("is_keyed", &Text::is_keyed)
-      .def("has_transactions", &Text::has_transactions, "grouped"_a)
-      .def("operation", &Text::operation, "number"_a)
-      .def("at", &Text::at, "call"_a)
-      .def("transactions", &Text::transactions, "grouped"_a, "timed"_a, "initial"_a)
-      .def("columns", &Text::columns, "keyed"_a, "primary"_a);
-  nb::class_<Sessions>(m, "Sessions", "A scanned history file in Plume's format.")
+      .def("__len__", &ScannedHistory::size)
+      .def_prop_ro("names", &ScannedHistory::names)
+      .def_prop_ro("fields", &ScannedHistory::fields)
+      .def_prop_ro("nil_reads", &ScannedHistory::nil_reads)
+      .def_prop_ro("is_sorted", &ScannedHistory::is_sorted)
+      .def_prop_ro("is_timed", &ScannedHistory::is_timed)
+      .def_prop_ro("is_keyed", &ScannedHistory::is_keyed)
+      .def("has_transactions", &ScannedHistory::has_transactions, "grouped"_a)
+      .def("operation", &ScannedHistory::operation, "number"_a)
+      .def("at", &ScannedHistory::find_by_call, "call"_a)
+      .def("transactions", &ScannedHistory::transactions, "grouped"_a, "timed"_a, "initial"_a)
+      .def("columns", &ScannedHistory::columns, "keyed"_a, "primary"_a);
+  nb::class_<ScannedPlumeHistory>(m, "Sessions", "A scanned history file in Plume's format.")
       .def(nb::init<nb::object>(), "data"_a)
-      .def("__len__", &Sessions::size)
-      .def("lines", &Sessions::lines, "number"_a)
-      .def("transactions", &Sessions::transactions);
+      .def("__len__", &ScannedPlumeHistory::size)
+      .def("lines", &ScannedPlumeHistory::lines, "number"_a)
+      .def("transactions", &ScannedPlumeHistory::transactions);
 }

@@ -32,24 +32,24 @@ class EdnToJson {
         indices_(indices),
         out_(text.size() + text.size() / 4) {}
 
-  // whether any `:index` was dropped from the output
-  bool left_out_index = false;
+  // Whether any `:index` was dropped from the output.
+  bool dropped_index = false;
 
   // Returns the translation, or nullopt if the text is not supported. `progress` is called with the
   // number of bytes read so far.
   template <typename Progress>
-  std::optional<TextBuffer> lines(Progress progress) {
+  std::optional<TextBuffer> translate(Progress progress) {
     const char* at = begin_;
-    while ((at = after_space(at)) != end_) {
+    while ((at = skip_space(at)) != end_) {
       progress(at - begin_);
       if (*at == '[' || *at == '(') {
         char closing = *at++ == '[' ? ']' : ')';
-        while ((at = after_space(at)) != end_ && *at != closing) {
-          if (!(at = line(at))) return std::nullopt;
+        while ((at = skip_space(at)) != end_ && *at != closing) {
+          if (!(at = translate_operation(at))) return std::nullopt;
           progress(at - begin_);
         }
         if (at++ == end_) return std::nullopt;
-      } else if (!(at = line(at))) {
+      } else if (!(at = translate_operation(at))) {
         return std::nullopt;
       }
     }
@@ -65,7 +65,7 @@ class EdnToJson {
 
   // Character classes, as bits. An END character terminates a token. A NAME character is allowed in
   // a symbol, and needs no escape in a JSON string.
-  enum Class : uint8_t { SPACE = 1, END = 2, NAME = 4, DIGIT = 8, LETTER = 16 };
+  enum CharClass : uint8_t { SPACE = 1, END = 2, NAME = 4, DIGIT = 8, LETTER = 16 };
   static constexpr std::array<uint8_t, 256> CLASSES = [] {
     std::array<uint8_t, 256> found{};
     for (int c = 0x20; c < 256; c++) found[c] = c == '\\' ? 0 : NAME;
@@ -75,110 +75,113 @@ class EdnToJson {
     for (unsigned char c : std::string_view(" ,\t\n\v\f\r")) found[c] = END | SPACE;
     return found;
   }();
-  static bool is_of(char c, Class char_class) {
+  static bool is_in_class(char c, CharClass char_class) {
     return CLASSES[static_cast<unsigned char>(c)] & char_class;
   }
 
   // Returns the first position from `at` on whose character is not in `char_class`.
-  const char* after(const char* at, Class char_class) const {
-    while (at != end_ && is_of(*at, char_class)) at++;
+  const char* skip_class(const char* at, CharClass char_class) const {
+    while (at != end_ && is_in_class(*at, char_class)) at++;
     return at;
   }
-  bool ends_token(const char* at) const { return at == end_ || is_of(*at, END); }
+  bool ends_token(const char* at) const { return at == end_ || is_in_class(*at, END); }
 
   // Skips whitespace, which in EDN includes commas, and comments.
-  const char* after_space(const char* at) const {
-    while ((at = after(at, SPACE)) != end_ && *at == ';') at = std::find(at, end_, '\n');
+  const char* skip_space(const char* at) const {
+    while ((at = skip_class(at, SPACE)) != end_ && *at == ';') at = std::find(at, end_, '\n');
     return at;
   }
 
-  void copy(const char* from, const char* to) { out_.add({from, to}, end_ - from); }
+  void copy_to_output(const char* from, const char* to) { out_.add({from, to}, end_ - from); }
 
   // Each of the following functions translates the form that starts at `at`, and returns its end,
   // or nullptr if the form is not supported.
 
-  const char* line(const char* at) {
+  const char* translate_operation(const char* at) {
     size_t begin = out_.size();
-    if (!(at = value(at, 0)) || out_.text()[begin] != '{') return nullptr;  // an operation is a map
+    if (!(at = translate_value(at, 0)) || out_.text()[begin] != '{')
+      return nullptr;  // an operation is a map
     out_.add('\n');
     return at;
   }
 
-  // Tests for keywords and numbers first, and leaves all other forms to `other`.
-  const char* value(const char* at, int depth) {
-    return *at == ':' ? name(at + 1) : is_of(*at, DIGIT) ? number(at) : other(at, depth);
+  // Tests for keywords and numbers first, and leaves all other forms to `translate_other_value`.
+  const char* translate_value(const char* at, int depth) {
+    return *at == ':'                ? translate_keyword(at + 1)
+           : is_in_class(*at, DIGIT) ? translate_number(at)
+                                     : translate_other_value(at, depth);
   }
 
-  const char* other(const char* at, int depth) {
+  const char* translate_other_value(const char* at, int depth) {
     if (depth > MAX_DEPTH) return nullptr;
     switch (*at) {
       case '{':
-        return map(at + 1, depth + 1);
+        return translate_map(at + 1, depth + 1);
       case '[':
-        return list(at + 1, ']', depth + 1);
+        return translate_list(at + 1, ']', depth + 1);
       case '(':
-        return list(at + 1, ')', depth + 1);
+        return translate_list(at + 1, ')', depth + 1);
       case '"':
-        return string(at);
+        return translate_string(at);
       case '#':
-        return tagged(at + 1, depth + 1);
+        return translate_tagged(at + 1, depth + 1);
       case '-':
-        return number(at);
+        return translate_number(at);
       default:
-        return symbol(at);
+        return translate_symbol(at);
     }
   }
 
-  const char* map(const char* at, int depth) {
+  const char* translate_map(const char* at, int depth) {
     out_.add('{');
     for (bool first = true;; first = false) {
-      at = after_space(at);
-      if (depth == 1 && !indices_) at = after_index(at);
+      at = skip_space(at);
+      if (depth == 1 && !indices_) at = skip_index_field(at);
       if (at == end_) return nullptr;
       if (*at == '}') return out_.add('}'), at + 1;
       if (!first) out_.add(',');
-      at = *at == ':' ? name(at + 1) : *at == '"' ? string(at) : nullptr;
-      if (!at || (at = after_space(at)) == end_) return nullptr;
+      at = *at == ':' ? translate_keyword(at + 1) : *at == '"' ? translate_string(at) : nullptr;
+      if (!at || (at = skip_space(at)) == end_) return nullptr;
       out_.add(':');
-      if (!(at = value(at, depth))) return nullptr;
+      if (!(at = translate_value(at, depth))) return nullptr;
     }
   }
 
-  const char* list(const char* at, char closing, int depth) {
+  const char* translate_list(const char* at, char closing, int depth) {
     out_.add('[');
-    for (bool first = true; (at = after_space(at)) != end_; first = false) {
+    for (bool first = true; (at = skip_space(at)) != end_; first = false) {
       if (*at == closing) return out_.add(']'), at + 1;
       if (!first) out_.add(',');
-      if (!(at = value(at, depth))) break;
+      if (!(at = translate_value(at, depth))) break;
     }
     return nullptr;
   }
 
   // Skips `:index` and its number, if they come next.
-  const char* after_index(const char* at) {
+  const char* skip_index_field(const char* at) {
     constexpr std::string_view FIELD = ":index ";
     if (!std::string_view(at, end_).starts_with(FIELD)) return at;
-    const char *begin = at + FIELD.size(), *end = after(begin, DIGIT);
+    const char *begin = at + FIELD.size(), *end = skip_class(begin, DIGIT);
     if (end == begin || !ends_token(end)) return at;
-    left_out_index = true;
-    return after_space(end);
+    dropped_index = true;
+    return skip_space(end);
   }
 
   // Translates a set, or a tagged value without its tag.
-  const char* tagged(const char* at, int depth) {
-    if (at != end_ && *at == '{') return set(at + 1, depth);
-    if (at == end_ || !is_of(*at, LETTER)) return nullptr;
+  const char* translate_tagged(const char* at, int depth) {
+    if (at != end_ && *at == '{') return translate_set(at + 1, depth);
+    if (at == end_ || !is_in_class(*at, LETTER)) return nullptr;
     while (!ends_token(at)) at++;
-    if ((at = after_space(at)) == end_) return nullptr;
-    return *at == '#' ? other(at, depth) : value(at, depth - 1);
+    if ((at = skip_space(at)) == end_) return nullptr;
+    return *at == '#' ? translate_other_value(at, depth) : translate_value(at, depth - 1);
   }
 
   // Sorts the elements, so that equal sets become equal lists.
-  const char* set(const char* at, int depth) {
+  const char* translate_set(const char* at, int depth) {
     size_t begin = out_.size();
     std::vector<std::string> elements;
-    while ((at = after_space(at)) != end_ && *at != '}') {
-      if (!(at = value(at, depth))) return nullptr;
+    while ((at = skip_space(at)) != end_ && *at != '}') {
+      if (!(at = translate_value(at, depth))) return nullptr;
       elements.emplace_back(out_.text().substr(begin));
       out_.truncate(begin);
     }
@@ -195,41 +198,42 @@ class EdnToJson {
     return at + 1;
   }
 
-  const char* string(const char* begin) {
+  const char* translate_string(const char* begin) {
     constexpr std::string_view ESCAPED = "\"\\nrtbfu";
     for (const char* at = begin + 1; at != end_; at++) {
       if (static_cast<unsigned char>(*at) < 0x20) break;
-      if (*at == '"') return copy(begin, at + 1), at + 1;
+      if (*at == '"') return copy_to_output(begin, at + 1), at + 1;
       if (*at == '\\' && (++at == end_ || ESCAPED.find(*at) == ESCAPED.npos)) break;
     }
     return nullptr;
   }
 
-  const char* name(const char* at) {
-    const char* end = after(at, NAME);
+  const char* translate_keyword(const char* at) {
+    const char* end = skip_class(at, NAME);
     if (end == at || !ends_token(end)) return nullptr;
     out_.add('"');
-    copy(at, end);
+    copy_to_output(at, end);
     out_.add('"');
     return end;
   }
 
-  const char* number(const char* at) {
-    const char *digits = at + (*at == '-'), *end = after(digits, DIGIT);
+  const char* translate_number(const char* at) {
+    const char *digits = at + (*at == '-'), *end = skip_class(digits, DIGIT);
     if (end == digits || !ends_token(end)) return nullptr;
     if (static_cast<size_t>(end - at) > MAX_DIGITS || (*digits == '0' && end > digits + 1))
       return nullptr;
-    copy(at, end);
+    copy_to_output(at, end);
     return end;
   }
 
-  const char* symbol(const char* at) {
-    const char* end = after(at, NAME);
-    if (!is_of(*at, LETTER) || !ends_token(end)) return nullptr;
+  const char* translate_symbol(const char* at) {
+    const char* end = skip_class(at, NAME);
+    if (!is_in_class(*at, LETTER) || !ends_token(end)) return nullptr;
     std::string_view text(at, end);
-    if (is(text, "nil")) return out_.add("null"), end;
-    if (!is(text, "true") && !is(text, "false")) return name(at);
-    copy(at, end);
+    if (equals_literal(text, "nil")) return out_.add("null"), end;
+    if (!equals_literal(text, "true") && !equals_literal(text, "false"))
+      return translate_keyword(at);
+    copy_to_output(at, end);
     return end;
   }
 };

@@ -22,7 +22,7 @@ struct UnsupportedInput : std::runtime_error {
 // Compares `text` with a literal. The length is a constant, so this compiles to integer
 // comparisons.
 template <size_t N>
-bool is(std::string_view text, const char (&literal)[N]) {
+bool equals_literal(std::string_view text, const char (&literal)[N]) {
   return text.size() == N - 1 && !__builtin_memcmp(text.data(), literal, N - 1);
 }
 
@@ -58,35 +58,36 @@ class JsonScanner {
   }
 
   // Consumes a string, and returns the raw text between its quotes.
-  std::string_view string() {
+  std::string_view consume_string() {
     if (!consume('"')) throw UnsupportedInput();
     const char* begin = at_;
     while (true) {
-      while (at_ < end_ && is_plain(*at_)) at_++;
+      while (at_ < end_ && is_plain_char(*at_)) at_++;
       if (at_ == end_) throw UnsupportedInput();
       if (*at_ == '"') break;
-      *at_ == '\\' ? escape() : utf8_character();
+      *at_ == '\\' ? consume_escape() : consume_utf8_character();
     }
     return {begin, static_cast<size_t>(at_++ - begin)};
   }
 
   // Consumes a list that was already validated as part of an enclosing value, and returns its text.
-  std::string_view known_list() {
+  std::string_view consume_validated_list() {
     skip_space();
     const char* begin = at_;
     auto* end = static_cast<const char*>(std::memchr(at_, ']', end_ - at_));
     if (!end) throw UnsupportedInput();
     size_t size = end - begin;
-    if (std::memchr(begin, '"', size) || std::memchr(begin + 1, '[', size - 1)) return value();
+    if (std::memchr(begin, '"', size) || std::memchr(begin + 1, '[', size - 1))
+      return consume_value();
     at_ = end + 1;
     return {begin, size + 1};
   }
 
   // Consumes a value, and returns its text.
-  std::string_view value() {
+  std::string_view consume_value() {
     skip_space();
     const char* begin = at_;
-    if (const char* after = peek() == '[' ? plain_list(at_) : plain(at_))
+    if (const char* after = peek() == '[' ? find_plain_list_end(at_) : find_plain_value_end(at_))
       at_ = after;
     else
       skip_value(0);
@@ -95,7 +96,7 @@ class JsonScanner {
 
   // Consumes and returns a non-negative integer, the most common kind of value. For anything else,
   // returns -1 and consumes only whitespace.
-  int64_t natural() {
+  int64_t consume_unsigned() {
     skip_space();
     const char* at = at_;
     int64_t found = 0;
@@ -113,18 +114,18 @@ class JsonScanner {
 
   // Character classes, as bits. A PLAIN character needs no special handling inside a string. An END
   // character may follow a number, null, true or false.
-  enum Class : uint8_t { PLAIN = 1, END = 2 };
+  enum CharClass : uint8_t { PLAIN = 1, END = 2 };
   static constexpr std::array<uint8_t, 256> CLASSES = [] {
     std::array<uint8_t, 256> found{};
     for (int c = 0x20; c < 0x7f; c++) found[c] = c == '"' || c == '\\' ? 0 : PLAIN;
     for (unsigned char c : {',', ']', '}', ' ', '\n', '\r', '\t'}) found[c] |= END;
     return found;
   }();
-  static bool is_plain(char c) { return CLASSES[static_cast<unsigned char>(c)] & PLAIN; }
+  static bool is_plain_char(char c) { return CLASSES[static_cast<unsigned char>(c)] & PLAIN; }
   static bool is_delimiter(char c) { return CLASSES[static_cast<unsigned char>(c)] & END; }
 
   // Returns the end of an unsigned integer, or nullptr if there is none or it may overflow 64 bits.
-  const char* digits(const char* at) const {
+  const char* find_integer_end(const char* at) const {
     const char* begin = at;
     while (at < end_ && *at >= '0' && *at <= '9') at++;
     return at == begin || at - begin > MAX_DIGITS || (*begin == '0' && at - begin > 1) ? nullptr
@@ -133,28 +134,28 @@ class JsonScanner {
 
   // Returns the end of a plain value: a non-negative integer, null, or an ASCII string without
   // escapes. Returns nullptr for anything else.
-  const char* plain(const char* at) const {
+  const char* find_plain_value_end(const char* at) const {
     if (at == end_) return nullptr;
     if (*at == '"') {
       do at++;
-      while (at < end_ && is_plain(*at));
+      while (at < end_ && is_plain_char(*at));
       return at < end_ && *at == '"' ? at + 1 : nullptr;
     }
     if (*at == 'n')
       return end_ - at > 4 && !std::memcmp(at, "null", 4) && is_delimiter(at[4]) ? at + 4 : nullptr;
-    return (at = digits(at)) && (at == end_ || is_delimiter(*at)) ? at : nullptr;
+    return (at = find_integer_end(at)) && (at == end_ || is_delimiter(*at)) ? at : nullptr;
   }
 
-  // Returns the end of a list of plain values (see `plain`), which may be nested but contains no
-  // whitespace. Returns nullptr for anything else.
-  const char* plain_list(const char* at) const {
+  // Returns the end of a list of plain values (see `find_plain_value_end`), which may be nested but
+  // contains no whitespace. Returns nullptr for anything else.
+  const char* find_plain_list_end(const char* at) const {
     for (int depth = 0; at < end_ && depth < MAX_DEPTH;) {  // at the start of a value
       if (*at == '[') {
         depth++;
         if (++at == end_) break;
         if (*at >= '0' && *at <= '9') at = skip_numbers(at);
         if (at == end_ || *at != ']' || at[-1] != '[') continue;
-      } else if (!(at = plain(at))) {
+      } else if (!(at = find_plain_value_end(at))) {
         break;
       }
       for (; at < end_ && *at == ']'; at++)
@@ -185,19 +186,20 @@ class JsonScanner {
     return next;
   }
 
-  // Consumes and validates any supported value. This is the general, slower path of `value`.
+  // Consumes and validates any supported value. This is the general, slower path of
+  // `consume_value`.
   void skip_value(int depth) {
     skip_space();
     if (at_ == end_ || depth > MAX_DEPTH) throw UnsupportedInput();
-    if (*at_ == '"') return void(string());
-    if (*at_ != '[' && *at_ != '{') return literal();
+    if (*at_ == '"') return void(consume_string());
+    if (*at_ != '[' && *at_ != '{') return consume_literal();
     bool is_list = *at_++ == '[';
     char closing = is_list ? ']' : '}';
     if (consume(closing)) return;
     do {
       if (!is_list) {
         skip_space();
-        string();
+        consume_string();
         if (!consume(':')) throw UnsupportedInput();
       }
       skip_value(depth + 1);
@@ -207,14 +209,14 @@ class JsonScanner {
 
   // Consumes an escape sequence. Only a few escapes are accepted, so that each character has one
   // spelling and strings can be compared as raw text.
-  void escape() {
+  void consume_escape() {
     if (end_ - at_ < 2 || std::string_view("\"\\nrt").find(at_[1]) == std::string_view::npos)
       throw UnsupportedInput();
     at_ += 2;
   }
 
   // Consumes and validates a multi-byte UTF-8 character.
-  void utf8_character() {
+  void consume_utf8_character() {
     auto byte = [&](int i) -> uint32_t {
       return end_ - at_ > i ? static_cast<unsigned char>(at_[i]) : 0;
     };
@@ -234,7 +236,7 @@ class JsonScanner {
   }
 
   // Consumes an integer, null, true or false.
-  void literal() {
+  void consume_literal() {
     const char* begin = at_;
     if (*at_ == '-') at_++;
     const char* digits = at_;
@@ -248,7 +250,8 @@ class JsonScanner {
     size_t left = end_ - at_;
     size_t length = *at_ == 'f' ? 5 : 4;
     std::string_view text(at_, std::min(left, length));
-    if (begin == at_ && (is(text, "null") || is(text, "true") || is(text, "false"))) {
+    if (begin == at_ && (equals_literal(text, "null") || equals_literal(text, "true") ||
+                         equals_literal(text, "false"))) {
       at_ += length;
       if (at_ == end_ || is_delimiter(*at_)) return;
     }

@@ -11,13 +11,13 @@ namespace harness::transactions {
 
 // Parses a whole file in Plume's format into transaction steps. The format has no timestamps, and
 // the transaction number -1 marks an aborted transaction.
-class SessionLines {
+class PlumeParser {
  public:
   std::vector<size_t> begins;    // by transaction: its byte offset, plus an end sentinel
   std::vector<int32_t> session;  // by transaction: its session, numbered by first appearance
   Steps steps;                   // the parsed transactions; the caller may move them out
 
-  explicit SessionLines(std::string_view text) : text_(text), at_(text.data()) {
+  explicit PlumeParser(std::string_view text) : text_(text), at_(text.data()) {
     size_t lines = text.size() / TYPICAL_LINE_BYTES;
     steps.reserve(lines);
     begins.reserve(lines);
@@ -27,8 +27,8 @@ class SessionLines {
     steps.end();
     begins.push_back(text.size());
     session = steps.session;
-    if (!are_sorted_) check_numbers();
-    if (!writes_zero_.empty()) restore_zeros();
+    if (!are_sorted_) check_transactions_contiguous();
+    if (!writes_zero_.empty()) restore_zero_reads();
   }
 
  private:
@@ -46,7 +46,7 @@ class SessionLines {
   const char* end() const { return text_.data() + text_.size(); }
 
   // Consumes and returns an integer, which must be followed by the character `closing`.
-  int64_t number(char closing) {
+  int64_t consume_integer(char closing) {
     const char* begin = at_;
     int64_t found = 0;
     bool negative = at_ < end() && *at_ == '-';
@@ -63,17 +63,17 @@ class SessionLines {
     bool writes = *at_ == 'w';
     if (end() - at_ < 9 || (!writes && *at_ != 'r') || at_[1] != '(') throw UnsupportedInput();
     at_ += 2;
-    int64_t key_ = number(','), value = number(','), session_name = number(','),
-            transaction = number(')');
+    int64_t key_ = consume_integer(','), value = consume_integer(','),
+            session_name = consume_integer(','), transaction = consume_integer(')');
     if (at_ < end() && *at_ == '\r') at_++;
     if (at_ < end() && *at_++ != '\n') throw UnsupportedInput();
     if (begins.empty() || transaction != numbers_.back() || session_name != session_)
       begin_transaction(begin, session_name, transaction);
-    int32_t key = keys_.of(0, key_);
+    int32_t key = keys_.id_of(0, key_);
     if (writes) {
-      // the token of the integer n is 2n
+      // The token of the integer n is 2n.
       steps.add(Step::write, key, 2 * value);
-      if (value == 0) note_zero(key);
+      if (value == 0) record_zero_write(key);
     } else if (steps.outcome.back() == Outcome::committed) {
       steps.add(Step::read, key, value == 0 ? NIL : 2 * value);
     }
@@ -83,7 +83,7 @@ class SessionLines {
   void begin_transaction(size_t begin, int64_t session_name, int64_t number_) {
     if (!begins.empty()) steps.end();
     auto at = static_cast<int64_t>(2 * begins.size());
-    int32_t session_number = sessions_.of(0, session_name);
+    int32_t session_number = sessions_.id_of(0, session_name);
     steps.begin(session_number, at, number_ == -1 ? FOREVER : at + 1,
                 number_ == -1 ? Outcome::aborted : Outcome::committed);
     if (session_number == static_cast<int32_t>(last_number_.size())) last_number_.push_back(-2);
@@ -94,7 +94,7 @@ class SessionLines {
   }
 
   // Checks that the lines of each transaction are contiguous, so no (session, number) pair repeats.
-  void check_numbers() const {
+  void check_transactions_contiguous() const {
     std::vector<std::pair<int32_t, int64_t>> names;
     for (size_t i = 0; i < numbers_.size(); i++) names.push_back({session[i], numbers_[i]});
     std::sort(names.begin(), names.end());
@@ -103,14 +103,14 @@ class SessionLines {
 
   // Records that a transaction writes zero to `key`. For all other keys, a read of zero stands for
   // the initial value.
-  void note_zero(int32_t key) {
+  void record_zero_write(int32_t key) {
     if (key >= static_cast<int32_t>(writes_zero_.size())) writes_zero_.resize(key + 1);
     writes_zero_[key] = 1;
   }
 
   // Turns reads of the initial value back into reads of zero, for the keys to which zero is
   // written.
-  void restore_zeros() {
+  void restore_zero_reads() {
     writes_zero_.resize(steps.keys());
     for (size_t i = 0; i < steps.what.size(); i++)
       if (steps.what[i] == Step::read && steps.value[i] == NIL && writes_zero_[steps.key[i]])

@@ -53,7 +53,7 @@ class TextBuffer {
   [[gnu::noinline]] void grow(size_t capacity) {
     void* moved = std::realloc(begin_.get(), capacity);
     if (!moved) throw std::bad_alloc();
-    // realloc has already freed or reused the old block
+    // The old block must not be freed here, because realloc has already freed or reused it.
     (void)begin_.release();
     begin_.reset(static_cast<char*>(moved));
     capacity_ = capacity;

@@ -25,16 +25,16 @@
 namespace harness::transactions {
 
 // Finds the stale reads of a serial order, and tests whether a weaker level allows all of them.
-class AlmostSerial {
+class AlmostSerialOrder {
  public:
   // In `order`, each transaction follows its session predecessors and the writers that it read
-  // from. `keeps_time`: whether `order` also respects real time.
-  AlmostSerial(const Steps& steps, const Versions& versions, std::vector<int32_t> order,
-               bool keeps_time)
+  // from. `respects_real_time`: whether `order` also respects real time.
+  AlmostSerialOrder(const Steps& steps, const Versions& versions, std::vector<int32_t> order,
+                    bool respects_real_time)
       : steps_(steps),
         versions_(versions),
         order_(std::move(order)),
-        keeps_time_(keeps_time),
+        respects_real_time_(respects_real_time),
         position_(steps.size(), -1),
         previous_(steps.size(), -1),
         replaces_(versions.writer.size(), INITIAL),
@@ -43,16 +43,16 @@ class AlmostSerial {
     for (int32_t t = 0; t < steps.size() && is_usable_; t++)
       if (versions.took_effect[t] && position_[t] < 0) missing_.push_back(t);
     is_usable_ &= missing_.size() <= MAX_SUSPECTS;
-    if (is_usable_) follow_sessions();
+    if (is_usable_) link_session_predecessors();
   }
 
   // Returns whether the order proves causal consistency.
-  bool is_causal() const {
+  bool proves_causal_consistency() const {
     int64_t work = 0;
     return is_complete() && std::all_of(stale_.begin(), stale_.end(), [&](const StaleRead& read) {
              bool is_allowed = true;
-             each_missed(read, [&](int32_t writer) {
-               is_allowed = is_allowed && !may_precede(writer, read.reader, work);
+             for_each_missed_writer(read, [&](int32_t writer) {
+               is_allowed = is_allowed && !may_causally_precede(writer, read.reader, work);
              });
              return is_allowed;
            });
@@ -60,10 +60,10 @@ class AlmostSerial {
 
   // Returns whether the order proves snapshot isolation. With `strong`, each snapshot must include
   // all transactions that ended before the reader began.
-  bool has_snapshots(bool strong) const {
-    return is_complete() && (keeps_time_ || !strong) &&
+  bool proves_snapshot_isolation(bool strong) const {
+    return is_complete() && (respects_real_time_ || !strong) &&
            std::all_of(stale_.begin(), stale_.end(), [&](const StaleRead& read) {
-             return begins_after(read.reader, strong) < begins_before(read.reader);
+             return snapshot_lower_bound(read.reader, strong) < snapshot_upper_bound(read.reader);
            });
   }
 
@@ -73,7 +73,8 @@ class AlmostSerial {
     std::set<int32_t> found(missing_.begin(), missing_.end());
     for (const StaleRead& read : stale_) {
       int32_t begin = position_[read.reader];
-      each_missed(read, [&](int32_t writer) { begin = std::min(begin, position_[writer]); });
+      for_each_missed_writer(read,
+                             [&](int32_t writer) { begin = std::min(begin, position_[writer]); });
       if (position_[read.reader] - begin > MAX_SUSPECTS) return {};
       found.insert(order_.begin() + begin, order_.begin() + position_[read.reader] + 1);
     }
@@ -95,7 +96,7 @@ class AlmostSerial {
   const Steps& steps_;
   const Versions& versions_;
   std::vector<int32_t> order_;
-  bool keeps_time_, is_usable_;
+  bool respects_real_time_, is_usable_;
   std::vector<int32_t> position_;  // by transaction: its index in `order_`, or -1
   std::vector<int32_t> previous_;  // by transaction: its session predecessor, or -1
   std::vector<int32_t> replaces_;  // by version: the version that it replaced
@@ -107,19 +108,19 @@ class AlmostSerial {
 
   bool is_complete() const { return is_usable_ && missing_.empty(); }
 
-  bool writes(uint32_t step) const {
+  bool is_write(uint32_t step) const {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
   // Returns the version that replaced `version` (which may be INITIAL) in the order, or -1.
-  int32_t replacement(int32_t key, int32_t version) const {
+  int32_t next_version(int32_t key, int32_t version) const {
     return replaced_by_[version == INITIAL ? versions_.writer.size() + key : version];
   }
 
   template <typename Visit>  // Calls `visit(step)` for each external read of `t`.
-  void each_read(int32_t t, Visit visit) const {
+  void for_each_read(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (!writes(step) && versions_.version[step] != NOT_EXTERNAL) visit(step);
+      if (!is_write(step) && versions_.version[step] != NOT_EXTERNAL) visit(step);
   }
 
   // Replays the order. Returns whether it meets the constructor's precondition and has only a few
@@ -129,7 +130,7 @@ class AlmostSerial {
     for (int32_t i = 0; i < static_cast<int32_t>(order_.size()); i++) {
       int32_t t = order_[i];
       bool is_legal = true;
-      each_read(t, [&](uint32_t step) {
+      for_each_read(t, [&](uint32_t step) {
         int32_t version = versions_.version[step];
         if (current[steps_.key[step]] == version) return;
         stale_.push_back({t, step});
@@ -140,7 +141,7 @@ class AlmostSerial {
       position_[t] = i;
       for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
         int32_t version = versions_.version[step], key = steps_.key[step];
-        if (!writes(step)) continue;
+        if (!is_write(step)) continue;
         if (steps_.what[step] == Step::append) {  // must match the observed list order
           int32_t list_position = versions_.position[version];
           if (list_position != UNSEEN && list_position <= tail[key]) return false;
@@ -157,15 +158,15 @@ class AlmostSerial {
 
   // Calls `visit` with each transaction that wrote the key between the version read and the reader.
   template <typename Visit>
-  void each_missed(const StaleRead& read, Visit visit) const {
+  void for_each_missed_writer(const StaleRead& read, Visit visit) const {
     int32_t key = steps_.key[read.step];
-    for (int32_t at = replacement(key, versions_.version[read.step]);
+    for (int32_t at = next_version(key, versions_.version[read.step]);
          at >= 0 && position_[versions_.writer[at]] < position_[read.reader]; at = replaced_by_[at])
       visit(versions_.writer[at]);
   }
 
   // Computes the session predecessor of each transaction.
-  void follow_sessions() {
+  void link_session_predecessors() {
     std::vector<int32_t> last;
     for (int32_t t = 0; t < steps_.size(); t++) {
       if (!versions_.took_effect[t]) continue;
@@ -178,7 +179,7 @@ class AlmostSerial {
 
   // Returns whether `first` causally precedes `t`, by searching backward from `t`. Conservatively
   // returns true once `work`, the number of visited transactions, reaches its limit.
-  bool may_precede(int32_t first, int32_t t, int64_t& work) const {
+  bool may_causally_precede(int32_t first, int32_t t, int64_t& work) const {
     std::set<int32_t> seen{t};
     std::vector<int32_t> stack{t};
     auto visit = [&](int32_t other) {
@@ -189,7 +190,7 @@ class AlmostSerial {
       int32_t next = stack.back();
       stack.pop_back();
       visit(previous_[next]);
-      each_read(next, [&](uint32_t step) {
+      for_each_read(next, [&](uint32_t step) {
         int32_t version = versions_.version[step];
         if (version == INITIAL) return;
         visit(versions_.writer[version]);
@@ -205,10 +206,10 @@ class AlmostSerial {
 
   // Returns the position in `order_` before which `t` must have taken its snapshot: its own
   // position, or that of the first writer to replace a version that `t` read.
-  int32_t begins_before(int32_t t) const {
+  int32_t snapshot_upper_bound(int32_t t) const {
     int32_t found = position_[t];
-    each_read(t, [&](uint32_t step) {
-      int32_t next = replacement(steps_.key[step], versions_.version[step]);
+    for_each_read(t, [&](uint32_t step) {
+      int32_t next = next_version(steps_.key[step], versions_.version[step]);
       if (next >= 0) found = std::min(found, position_[versions_.writer[next]]);
     });
     return found;
@@ -217,14 +218,14 @@ class AlmostSerial {
   // Returns the position in `order_` after which `t` must have taken its snapshot, or -1. The
   // snapshot includes the versions that `t` read or replaced, and its session predecessor. With
   // `strong`, it also includes every transaction that ended before `t` began.
-  int32_t begins_after(int32_t t, bool strong) const {
+  int32_t snapshot_lower_bound(int32_t t, bool strong) const {
     int32_t found = -1;
     auto follow = [&](int32_t version) {
       if (version != INITIAL) found = std::max(found, position_[versions_.writer[version]]);
     };
-    each_read(t, [&](uint32_t step) { follow(versions_.version[step]); });
+    for_each_read(t, [&](uint32_t step) { follow(versions_.version[step]); });
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (writes(step) && versions_.last[versions_.version[step]])
+      if (is_write(step) && versions_.last[versions_.version[step]])
         follow(replaces_[versions_.version[step]]);
     if (previous_[t] >= 0) found = std::max(found, position_[previous_[t]]);
     for (int32_t other = 0; strong && other < steps_.size(); other++)

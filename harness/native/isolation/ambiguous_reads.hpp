@@ -25,20 +25,20 @@ namespace harness::transactions {
 class AmbiguousReadSearch {
  public:
   // Returns the transactions that violate the level, or an empty vector if it holds.
-  using Check = std::function<std::vector<int32_t>(const Versions&)>;
+  using LevelCheck = std::function<std::vector<int32_t>(const Versions&)>;
 
-  AmbiguousReadSearch(const Steps& steps, const Versions& versions, bool timed, Check check)
+  AmbiguousReadSearch(const Steps& steps, const Versions& versions, bool timed, LevelCheck check)
       : steps_(steps),
         versions_(versions),
         assigned_(versions),
         check_(std::move(check)),
         checks_left_(1 + MAX_CHECKED_STEPS / (1 + steps.what.size())) {
-    guess(timed);
+    guess_versions(timed);
   }
 
   // Returns transactions that violate the level under every assignment, an empty vector if the
   // level holds, or nullopt if the budget ran out.
-  std::optional<std::vector<int32_t>> contradiction() {
+  std::optional<std::vector<int32_t>> find_counterexample() {
     if (!is_refuted())
       return checks_left_ < 0 ? std::nullopt : std::optional(std::vector<int32_t>());
     return std::vector<int32_t>(counterexample_.begin(), counterexample_.end());
@@ -52,22 +52,22 @@ class AmbiguousReadSearch {
   Versions assigned_;           // `versions_` with the current partial assignment
   std::vector<int32_t> guess_;  // by ambiguous read: the version to try first
   std::vector<uint8_t> is_assigned_ = std::vector<uint8_t>(versions_.ambiguous_reads.size());
-  Check check_;
+  LevelCheck check_;
   int64_t checks_left_;
   std::set<int32_t> counterexample_;
 
   // Guesses that each ambiguous read saw the latest matching version in a greedy serial execution.
-  void guess(bool timed) {
+  void guess_versions(bool timed) {
     guess_.assign(versions_.ambiguous_reads.size(), INITIAL);
     std::vector<std::vector<int32_t>> written(steps_.keys());
     SerialScheduler serial(steps_, versions_, timed, true);
     for (int32_t t : serial.order()) {
-      versions_.each_ambiguous_read(t, [&](uint32_t step) {
+      versions_.for_each_ambiguous_read(t, [&](uint32_t step) {
         auto& history = written[steps_.key[step]];
         auto at = std::find_if(history.rbegin(), history.rend(), [&](int32_t version) {
           return versions_.may_have_read(step, version);
         });
-        if (at != history.rend()) guess_[index_of(step)] = *at;
+        if (at != history.rend()) guess_[ambiguous_read_index(step)] = *at;
       });
       for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
         if (steps_.what[step] == Step::write && versions_.last[versions_.version[step]])
@@ -76,7 +76,7 @@ class AmbiguousReadSearch {
   }
 
   // Returns the index of `step` in `Versions::ambiguous_reads`.
-  size_t index_of(uint32_t step) const {
+  size_t ambiguous_read_index(uint32_t step) const {
     return std::lower_bound(versions_.ambiguous_reads.begin(), versions_.ambiguous_reads.end(),
                             step) -
            versions_.ambiguous_reads.begin();
@@ -96,7 +96,7 @@ class AmbiguousReadSearch {
     uint32_t step = versions_.ambiguous_reads[which];
     int32_t reader = reader_of(step);
     std::vector<int32_t> candidates{INITIAL};
-    versions_.each_candidate(reader, step, [&](int32_t each) { candidates.push_back(each); });
+    versions_.for_each_candidate(reader, step, [&](int32_t each) { candidates.push_back(each); });
     is_assigned_[which] = 1;
     counterexample_.insert(reader);
     for (int32_t each : candidates) {
@@ -123,8 +123,8 @@ class AmbiguousReadSearch {
   size_t pick_read(const std::vector<int32_t>& found) const {
     for (int32_t t : found) {
       size_t at = versions_.ambiguous_reads.size();
-      versions_.each_ambiguous_read(t, [&](uint32_t step) {
-        if (!is_assigned_[index_of(step)]) at = index_of(step);
+      versions_.for_each_ambiguous_read(t, [&](uint32_t step) {
+        if (!is_assigned_[ambiguous_read_index(step)]) at = ambiguous_read_index(step);
       });
       if (at < versions_.ambiguous_reads.size()) return at;
     }

@@ -17,25 +17,25 @@ using namespace harness::transactions;
 namespace {
 
 // The Python name of each `Anomaly`, in the order of that enum.
-constexpr const char* ANOMALIES[] = {"thin-air",
-                                     "duplicate-elements",
-                                     "cyclic-versions",
-                                     "G1a",
-                                     "G1b",
-                                     "incompatible-order",
-                                     "future-read",
-                                     "internal",
-                                     "non-repeatable-read",
-                                     "lost-update"};
-// The Python name of each `Level`, in the order of that enum.
-constexpr const char* AXIOMS[] = {"monotonic-atomic-view", "strong-session-read-committed",
-                                  "read-atomic", "causal"};
+constexpr const char* ANOMALY_NAMES[] = {"thin-air",
+                                         "duplicate-elements",
+                                         "cyclic-versions",
+                                         "G1a",
+                                         "G1b",
+                                         "incompatible-order",
+                                         "future-read",
+                                         "internal",
+                                         "non-repeatable-read",
+                                         "lost-update"};
+// The Python name of each `VisibilityLevel`, in the order of that enum.
+constexpr const char* LEVEL_NAMES[] = {"monotonic-atomic-view", "strong-session-read-committed",
+                                       "read-atomic", "causal"};
 
 // Reads transactions from Python objects: either invocation and completion pairs, or already parsed
 // transactions.
-class ObjectReader {
+class PythonTransactionReader {
  public:
-  ObjectReader(bool grouped, nb::object initial, nb::object freeze)
+  PythonTransactionReader(bool grouped, nb::object initial, nb::object freeze)
       : grouped_(grouped), freeze_(freeze) {
     initial_ = initial.is_none() ? NIL : token(initial);
   }
@@ -46,7 +46,7 @@ class ObjectReader {
     try {
       return read_all(all, whole);
     } catch (const NeedsRanking&) {
-      rank(all);
+      rank_numbers(all);
       return read_all(all, whole);
     }
   }
@@ -66,23 +66,25 @@ class ObjectReader {
   TokenIds sessions_;
   nb::dict others_;  // the tokens of values that are not small integers
   std::vector<Token> list_;
-  nb::object process_ = name("process"), invoke_ = name("invoke"), done_ = name("done"),
-             value_ = name("value"), index_ = name("index"), type_ = name("type");
+  nb::object process_ = interned_name("process"), invoke_ = interned_name("invoke"),
+             done_ = interned_name("done"), value_ = interned_name("value"),
+             index_ = interned_name("index"), type_ = interned_name("type");
 
   // Interns an attribute name, because CPython's type attribute cache only serves interned names.
-  static nb::object name(const char* text) {
+  static nb::object interned_name(const char* text) {
     nb::object found = nb::steal(PyUnicode_InternFromString(text));
     if (!found) nb::raise_python_error();
     return found;
   }
 
   Steps read_all(nb::sequence all, const std::set<int32_t>& whole) {
-    RecordedSteps found(initial_, whole);
+    StepsBuilder found(initial_, whole);
     nb::object fast = nb::steal(PySequence_Fast(all.ptr(), "transactions"));
     if (!fast) nb::raise_python_error();
     for (Py_ssize_t i = 0; i < PySequence_Fast_GET_SIZE(fast.ptr()); i++) {
       nb::handle each = PySequence_Fast_GET_ITEM(fast.ptr(), i);
-      nb::hasattr(each, invoke_) ? read_pair(found, each) : read_known(found, each);
+      nb::hasattr(each, invoke_) ? read_operation_pair(found, each)
+                                 : read_parsed_transaction(found, each);
     }
     return found.take();
   }
@@ -92,20 +94,21 @@ class ObjectReader {
     return !PyBool_Check(value.ptr()) && PyNumber_Check(value.ptr()) && value.equal(value);
   }
 
-  static bool is_bound(nb::handle value) { return value.is_none() || is_number(value); }
+  static bool is_valid_range_bound(nb::handle value) { return value.is_none() || is_number(value); }
 
   // Gives every number in the history an even token, in numerical order.
-  void rank(nb::sequence all) {
+  void rank_numbers(nb::sequence all) {
     nb::dict found;
     for (nb::handle each : all) {
       bool is_pair = nb::hasattr(each, "invoke");
       if (!is_pair) {
-        gather(each.attr("steps"), found);
-        gather(each.attr("recorded"), found);
+        collect_numbers(each.attr("steps"), found);
+        collect_numbers(each.attr("recorded"), found);
         continue;
       }
-      gather(each.attr(invoke_).attr(value_), found);
-      if (nb::object done = each.attr(done_); !done.is_none()) gather(done.attr(value_), found);
+      collect_numbers(each.attr(invoke_).attr(value_), found);
+      if (nb::object done = each.attr(done_); !done.is_none())
+        collect_numbers(done.attr(value_), found);
     }
     nb::list sorted = found.keys();
     sorted.attr("sort")();
@@ -114,16 +117,17 @@ class ObjectReader {
   }
 
   // Adds all numbers nested in `value` to `found`.
-  static void gather(nb::handle value, nb::dict& found) {
-    if (PyDict_Check(value.ptr())) return gather(nb::borrow<nb::dict>(value).values(), found);
+  static void collect_numbers(nb::handle value, nb::dict& found) {
+    if (PyDict_Check(value.ptr()))
+      return collect_numbers(nb::borrow<nb::dict>(value).values(), found);
     if (is_list(value))
-      for (nb::handle each : value) gather(each, found);
+      for (nb::handle each : value) collect_numbers(each, found);
     else if (is_number(value))
       found[value] = nb::none();
   }
 
   // Throws `NeedsRanking` once the history has both a range query and an inexact number.
-  void check_order() const {
+  void restart_if_ranking_needed() const {
     if (has_ranges_ && has_inexact_numbers_ && !is_ranked_) throw NeedsRanking();
   }
 
@@ -136,7 +140,7 @@ class ObjectReader {
 
   // Returns the token of a value that is neither None nor handled by `small_integer`.
   Token slow_token(nb::handle value) {
-    if (is_ranked_) return ranked(value);
+    if (is_ranked_) return ranked_token(value);
     if (PyFloat_Check(value.ptr())) {
       double number = PyFloat_AS_DOUBLE(value.ptr());
       if (std::abs(number) < 1LL << 61 && number == std::floor(number)) return 2 * Token(number);
@@ -148,7 +152,7 @@ class ObjectReader {
     }
     if (!has_inexact_numbers_ && is_number(value)) {
       has_inexact_numbers_ = true;
-      check_order();
+      restart_if_ranking_needed();
     }
     return intern(value);
   }
@@ -164,8 +168,8 @@ class ObjectReader {
 #endif
   }
 
-  // Returns the token of a value after `rank` has run.
-  Token ranked(nb::handle value) {
+  // Returns the token of a value after `rank_numbers` has run.
+  Token ranked_token(nb::handle value) {
     if (is_number(value))
       if (PyObject* known = PyDict_GetItemWithError(ranks_.ptr(), value.ptr()))
         return PyLong_AsLongLong(known);
@@ -175,7 +179,7 @@ class ObjectReader {
   // Returns the token of a value that has no numeric token. Each new value gets the next odd token.
   Token intern(nb::handle value) {
     // An empty list and an empty dict both freeze to the empty tuple.
-    if ((is_list(value) || PyDict_Check(value.ptr())) && nb::len(value) == 0) return EMPTY;
+    if ((is_list(value) || PyDict_Check(value.ptr())) && nb::len(value) == 0) return EMPTY_LIST;
     nb::object frozen = nb::isinstance<nb::str>(value) ? nb::borrow(value) : freeze_(value);
     if (PyObject* known = PyDict_GetItemWithError(others_.ptr(), frozen.ptr()))
       return PyLong_AsLongLong(known);
@@ -185,7 +189,7 @@ class ObjectReader {
     return id;
   }
 
-  static bool equals(nb::handle text, const char* what) {
+  static bool equals_ascii(nb::handle text, const char* what) {
     return PyUnicode_Check(text.ptr()) && PyUnicode_CompareWithASCIIString(text.ptr(), what) == 0;
   }
 
@@ -194,89 +198,89 @@ class ObjectReader {
   }
 
   // Returns element `i` of a list or tuple, without a bounds check.
-  static nb::handle item(nb::handle list, Py_ssize_t i) {
+  static nb::handle item_at(nb::handle list, Py_ssize_t i) {
     return PySequence_Fast_GET_ITEM(list.ptr(), i);
   }
 
-  // Presents one step, a Python list [what, key, value], as a `Source` for `RecordedSteps::add`.
-  struct Source {
-    ObjectReader& reader;
+  // Presents one step, a Python list [what, key, value], as a `Source` for `StepsBuilder::add`.
+  struct PythonStepSource {
+    PythonTransactionReader& reader;
     nb::handle step;
 
     std::string_view what() const {
-      nb::handle text = item(step, 0);
+      nb::handle text = item_at(step, 0);
       if (!PyUnicode_Check(text.ptr())) return {};
       Py_ssize_t size = 0;
       const char* begin = PyUnicode_AsUTF8AndSize(text.ptr(), &size);
       if (!begin) nb::raise_python_error();
       return {begin, static_cast<size_t>(size)};
     }
-    Token key() const { return reader.token(item(step, 1)); }
-    bool is_list() const { return ObjectReader::is_list(item(step, 2)); }
-    Token value() const { return reader.token(item(step, 2)); }
+    Token key() const { return reader.token(item_at(step, 1)); }
+    bool is_list() const { return PythonTransactionReader::is_list(item_at(step, 2)); }
+    Token value() const { return reader.token(item_at(step, 2)); }
     void skip() const {}
-    bool select(Select& found, bool known) const {
-      nb::handle query = item(step, 1), rows = item(step, 2);
+    bool select(RangeQuery& found, bool known) const {
+      nb::handle query = item_at(step, 1), rows = item_at(step, 2);
       if (!PyDict_Check(query.ptr())) return false;
       for (auto [field, range] : nb::borrow<nb::dict>(query)) {
-        if (!equals(field, "keys") && !equals(field, "values")) return false;
+        if (!equals_ascii(field, "keys") && !equals_ascii(field, "values")) return false;
         if (range.is_none()) continue;
-        if (!ObjectReader::is_list(range) || nb::len(range) != 2) return false;
+        if (!PythonTransactionReader::is_list(range) || nb::len(range) != 2) return false;
         reader.has_ranges_ = true;
-        reader.check_order();
-        nb::handle low = item(range, 0), high = item(range, 1);
-        if (!is_bound(low) || !is_bound(high)) return false;
-        Range bounds{reader.token(low), reader.token(high)};
-        (equals(field, "keys") ? found.keys : found.values) = bounds;
+        reader.restart_if_ranking_needed();
+        nb::handle low = item_at(range, 0), high = item_at(range, 1);
+        if (!is_valid_range_bound(low) || !is_valid_range_bound(high)) return false;
+        TokenRange bounds{reader.token(low), reader.token(high)};
+        (equals_ascii(field, "keys") ? found.keys : found.values) = bounds;
       }
       if (!known) return true;
-      if (!ObjectReader::is_list(rows)) return false;
+      if (!PythonTransactionReader::is_list(rows)) return false;
       for (size_t i = 0; i < nb::len(rows); i++) {
-        nb::handle row = item(rows, i);
-        if (!ObjectReader::is_list(row) || nb::len(row) != 2) return false;
-        found.rows.push_back({reader.token(item(row, 0)), reader.token(item(row, 1))});
+        nb::handle row = item_at(rows, i);
+        if (!PythonTransactionReader::is_list(row) || nb::len(row) != 2) return false;
+        found.rows.push_back({reader.token(item_at(row, 0)), reader.token(item_at(row, 1))});
       }
       return true;
     }
     void list(Steps& steps, int32_t key) const {
-      nb::handle seen = item(step, 2);
+      nb::handle seen = item_at(step, 2);
       std::vector<Token>& elements = reader.list_;
       elements.clear();
       for (Py_ssize_t i = 0; i < Py_SIZE(seen.ptr()); i++)
-        elements.push_back(reader.token(item(seen, i)));
-      steps.add_list(key, elements);
+        elements.push_back(reader.token(item_at(seen, i)));
+      steps.add_list_read(key, elements);
     }
   };
 
   // Adds a transaction from a `Pair` of an invocation and its completion.
-  void read_pair(RecordedSteps& found, nb::handle pair) {
+  void read_operation_pair(StepsBuilder& found, nb::handle pair) {
     nb::object invoke = pair.attr(invoke_), done = pair.attr(done_);
     Outcome outcome = Outcome::unknown;
     if (!done.is_none()) {
       nb::object type = done.attr(type_);
-      if (equals(type, "ok")) outcome = Outcome::committed;
-      if (equals(type, "fail")) outcome = Outcome::aborted;
+      if (equals_ascii(type, "ok")) outcome = Outcome::committed;
+      if (equals_ascii(type, "fail")) outcome = Outcome::aborted;
     }
     bool ok = outcome == Outcome::committed;
-    found.begin(sessions_.of(0, token(invoke.attr(process_))),
+    found.begin(sessions_.id_of(0, token(invoke.attr(process_))),
                 nb::cast<int64_t>(invoke.attr(index_)),
                 ok ? nb::cast<int64_t>(done.attr(index_)) : FOREVER, outcome);
     nb::object value = ok ? done.attr(value_) : invoke.attr(value_);
     Token group = 0;
     if (grouped_) {
       found.check(is_list(value) && nb::len(value) == 2);
-      group = token(item(value, 0));
-      value = nb::borrow(item(value, 1));
+      group = token(item_at(value, 0));
+      value = nb::borrow(item_at(value, 1));
     }
     read_steps(found, value, group);
   }
 
   // Adds a transaction from an already parsed Python `Transaction`.
-  void read_known(RecordedSteps& found, nb::handle transaction) {
+  void read_parsed_transaction(StepsBuilder& found, nb::handle transaction) {
     bool known = nb::cast<bool>(transaction.attr("known"));
     bool aborted = nb::cast<bool>(transaction.attr("aborted"));
     nb::object ended = transaction.attr("ended");
-    found.begin(sessions_.of(0, token(transaction.attr("process"))),
+    found.begin(sessions_.id_of(0, token(transaction.attr("process"))),
                 nb::cast<int64_t>(transaction.attr("began")),
                 ended.is_none() ? FOREVER : nb::cast<int64_t>(ended),
                 aborted ? Outcome::aborted
@@ -287,13 +291,13 @@ class ObjectReader {
   }
 
   // Adds the list `steps` to the current transaction, and ends the transaction.
-  void read_steps(RecordedSteps& found, nb::handle steps, Token group) {
+  void read_steps(StepsBuilder& found, nb::handle steps, Token group) {
     if (nb::cast<bool>(nb::bool_(steps))) {
       found.check(is_list(steps));
       for (Py_ssize_t i = 0; i < Py_SIZE(steps.ptr()); i++) {
-        nb::handle step = item(steps, i);
+        nb::handle step = item_at(steps, i);
         found.check(is_list(step) && Py_SIZE(step.ptr()) == 3);
-        Source source{*this, step};
+        PythonStepSource source{*this, step};
         found.add(source, group);
       }
     }
@@ -302,7 +306,7 @@ class ObjectReader {
 };
 
 // Raises any pending signal as a Python exception. The caller does not hold the GIL.
-void poll() {
+void check_signals() {
   nb::gil_scoped_acquire gil;
   if (PyErr_CheckSignals() != 0) throw nb::python_error();
 }
@@ -324,7 +328,7 @@ void harness::bind_isolation(nb::module_& m) {
           // `Transaction`.
           [](IsolationChecker* self, nb::sequence all, bool grouped, bool timed, nb::object initial,
              nb::object freeze) {
-            ObjectReader reader(grouped, initial, freeze);
+            PythonTransactionReader reader(grouped, initial, freeze);
             auto read = [&](const std::set<int32_t>& whole) { return reader.read(all, whole); };
             new (self) IsolationChecker(
                 read, timed,
@@ -333,13 +337,13 @@ void harness::bind_isolation(nb::module_& m) {
           "all"_a, "grouped"_a, "timed"_a, "initial"_a.none(), "freeze"_a)
       .def_ro("malformed", &IsolationChecker::malformed)
       .def("excerpt", &IsolationChecker::excerpt, "wanted"_a)
-      .def_prop_ro("is_open", &IsolationChecker::is_open)
-      .def("items", &IsolationChecker::items)
-      .def("sources", &IsolationChecker::sources, "wanted"_a)
-      .def("with_readers", &IsolationChecker::with_readers, "wanted"_a)
+      .def_prop_ro("is_open", &IsolationChecker::has_ambiguous_reads)
+      .def("items", &IsolationChecker::without_range_misses)
+      .def("sources", &IsolationChecker::writers_read_by, "wanted"_a)
+      .def("with_readers", &IsolationChecker::with_list_readers, "wanted"_a)
       .def("counts",
            [](const IsolationChecker& self) {
-             IsolationChecker::Counts counts = self.counts();
+             IsolationChecker::HistoryCounts counts = self.counts();
              return nb::make_tuple(counts.transactions, counts.committed, counts.sessions,
                                    counts.reads);
            })
@@ -347,20 +351,23 @@ void harness::bind_isolation(nb::module_& m) {
            [](const IsolationChecker& self) {
              nb::dict found;
              for (size_t i = 0; i < self.anomalies().size(); i++)
-               if (!self.anomalies()[i].empty()) found[ANOMALIES[i]] = self.anomalies()[i];
+               if (!self.anomalies()[i].empty()) found[ANOMALY_NAMES[i]] = self.anomalies()[i];
              return found;
            })
       .def("serial",
            [](IsolationChecker& self) {
-             IsolationChecker::SerialResult result = without_gil([&] { return self.serial(); });
-             return nb::make_tuple(result.is_complete, result.keeps_time, result.keeps_keys);
+             IsolationChecker::SerialResult result =
+                 without_gil([&] { return self.find_serial_execution(); });
+             return nb::make_tuple(result.is_complete, result.respects_real_time,
+                                   result.respects_per_key_time);
            })
       .def("nearly",
            [](const IsolationChecker& self) {
              if (!self.almost_serial) return nb::make_tuple(false, false, false);
-             const AlmostSerial& execution = *self.almost_serial;
-             return nb::make_tuple(execution.has_snapshots(true), execution.has_snapshots(false),
-                                   execution.is_causal());
+             const AlmostSerialOrder& execution = *self.almost_serial;
+             return nb::make_tuple(execution.proves_snapshot_isolation(true),
+                                   execution.proves_snapshot_isolation(false),
+                                   execution.proves_causal_consistency());
            })
       .def("suspects",
            [](const IsolationChecker& self) {
@@ -369,37 +376,39 @@ void harness::bind_isolation(nb::module_& m) {
       .def(
           "cycle",
           [](const IsolationChecker& self, uint8_t kinds, bool snapshots) {
-            return without_gil([&] { return self.cycle(kinds, snapshots); });
+            return without_gil([&] { return self.find_cycle(kinds, snapshots); });
           },
           "kinds"_a, "snapshots"_a)
       .def(
           "pair",
           [](const IsolationChecker& self, uint8_t kinds, bool snapshots) {
-            return without_gil([&] { return self.pair(kinds, snapshots); });
+            return without_gil([&] { return self.find_anomaly_pair(kinds, snapshots); });
           },
           "kinds"_a, "snapshots"_a)
       .def(
           "mostly_in_time",
           [](const IsolationChecker& self, uint8_t kinds, bool snapshots, int64_t work) {
-            auto found =
-                without_gil([&] { return self.mostly_in_time(kinds, snapshots, work, poll); });
-            return nb::make_tuple(found.exists, found.contradiction);
+            auto found = without_gil([&] {
+              return self.find_execution_with_relaxed_times(kinds, snapshots, work, check_signals);
+            });
+            return nb::make_tuple(found.exists, found.counterexample);
           },
           "kinds"_a, "snapshots"_a, "work"_a)
       .def(
           "execution",
           [](const IsolationChecker& self, uint8_t kinds, bool snapshots, int64_t work) {
-            auto found = without_gil([&] { return self.execution(kinds, snapshots, work, poll); });
-            return nb::make_tuple(found.exists, found.contradiction, found.undecided);
+            auto found = without_gil(
+                [&] { return self.find_execution(kinds, snapshots, work, check_signals); });
+            return nb::make_tuple(found.exists, found.counterexample, found.undecided);
           },
           "kinds"_a, "snapshots"_a, "work"_a)
       .def(
           "contradiction",
           [](const IsolationChecker& self, const std::string& level) {
-            auto at = std::find(std::begin(AXIOMS), std::end(AXIOMS), level);
-            if (at == std::end(AXIOMS)) throw std::invalid_argument("no level with axioms");
-            auto parsed = static_cast<Level>(at - std::begin(AXIOMS));
-            return without_gil([&] { return self.contradiction(parsed); });
+            auto at = std::find(std::begin(LEVEL_NAMES), std::end(LEVEL_NAMES), level);
+            if (at == std::end(LEVEL_NAMES)) throw std::invalid_argument("no level with axioms");
+            auto parsed = static_cast<VisibilityLevel>(at - std::begin(LEVEL_NAMES));
+            return without_gil([&] { return self.find_counterexample(parsed); });
           },
           "level"_a);
 }

@@ -27,13 +27,13 @@ namespace harness::transactions {
 // Session ids for causal order. A transaction of unknown outcome precedes no other transaction of
 // its session, so it gets a session of its own.
 struct CausalSessions {
-  std::vector<int32_t> of;  // by transaction: its session id
+  std::vector<int32_t> by_transaction;  // by transaction: its session id
   int32_t count = 0;
 
-  CausalSessions(const Steps& steps, const Versions& versions) : of(steps.session) {
-    for (int32_t session : of) count = std::max(count, session + 1);
+  CausalSessions(const Steps& steps, const Versions& versions) : by_transaction(steps.session) {
+    for (int32_t session : by_transaction) count = std::max(count, session + 1);
     for (int32_t t = 0; t < steps.size(); t++)
-      if (!steps.has_ended(t) && versions.took_effect[t]) of[t] = count++;
+      if (!steps.has_ended(t) && versions.took_effect[t]) by_transaction[t] = count++;
   }
 };
 
@@ -50,32 +50,32 @@ class CausalWriteOrder {
         graph_(graph),
         causes_(causes),
         clocks_(graph.size()) {
-    sort_writes(stamp());
+    sort_writes(assign_stamps());
   }
 
   // Calls `visit(reader, step, version)` for each version that is visible to a read, but not to the
   // transaction that it read from. `order` is a topological order of the graph.
   template <typename Visit>
-  void each(std::span<const int32_t> order, Visit visit) {
+  void for_each_visible_version(std::span<const int32_t> order, Visit visit) {
     for (int32_t node : order) {
       int32_t* clock = clock_of(node);
       if (node < steps_.size() && versions_.took_effect[node]) {
-        versions_.each_read(node, [&](uint32_t step) {
+        versions_.for_each_read(node, [&](uint32_t step) {
           int32_t seen = versions_.version[step];
           const int32_t* source = seen == INITIAL ? nullptr : clocks_[versions_.writer[seen]];
-          each_between(steps_.key[step], source ? source : empty_clock_.data(), clock,
-                       [&](int32_t version) { visit(node, step, version); });
-          if (source) release(versions_.writer[seen]);
+          for_each_version_between(steps_.key[step], source ? source : empty_clock_.data(), clock,
+                                   [&](int32_t version) { visit(node, step, version); });
+          if (source) release_clock(versions_.writer[seen]);
         });
-        clock[sessions_.of[node]] = stamp_[node];
+        clock[sessions_.by_transaction[node]] = stamp_[node];
       }
-      graph_.each(node, [&](int32_t to, uint8_t kinds) {
-        if (kinds & causes_) join(clock_of(to), clock);
-        // each reader holds a reference to the clock
+      graph_.for_each_edge(node, [&](int32_t to, uint8_t kinds) {
+        if (kinds & causes_) merge_clock(clock_of(to), clock);
+        // Each reader holds a reference to the clock.
         if (kinds & WR) clock[sessions_.count]++;
       });
-      release(node);
-      if (clocks_[node]) retain(node);
+      release_clock(node);
+      if (clocks_[node]) retain_clock(node);
     }
   }
 
@@ -86,7 +86,7 @@ class CausalWriteOrder {
   // The total size of the clocks that await readers, in entries. Beyond it, the oldest are evicted.
   static constexpr size_t MAX_RETAINED_ENTRIES = 1 << 23;
 
-  struct Write {
+  struct StampedWrite {
     int32_t session, stamp, version;
   };
 
@@ -99,24 +99,24 @@ class CausalWriteOrder {
   // seen from each session, followed by a reference count.
   std::vector<int32_t> stamp_;
   std::vector<int32_t> empty_clock_;
-  std::vector<Write> writes_;  // each transaction's final writes, sorted by key, then stamp
+  std::vector<StampedWrite> writes_;  // each transaction's final writes, sorted by key, then stamp
   std::vector<uint32_t> end_;  // by key: the end of its writes, which begin at `versions_.first`
-  // each node's clock or null; clocks available for reuse
+  // `clocks_` holds each node's clock or null, and `free_` the clocks available for reuse.
   std::vector<int32_t*> clocks_, free_;
   std::deque<std::vector<int32_t>> storage_;
   std::deque<int32_t> retained_;  // writers whose clocks await readers, oldest first
 
   // Assigns the stamps. Returns the transactions in stamp order.
-  std::vector<int32_t> stamp() {
+  std::vector<int32_t> assign_stamps() {
     std::vector<int32_t> next(sessions_.count + 1), found(steps_.size());
-    for (int32_t session : sessions_.of) next[session + 1]++;
+    for (int32_t session : sessions_.by_transaction) next[session + 1]++;
     for (int32_t session = 0; session < sessions_.count; session++)
       next[session + 1] += next[session];
     empty_clock_ = next;
     empty_clock_.back() = 1;  // the reference held by the clock's own node
     stamp_.resize(steps_.size());
     for (int32_t t = 0; t < steps_.size(); t++) {
-      stamp_[t] = ++next[sessions_.of[t]];
+      stamp_[t] = ++next[sessions_.by_transaction[t]];
       found[stamp_[t] - 1] = t;
     }
     return found;
@@ -127,19 +127,21 @@ class CausalWriteOrder {
     end_.assign(versions_.first.begin(), versions_.first.end() - 1);
     writes_.resize(versions_.writer.size());
     for (int32_t t : stamped)
-      versions_.each_write(t, [&](uint32_t step) {
+      versions_.for_each_write(t, [&](uint32_t step) {
         if (int32_t version = versions_.version[step]; versions_.last[version])
-          writes_[end_[steps_.key[step]]++] = {sessions_.of[t], stamp_[t], version};
+          writes_[end_[steps_.key[step]]++] = {sessions_.by_transaction[t], stamp_[t], version};
       });
   }
 
   // Calls `visit` with each session's last version of `key` that the clock `later` has seen, unless
   // the clock `earlier` has seen it too.
   template <typename Visit>
-  void each_between(int32_t key, const int32_t* earlier, const int32_t* later, Visit visit) const {
-    const Write *begin = writes_.data() + versions_.first[key], *end = writes_.data() + end_[key];
+  void for_each_version_between(int32_t key, const int32_t* earlier, const int32_t* later,
+                                Visit visit) const {
+    const StampedWrite *begin = writes_.data() + versions_.first[key],
+                       *end = writes_.data() + end_[key];
     if (static_cast<size_t>(end - begin) <= MAX_SCAN_PER_SESSION * sessions_.count) {
-      for (const Write* at = begin; at < end; at++) {
+      for (const StampedWrite* at = begin; at < end; at++) {
         int32_t low = earlier[at->session], high = later[at->session];
         // One unsigned comparison tests low < stamp <= high.
         bool is_between =
@@ -150,7 +152,8 @@ class CausalWriteOrder {
     }
     for (int32_t session = 0; session < sessions_.count; session++) {
       if (earlier[session] == later[session]) continue;
-      const Write* unseen = std::ranges::upper_bound(begin, end, later[session], {}, &Write::stamp);
+      const StampedWrite* unseen =
+          std::ranges::upper_bound(begin, end, later[session], {}, &StampedWrite::stamp);
       if (unseen != begin && unseen[-1].stamp > earlier[session]) visit(unseen[-1].version);
     }
   }
@@ -167,24 +170,24 @@ class CausalWriteOrder {
   }
 
   // Merges `other` into `clock`, by taking the maximum of each entry.
-  void join(int32_t* __restrict clock, const int32_t* __restrict other) const {
+  void merge_clock(int32_t* __restrict clock, const int32_t* __restrict other) const {
     for (int32_t i = 0, count = sessions_.count; i < count; i++)
       clock[i] = std::max(clock[i], other[i]);
   }
 
   // Gives up one reference to the clock of `node`, and frees the clock with the last reference.
-  void release(int32_t node) {
-    if (--clocks_[node][sessions_.count] == 0) drop(node);
+  void release_clock(int32_t node) {
+    if (--clocks_[node][sessions_.count] == 0) free_clock(node);
   }
 
-  void drop(int32_t node) { free_.push_back(std::exchange(clocks_[node], nullptr)); }
+  void free_clock(int32_t node) { free_.push_back(std::exchange(clocks_[node], nullptr)); }
 
   // Queues the clock of `writer` for its readers, and evicts the oldest clocks beyond the limit.
-  void retain(int32_t writer) {
+  void retain_clock(int32_t writer) {
     retained_.push_back(writer);
     while (!retained_.empty() && (!clocks_[retained_.front()] ||
                                   retained_.size() * empty_clock_.size() > MAX_RETAINED_ENTRIES)) {
-      if (clocks_[retained_.front()]) drop(retained_.front());
+      if (clocks_[retained_.front()]) free_clock(retained_.front());
       retained_.pop_front();
     }
   }

@@ -2,10 +2,12 @@
 //
 // The Python checker chooses among these methods:
 // - `anomalies`: anomalies that no transaction order can explain (versions.hpp).
-// - `serial`: a greedy search for a serial execution (serial.hpp, almost_serial.hpp).
-// - `pair`, `cycle`: small counterexamples in the dependency graph (pairs.hpp, cycles.hpp).
-// - `contradiction`: the levels up to causal consistency (visibility.hpp).
-// - `execution`: the exact search for serializability and snapshot isolation (executions.hpp).
+// - `find_serial_execution`: a greedy search for a serial order (serial.hpp, almost_serial.hpp).
+// - `find_anomaly_pair`, `find_cycle`: small counterexamples in the dependency graph (pairs.hpp,
+//   cycles.hpp).
+// - `find_counterexample`: the levels up to causal consistency (visibility.hpp).
+// - `find_execution`: the exact search for serializability and snapshot isolation
+//   (executions.hpp).
 #pragma once
 #include <memory>
 #include <optional>
@@ -38,7 +40,7 @@ class IsolationChecker {
         steps_.finish(false);
       }
       versions_ = std::make_unique<Versions>(steps_);
-    } catch (const Malformed& e) {
+    } catch (const MalformedHistory& e) {
       malformed = e.transactions;
     }
   }
@@ -54,33 +56,34 @@ class IsolationChecker {
 
   // Returns a checker for the `wanted` transactions and the writers of what they read.
   std::unique_ptr<IsolationChecker> excerpt(const std::vector<int32_t>& wanted) const {
-    return std::make_unique<IsolationChecker>(Excerpt(steps_, *versions_, wanted).steps(), timed_);
+    return std::make_unique<IsolationChecker>(ExcerptBuilder(steps_, *versions_, wanted).steps(),
+                                              timed_);
   }
   // Returns whether any read is ambiguous, that is, may have seen one of several versions.
-  bool is_open() const { return !versions_->ambiguous_reads.empty(); }
+  bool has_ambiguous_reads() const { return !versions_->ambiguous_reads.empty(); }
 
   // Returns a checker that ignores the keys that range queries did not return, or null if there are
   // no range queries.
-  std::unique_ptr<IsolationChecker> items() const {
+  std::unique_ptr<IsolationChecker> without_range_misses() const {
     if (steps_.ranges.empty()) return nullptr;
-    return std::make_unique<IsolationChecker>(Excerpt::items(steps_), timed_);
+    return std::make_unique<IsolationChecker>(ExcerptBuilder::without_range_misses(steps_), timed_);
   }
   // Returns the other transactions whose writes the `wanted` transactions read.
-  std::vector<int32_t> sources(const std::vector<int32_t>& wanted) const {
-    return Excerpt(steps_, *versions_, wanted).sources();
+  std::vector<int32_t> writers_read_by(const std::vector<int32_t>& wanted) const {
+    return ExcerptBuilder(steps_, *versions_, wanted).writers_read_by();
   }
   // Returns `wanted`, plus the longest reader of each list that two of them access.
-  std::vector<int32_t> with_readers(const std::vector<int32_t>& wanted) const {
-    return Excerpt(steps_, *versions_, wanted).with_readers();
+  std::vector<int32_t> with_list_readers(const std::vector<int32_t>& wanted) const {
+    return ExcerptBuilder(steps_, *versions_, wanted).with_list_readers();
   }
 
   // Statistics for the report. `transactions` counts the transactions that took effect.
-  struct Counts {
-    size_t transactions = 0, committed = 0, sessions = 0,
-           reads = 0;  // counts only reads whose writer is known
+  struct HistoryCounts {
+    // `reads` counts only the reads whose writer is known.
+    size_t transactions = 0, committed = 0, sessions = 0, reads = 0;
   };
-  Counts counts() const {
-    Counts found;
+  HistoryCounts counts() const {
+    HistoryCounts found;
     std::vector<uint8_t> seen;
     for (int32_t t = 0; t < steps_.size(); t++) {
       found.committed += steps_.outcome[t] == Outcome::committed;
@@ -98,73 +101,74 @@ class IsolationChecker {
 
   // Whether a serial execution was found, and whether it respects real time globally and per key.
   struct SerialResult {
-    bool is_complete, keeps_time, keeps_keys;
+    bool is_complete, respects_real_time, respects_per_key_time;
   };
   // Searches greedily for a serial execution. If that fails on a timed history, the forced order is
   // retained in `almost_serial`, where it may still prove a weaker level.
-  SerialResult serial() {
-    SerialScheduler found(steps_, *versions_, timed_,
-                          timed_);  // force blocked transactions only if real time guides the order
+  SerialResult find_serial_execution() {
+    // Force blocked transactions only if real time guides the order.
+    SerialScheduler found(steps_, *versions_, timed_, timed_);
     bool whole = found.is_complete(), time = whole && found.respects_time();
     if (timed_ && !whole) {
       auto retain = [&](SerialScheduler execution) {
-        bool keeps_time = execution.respects_time();
-        almost_serial =
-            std::make_unique<AlmostSerial>(steps_, *versions_, execution.take_order(), keeps_time);
+        bool respects_real_time = execution.respects_time();
+        almost_serial = std::make_unique<AlmostSerialOrder>(
+            steps_, *versions_, execution.take_order(), respects_real_time);
       };
       found.respects_time() ? retain(std::move(found))
                             : retain(SerialScheduler(steps_, *versions_, true, true, true));
     }
-    bool keys = time || (whole && timed_ && !is_open() &&
-                         keeps_key_times(steps_, *versions_, found.order()));
+    bool keys = time || (whole && timed_ && !has_ambiguous_reads() &&
+                         respects_per_key_real_time(steps_, *versions_, found.order()));
     return {whole, time, keys};
   }
 
-  // Set by `serial` if a timed history has no complete greedy execution.
-  std::unique_ptr<AlmostSerial> almost_serial;
+  // Set by `find_serial_execution` if a timed history has no complete greedy execution.
+  std::unique_ptr<AlmostSerialOrder> almost_serial;
 
   // Returns a dependency cycle over edges of the given `kinds`, or an empty vector. With
   // `snapshots`, only cycles without two adjacent rw edges count.
-  std::vector<int32_t> cycle(uint8_t kinds, bool snapshots) const {
-    Dependencies dependencies(steps_, *versions_, kinds);
+  std::vector<int32_t> find_cycle(uint8_t kinds, bool snapshots) const {
+    DependencyGraphBuilder dependencies(steps_, *versions_, kinds);
     Digraph graph(dependencies.nodes, dependencies.edges);
-    if (static_cast<int32_t>(graph.sorted(kinds).size()) == graph.size()) return {};
-    if (!snapshots) return without_junctions(ShortCycle(graph, steps_.size()).find(kinds));
-    std::vector<Edge> edges = ExecutionSearch::split(dependencies.edges, steps_.size());
+    if (static_cast<int32_t>(graph.topological_order(kinds).size()) == graph.size()) return {};
+    if (!snapshots) return without_junctions(ShortCycleSearch(graph, steps_.size()).find(kinds));
+    std::vector<Edge> edges =
+        ExecutionSearch::split_begin_commit(dependencies.edges, steps_.size());
     Digraph split_graph(2 * dependencies.nodes, edges);
-    std::vector<int32_t> found = ShortCycle(split_graph, 2 * steps_.size()).find(ANY_KIND);
+    std::vector<int32_t> found = ShortCycleSearch(split_graph, 2 * steps_.size()).find(ANY_KIND);
     for (int32_t& node : found) node /= 2;
     return without_junctions(found);
   }
 
-  // Returns two transactions that may form an anomaly, or an empty vector. See `Pairs`.
-  std::vector<int32_t> pair(uint8_t kinds, bool snapshots) const {
-    return Pairs(steps_, *versions_, kinds, snapshots).find();
+  // Returns two transactions that may form an anomaly, or an empty vector. See `AnomalyPairSearch`.
+  std::vector<int32_t> find_anomaly_pair(uint8_t kinds, bool snapshots) const {
+    return AnomalyPairSearch(steps_, *versions_, kinds, snapshots).find();
   }
 
   // The result of the exact search for a serializable or snapshot-isolated execution.
-  struct Execution {
-    std::optional<bool> exists;          // nullopt if undecided
-    std::vector<int32_t> contradiction;  // transactions that have no valid execution
-    size_t undecided = 0;                // transaction pairs whose order is still open
-    int64_t work = 0;                    // the nodes, steps and solver options visited
+  struct ExecutionResult {
+    std::optional<bool> exists;           // nullopt if undecided
+    std::vector<int32_t> counterexample;  // transactions that have no valid execution
+    size_t undecided = 0;                 // transaction pairs whose order is still open
+    int64_t work = 0;                     // the nodes, steps and solver options visited
   };
   // Searches for a serializable or, with `snapshots`, a snapshot-isolated execution that respects
   // the edges in `kinds`. `work` limits the nodes and solver options visited.
-  Execution execution(uint8_t kinds, bool snapshots, int64_t work,
-                      const Interrupt& interrupt) const {
-    Execution result;
+  ExecutionResult find_execution(uint8_t kinds, bool snapshots, int64_t work,
+                                 const InterruptCheck& interrupt) const {
+    ExecutionResult result;
     // The search needs a topological order of the known edges, so cycles are ruled out first.
-    result.contradiction = cycle(kinds, snapshots);
+    result.counterexample = find_cycle(kinds, snapshots);
     result.exists = false;
     result.work = static_cast<int64_t>(steps_.what.size());
-    if (!result.contradiction.empty()) return result;
+    if (!result.counterexample.empty()) return result;
     ExecutionSearch executions(steps_, *versions_, kinds, snapshots, timed_);
-    auto found = executions.find(work, result.contradiction, interrupt);
+    auto found = executions.find(work, result.counterexample, interrupt);
     result.work += executions.work();
     if (found == ExecutionSearch::Result::undecided) {
       result.exists = std::nullopt;
-      result.undecided = executions.undecided();
+      result.undecided = executions.count_undecided_pairs();
     } else {
       result.exists = found == ExecutionSearch::Result::exists;
     }
@@ -174,12 +178,12 @@ class IsolationChecker {
   // Searches for an execution that respects the real-time edges in `kinds`, but drops the real-time
   // constraints of transactions that contradict them. Any contradiction that remains is independent
   // of time.
-  Execution mostly_in_time(uint8_t kinds, bool snapshots, int64_t work,
-                           const Interrupt& interrupt) const {
+  ExecutionResult find_execution_with_relaxed_times(uint8_t kinds, bool snapshots, int64_t work,
+                                                    const InterruptCheck& interrupt) const {
     IsolationChecker relaxed(steps_, timed_);
     while (work > 0) {
-      Execution found = relaxed.execution(kinds, snapshots, work, interrupt);
-      if (found.exists.value_or(true) || !relaxed.relax_times(found.contradiction, kinds))
+      ExecutionResult found = relaxed.find_execution(kinds, snapshots, work, interrupt);
+      if (found.exists.value_or(true) || !relaxed.relax_times(found.counterexample, kinds))
         return found;
       work -= found.work;
     }
@@ -188,12 +192,12 @@ class IsolationChecker {
 
   // Returns the transactions that violate an axiomatic level, or an empty vector if the level
   // holds. Returns nullopt if ambiguous reads leave it undecided.
-  std::optional<std::vector<int32_t>> contradiction(Level level) const {
+  std::optional<std::vector<int32_t>> find_counterexample(VisibilityLevel level) const {
     auto check = [&](const Versions& versions) {
-      return without_junctions(VisibilityChecker(steps_, versions).contradiction(level));
+      return without_junctions(VisibilityChecker(steps_, versions).find_counterexample(level));
     };
     if (versions_->ambiguous_reads.empty()) return check(*versions_);
-    return AmbiguousReadSearch(steps_, *versions_, timed_, check).contradiction();
+    return AmbiguousReadSearch(steps_, *versions_, timed_, check).find_counterexample();
   }
 
  private:
@@ -201,9 +205,9 @@ class IsolationChecker {
   Steps steps_;
   std::unique_ptr<Versions> versions_;  // references `steps_`
 
-  // Drops real-time constraints. With KEYTIME, `transactions` lose their end times. Otherwise the
-  // one that began last loses its start time, because it may have read stale data. Returns whether
-  // anything changed.
+  // Drops real-time constraints. With KEYTIME, `transactions` lose their end times.
+  // Otherwise the one that began last loses its start time, because it may have read stale data.
+  // Returns whether anything changed.
   bool relax_times(const std::vector<int32_t>& transactions, uint8_t kinds) {
     bool is_new = false;
     if (kinds & KEYTIME) {

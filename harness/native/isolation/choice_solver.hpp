@@ -4,7 +4,7 @@
 // where a conflict is a cycle, as in MonoSAT (Bayless et al. 2015). In SAT terms a choice is a
 // variable and an option is a literal: choice c has the options 2c and 2c + 1.
 //
-// Choices can be added between calls to `decide`, so the caller pays only for the choices that it
+// Choices can be added between calls to `solve`, so the caller pays only for the choices that it
 // needs. That is the reason for not using an off-the-shelf solver, which needs all pairs of writers
 // up front and learns of a cycle only after a complete assignment. `benchmarks/unordered.py
 // --solver` compares the two approaches.
@@ -22,7 +22,7 @@
 namespace harness {
 
 // Called periodically during a long search. It may throw to abort the search.
-using Interrupt = std::function<void()>;
+using InterruptCheck = std::function<void()>;
 
 // One alternative of a choice: the edges that it adds.
 struct Option {
@@ -34,7 +34,7 @@ class ChoiceSolver {
  public:
   explicit ChoiceSolver(TopologicalOrder& order) : order_(order) {}
 
-  // the number of choices
+  // The number of choices.
   size_t size() const { return options_.size() / 2; }
 
   int64_t work() const { return work_ + order_.work(); }  // nodes and options visited so far
@@ -57,7 +57,7 @@ class ChoiceSolver {
 
   // Requires that at least one of `options` is taken. Each option becomes a choice whose other
   // alternative adds no edges. `preferred` is the index of the option to try first.
-  void require(std::vector<Option> options, size_t preferred) {
+  void require_one_of(std::vector<Option> options, size_t preferred) {
     auto first = static_cast<int32_t>(size());
     if (options.size() == 1) {
       int32_t node = options[0].edges[0].first;
@@ -78,7 +78,7 @@ class ChoiceSolver {
   enum class Result : uint8_t { decided, impossible, out_of_budget };
 
   // Decides all choices. `work` limits the nodes and options visited, in total over all calls.
-  Result decide(int64_t work, const Interrupt& interrupt) {
+  Result solve(int64_t work, const InterruptCheck& interrupt) {
     for (int64_t next_interrupt = 0;;) {
       if (this->work() > work) return Result::out_of_budget;
       if (this->work() > next_interrupt) {
@@ -91,23 +91,23 @@ class ChoiceSolver {
           final_conflict_ = conflict;
           return Result::impossible;
         }
-        learn(conflict);
+        learn_clause(conflict);
         continue;
       }
-      int32_t next = choose();
+      int32_t next = pick_unassigned_choice();
       if (next < 0) return Result::decided;
       levels_.push_back(trail_.size());
-      take(2 * next + phase_[next], -1);
+      take_option(2 * next + phase_[next], -1);
     }
   }
 
   // The unsatisfiable core after `impossible`: the choices and the cycle nodes that the proof uses.
-  struct Core {
+  struct UnsatisfiableCore {
     std::vector<int32_t> choices, nodes;
   };
   // Returns the unsatisfiable core, by following the derivation of the final conflict backward.
-  Core core() const {
-    Core found;
+  UnsatisfiableCore unsatisfiable_core() const {
+    UnsatisfiableCore found;
     std::vector<uint8_t> visited(clauses_.size());
     std::vector<int32_t> work{final_conflict_};
     visited[final_conflict_] = 1;
@@ -144,7 +144,8 @@ class ChoiceSolver {
   std::vector<int8_t> taken_;    // by choice: the option taken (0 or 1), or -1
   // By choice: the decision level at which it was taken, and the clause that forced it or -1.
   std::vector<int32_t> level_, reason_;
-  // By choice: the option to try next (phase saving), and whether `learn` has visited the choice.
+  // By choice: the option to try next (phase saving), and whether `learn_clause` has visited the
+  // choice.
   std::vector<uint8_t> phase_, seen_;
   std::vector<int32_t> unassigned_;  // a stack of the choices that may be unassigned
   std::vector<Clause> clauses_;
@@ -161,7 +162,7 @@ class ChoiceSolver {
   bool is_rejected(int32_t option) const { return taken_[option / 2] == 1 - option % 2; }
 
   // Takes an option. `reason` is the clause that forces it, or -1 for a decision.
-  void take(int32_t option, int32_t reason) {
+  void take_option(int32_t option, int32_t reason) {
     int32_t choice = option / 2;
     taken_[choice] = static_cast<int8_t>(option % 2);
     phase_[choice] = option % 2;
@@ -171,7 +172,7 @@ class ChoiceSolver {
   }
 
   // Returns the next choice to decide, or -1 if all choices are assigned.
-  int32_t choose() {
+  int32_t pick_unassigned_choice() {
     while (!unassigned_.empty()) {
       int32_t choice = unassigned_.back();
       unassigned_.pop_back();
@@ -186,7 +187,7 @@ class ChoiceSolver {
     while (propagated_ < trail_.size()) {
       int32_t option = trail_[propagated_];
       edge_counts_.resize(propagated_);
-      edge_counts_.push_back(order_.added());
+      edge_counts_.push_back(order_.added_edge_count());
       propagated_++;
       for (auto [from, to] : options_[option].edges) {
         auto path = order_.add(from, to, option);
@@ -218,13 +219,13 @@ class ChoiceSolver {
   int32_t update_watches(int32_t rejected) {
     std::vector<int32_t>& watchers = watched_[rejected];
     work_ += static_cast<int64_t>(watchers.size());
-    size_t kept = 0;
+    size_t retained = 0;
     for (size_t i = 0; i < watchers.size(); i++) {
       int32_t clause_id = watchers[i];
       std::vector<int32_t>& options = clauses_[clause_id].options;
       if (options[0] == rejected) std::swap(options[0], options[1]);
       if (is_taken(options[0])) {
-        watchers[kept++] = clause_id;
+        watchers[retained++] = clause_id;
         continue;
       }
       size_t other = 2;
@@ -235,21 +236,21 @@ class ChoiceSolver {
         watched_[options[1]].push_back(clause_id);
         continue;
       }
-      watchers[kept++] = clause_id;
+      watchers[retained++] = clause_id;
       if (is_rejected(options[0])) {
-        while (++i < watchers.size()) watchers[kept++] = watchers[i];
-        watchers.resize(kept);
+        while (++i < watchers.size()) watchers[retained++] = watchers[i];
+        watchers.resize(retained);
         return clause_id;
       }
-      take(options[0], clause_id);
+      take_option(options[0], clause_id);
     }
-    watchers.resize(kept);
+    watchers.resize(retained);
     return -1;
   }
 
   // Learns a clause from a conflict (first unique implication point), backjumps, and takes the
   // option that the clause asserts.
-  void learn(int32_t conflict) {
+  void learn_clause(int32_t conflict) {
     Clause learned;
     learned.options.push_back(-1);
     int32_t conflict_level = 0;  // may be below the current decision level
@@ -296,7 +297,7 @@ class ChoiceSolver {
     if (learned.options.size() > 1)
       for (int i : {0, 1}) watched_[learned.options[i]].push_back(clause_id);
     clauses_.push_back(std::move(learned));
-    take(asserted, clause_id);
+    take_option(asserted, clause_id);
   }
 
   // Undoes all options taken above decision level `level`.

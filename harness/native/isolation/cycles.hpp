@@ -16,20 +16,20 @@ namespace harness {
 
 // Finds short cycles and shortest paths by breadth-first search. The number of start nodes is
 // limited, so a cycle is not always the shortest in the graph.
-class ShortCycle {
+class ShortCycleSearch {
  public:
   // Only nodes below `counted` contribute to a cycle's length. The rest are auxiliary nodes.
-  ShortCycle(const Digraph& graph, int32_t counted) : graph_(graph), counted_(counted) {}
+  ShortCycleSearch(const Digraph& graph, int32_t counted) : graph_(graph), counted_(counted) {}
 
   // Returns the nodes of a short cycle over edges of the given `kinds`, including auxiliary nodes.
   // The result is empty if there is no cycle.
   std::vector<int32_t> find(uint8_t kinds) {
-    std::vector<int32_t> component = graph_.components(kinds);
+    std::vector<int32_t> component = graph_.strongly_connected_components(kinds);
     std::vector<std::pair<int32_t, int32_t>> starts;  // (-length of the longest back edge, node)
     for (int32_t node = 0; node < counted_; node++) {
       if (component[node] < 0) continue;
       int32_t back = 0;
-      graph_.each(node, [&](int32_t to, uint8_t edge_kinds) {
+      graph_.for_each_edge(node, [&](int32_t to, uint8_t edge_kinds) {
         if (edge_kinds & kinds && component[to] == component[node] && to < counted_)
           back = std::max(back, node - to);
       });
@@ -42,9 +42,9 @@ class ShortCycle {
     for (size_t i = 0; i < tried && (best.empty() || work < MAX_VISITED_EDGES); i++) {
       int32_t start = starts[i].second;
       auto inside = [&](int32_t node) { return component[node] == component[start]; };
-      std::vector<int32_t> found = path(start, start, kinds, inside, work);
-      if (best.empty() || length(found) < length(best)) best = found;
-      if (length(best) == 2) break;
+      std::vector<int32_t> found = shortest_path(start, start, kinds, inside, work);
+      if (best.empty() || counted_length(found) < counted_length(best)) best = found;
+      if (counted_length(best) == 2) break;
     }
     return best;
   }
@@ -52,8 +52,8 @@ class ShortCycle {
   // Returns the nodes of a shortest path, excluding `end`, or an empty vector if there is no path.
   // The path uses only nodes for which `inside` is true. This is a 0-1 breadth-first search.
   template <typename Inside>
-  std::vector<int32_t> path(int32_t start, int32_t end, uint8_t kinds, Inside inside,
-                            int64_t& work) {
+  std::vector<int32_t> shortest_path(int32_t start, int32_t end, uint8_t kinds, Inside inside,
+                                     int64_t& work) {
     if (parent_.empty()) parent_.resize(graph_.size(), -1);
     std::deque<int32_t> queue{start};
     std::vector<int32_t> seen;
@@ -61,7 +61,7 @@ class ShortCycle {
     while (!queue.empty() && !arrived) {
       int32_t node = queue.front();
       queue.pop_front();
-      graph_.each(node, [&](int32_t to, uint8_t edge_kinds) {
+      graph_.for_each_edge(node, [&](int32_t to, uint8_t edge_kinds) {
         work++;
         if (arrived || !(edge_kinds & kinds) || parent_[to] >= 0 || !inside(to)) return;
         parent_[to] = node;
@@ -90,7 +90,7 @@ class ShortCycle {
   int32_t counted_;
   std::vector<int32_t> parent_;  // by node: its predecessor in the current search, or -1
 
-  size_t length(const std::vector<int32_t>& nodes) const {
+  size_t counted_length(const std::vector<int32_t>& nodes) const {
     return std::count_if(nodes.begin(), nodes.end(), [&](int32_t node) { return node < counted_; });
   }
 };

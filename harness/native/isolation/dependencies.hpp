@@ -18,7 +18,7 @@ namespace harness::transactions {
 
 // The kinds of dependency edges, as bits. IMPLIED is a write order that visibility.hpp infers.
 // KEYTIME is real-time order, restricted to transactions that access the same key.
-enum Kind : uint8_t {
+enum EdgeKind : uint8_t {
   WW = 1,
   WR = 2,
   RW = 4,
@@ -30,25 +30,26 @@ enum Kind : uint8_t {
 constexpr uint8_t ANY_KIND = 255;
 
 // Builds the edge list of the dependency graph.
-class Dependencies {
+class DependencyGraphBuilder {
  public:
   std::vector<Edge> edges;
   int32_t nodes;  // the node count: transactions first, then junctions
 
   // `kinds` selects the edges to build.
-  Dependencies(const Steps& steps, const Versions& versions, uint8_t kinds)
+  DependencyGraphBuilder(const Steps& steps, const Versions& versions, uint8_t kinds)
       : nodes(steps.size()), steps_(steps), versions_(versions), kinds_(kinds) {
     edges.reserve(2 * steps.what.size() + steps.size());  // untouched pages cost no memory
     junction_.assign(steps.keys(), -1);
     direct_reader_.assign(steps.keys(), -1);
     for (int32_t t = 0; t < steps.size(); t++)
-      if (versions.took_effect[t]) order_reads(t);
+      if (versions.took_effect[t]) add_read_edges(t);
     for (int32_t key = 0; key < steps.keys(); key++)
-      if (steps.appended[key]) order_appends(key);
-    if (kinds & SESSION) order_sessions();
-    if (kinds & REALTIME) order_by_time();
+      if (steps.appended[key]) add_append_edges(key);
+    if (kinds & SESSION) add_session_edges();
+    if (kinds & REALTIME) add_real_time_edges();
     if (kinds & KEYTIME)
-      KeyTimes(steps, versions, nodes, [&](int32_t from, int32_t to) { add(from, to, KEYTIME); });
+      PerKeyRealTimeEdges(steps, versions, nodes,
+                          [&](int32_t from, int32_t to) { add_edge(from, to, KEYTIME); });
   }
 
  private:
@@ -59,36 +60,37 @@ class Dependencies {
   // By key: the last reader that got direct edges to the key's unordered writers.
   std::vector<int32_t> direct_reader_;
 
-  void add(int32_t from, int32_t to, Kind kind) {
+  void add_edge(int32_t from, int32_t to, EdgeKind kind) {
     if (from != to && (kind & kinds_)) edges.push_back({from, to, kind});
   }
 
   // Adds the wr and rw edges of the external reads of `t`.
-  void order_reads(int32_t t) {
+  void add_read_edges(int32_t t) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
       if (steps_.what[step] == Step::write || steps_.what[step] == Step::append ||
           version == NOT_EXTERNAL)
         continue;
-      if (version != INITIAL) add(versions_.writer[version], t, WR);
+      if (version != INITIAL) add_edge(versions_.writer[version], t, WR);
       if (!(kinds_ & RW)) continue;
       int32_t overwriter = versions_.overwriter(key, version);
       if (steps_.appended[key]) {
-        if (int32_t next = next_append(key, version == INITIAL ? -1 : versions_.position[version]);
+        if (int32_t next =
+                next_appender(key, version == INITIAL ? -1 : versions_.position[version]);
             next >= 0)
-          add(t, next, RW);
+          add_edge(t, next, RW);
         else
-          precede_unordered_writers(t, key, overwriter);
+          add_edges_to_unordered_writers(t, key, overwriter);
       } else if (version == INITIAL) {
-        precede_unordered_writers(t, key, overwriter);
+        add_edges_to_unordered_writers(t, key, overwriter);
       } else if (overwriter >= 0) {
-        add(t, overwriter, RW);
+        add_edge(t, overwriter, RW);
       }
     }
   }
 
   // Returns the transaction that appended the next observed element after `position`, or -1.
-  int32_t next_append(int32_t key, int32_t position) const {
+  int32_t next_appender(int32_t key, int32_t position) const {
     const std::vector<int32_t>& order = versions_.order[key];
     for (size_t i = position + 1; i < order.size(); i++)
       if (order[i] != NEVER_WRITTEN && versions_.took_effect[versions_.writer[order[i]]])
@@ -101,23 +103,24 @@ class Dependencies {
   //
   // `overwriter` is the transaction that read the same version and then wrote the key. It is itself
   // a target of the junction, so it gets direct edges to avoid a false cycle.
-  void precede_unordered_writers(int32_t t, int32_t key, int32_t overwriter) {
+  void add_edges_to_unordered_writers(int32_t t, int32_t key, int32_t overwriter) {
     if (t == overwriter) {
       if (std::exchange(direct_reader_[key], t) != t)
-        each_unordered_writer(key, [&](int32_t writer) { add(t, writer, RW); });
+        for_each_unordered_writer(key, [&](int32_t writer) { add_edge(t, writer, RW); });
       return;
     }
-    if (versions_.wrote(t, key) >= 0) return;  // a lost update, which is reported separately
+    if (versions_.last_version_written_by(t, key) >= 0)
+      return;  // a lost update, which is reported separately
     if (junction_[key] < 0) {
       junction_[key] = nodes++;
-      each_unordered_writer(key, [&](int32_t writer) { add(junction_[key], writer, RW); });
+      for_each_unordered_writer(key, [&](int32_t writer) { add_edge(junction_[key], writer, RW); });
     }
-    add(t, junction_[key], RW);
+    add_edge(t, junction_[key], RW);
   }
 
   // Calls `visit` with each writer of `key` that took effect, and whose write is in no list read.
   template <typename Visit>
-  void each_unordered_writer(int32_t key, Visit visit) const {
+  void for_each_unordered_writer(int32_t key, Visit visit) const {
     for (uint32_t each = versions_.first[key]; each < versions_.first[key + 1]; each++)
       if (versions_.position[each] == UNSEEN && versions_.took_effect[versions_.writer[each]])
         visit(versions_.writer[each]);
@@ -125,32 +128,33 @@ class Dependencies {
 
   // Adds ww edges along the observed order of a list, and from its last element to the appends that
   // were never read.
-  void order_appends(int32_t key) {
+  void add_append_edges(int32_t key) {
     int32_t last = -1;
     for (int32_t each : versions_.order[key]) {
       if (each == NEVER_WRITTEN || !versions_.took_effect[versions_.writer[each]]) continue;
-      if (last >= 0) add(last, versions_.writer[each], WW);
+      if (last >= 0) add_edge(last, versions_.writer[each], WW);
       last = versions_.writer[each];
     }
-    if (last >= 0) each_unordered_writer(key, [&](int32_t writer) { add(last, writer, WW); });
+    if (last >= 0)
+      for_each_unordered_writer(key, [&](int32_t writer) { add_edge(last, writer, WW); });
   }
 
   // Adds the session edges. A transaction of unknown outcome may take effect at any later time, so
   // it precedes no other transaction of its session.
-  void order_sessions() {
+  void add_session_edges() {
     std::vector<int32_t> last;
     for (int32_t t = 0; t < steps_.size(); t++) {
       if (!versions_.took_effect[t]) continue;
       size_t session = steps_.session[t];
       if (session >= last.size()) last.resize(session + 1, -1);
-      if (last[session] >= 0) add(last[session], t, SESSION);
+      if (last[session] >= 0) add_edge(last[session], t, SESSION);
       if (steps_.has_ended(t)) last[session] = t;
     }
   }
 
   // Adds the real-time edges, through a chain of junctions in time order. Each transaction follows
   // the last junction before its start, and precedes a junction after its end.
-  void order_by_time() {
+  void add_real_time_edges() {
     std::vector<std::pair<int64_t, int32_t>> begins, ends;
     for (int32_t t = 0; t < steps_.size(); t++) {
       if (!versions_.took_effect[t]) continue;
@@ -165,13 +169,13 @@ class Dependencies {
     for (auto [began, t] : begins) {
       for (; ended < ends.size() && ends[ended].first < began; ended++) {
         if (used) {
-          add(junction, nodes, REALTIME);
+          add_edge(junction, nodes, REALTIME);
           junction = nodes++;
           used = false;
         }
-        add(ends[ended].second, junction, REALTIME);
+        add_edge(ends[ended].second, junction, REALTIME);
       }
-      add(junction, t, REALTIME);
+      add_edge(junction, t, REALTIME);
       used = true;
     }
   }

@@ -35,28 +35,28 @@ class Digraph {
 
   // Calls `visit(successor, kinds of the edge)` for each edge that leaves `node`.
   template <typename Visit>
-  void each(int32_t node, Visit visit) const {
+  void for_each_edge(int32_t node, Visit visit) const {
     for (uint32_t at = first_[node]; at < first_[node + 1]; at++) visit(to_[at], kinds_[at]);
   }
 
   // Returns a topological order over edges of the given `kinds` (Kahn's algorithm). Nodes on or
   // after a cycle are omitted, so a short result means that there is a cycle. Ready nodes are taken
   // first in, first out, which keeps the order close to the node numbering.
-  std::vector<int32_t> sorted(uint8_t kinds) const {
+  std::vector<int32_t> topological_order(uint8_t kinds) const {
     std::vector<int32_t> in_degree(size()), order;
     order.reserve(size());
     for (size_t at = 0; at < to_.size(); at++) in_degree[to_[at]] += (kinds_[at] & kinds) != 0;
     for (int32_t node = 0; node < size(); node++)
       if (!in_degree[node]) order.push_back(node);
     for (size_t done = 0; done < order.size(); done++)
-      each(order[done], [&](int32_t to, uint8_t edge_kinds) {
+      for_each_edge(order[done], [&](int32_t to, uint8_t edge_kinds) {
         if (edge_kinds & kinds && --in_degree[to] == 0) order.push_back(to);
       });
     return order;
   }
 
-  // Like `sorted(kinds)`, but always takes the ready node with the lowest rank.
-  std::vector<int32_t> sorted(uint8_t kinds, std::span<const int32_t> rank) const {
+  // Like `topological_order(kinds)`, but always takes the ready node with the lowest rank.
+  std::vector<int32_t> topological_order(uint8_t kinds, std::span<const int32_t> rank) const {
     std::vector<int32_t> in_degree(size()), order;
     order.reserve(size());
     for (size_t at = 0; at < to_.size(); at++) in_degree[to_[at]] += (kinds_[at] & kinds) != 0;
@@ -69,7 +69,7 @@ class Digraph {
       int32_t node = ready.top().second;
       ready.pop();
       order.push_back(node);
-      each(node, [&](int32_t to, uint8_t edge_kinds) {
+      for_each_edge(node, [&](int32_t to, uint8_t edge_kinds) {
         if (edge_kinds & kinds && --in_degree[to] == 0) ready.push({rank[to], to});
       });
     }
@@ -78,12 +78,12 @@ class Digraph {
 
   // Finds the strongly connected components over edges of the given `kinds` (Tarjan 1972). Returns
   // the component id of each node, or -1 for a node that is alone in its component.
-  std::vector<int32_t> components(uint8_t kinds) const {
+  std::vector<int32_t> strongly_connected_components(uint8_t kinds) const {
     std::vector<int32_t> found(size(), -1);
     std::vector<int32_t> index(size()), low(size()), stack;
     // An explicit stack of (node, next edge) replaces recursion, because paths can be very long.
     std::vector<std::pair<int32_t, uint32_t>> work;
-    for (int32_t node : sorted(kinds)) index[node] = -1;  // not on a cycle
+    for (int32_t node : topological_order(kinds)) index[node] = -1;  // not on a cycle
     int32_t count = 0, number = 0;
     for (int32_t root = 0; root < size(); root++) {
       if (index[root]) continue;

@@ -19,7 +19,7 @@
 // the read.
 //
 // For serializability each transaction is one node. For snapshot isolation it is two: the
-// transaction takes its snapshot at `begin`, and may `commit` only if no other transaction has
+// transaction takes its snapshot at its begin node, and may commit only if no other transaction has
 // written the same keys in between. Under snapshot isolation, deleting a key that is absent from
 // the snapshot does not count as a write.
 #pragma once
@@ -45,24 +45,24 @@ class ExecutionSearch {
         snapshots_(snapshots),
         edges_(known_edges(kinds)),
         graph_(nodes_, edges_),
-        order_(edges_, graph_, ANY_KIND, graph_.sorted(ANY_KIND, ranks(timed))),
+        order_(edges_, graph_, ANY_KIND, graph_.topological_order(ANY_KIND, initial_ranks(timed))),
         choices_(order_),
         replaced_by_(versions.writer.size() + steps.keys()) {
-    if (snapshots && versions.has_removals()) removed_.resize(versions.writer.size());
+    if (snapshots && versions.has_deletions()) removed_.resize(versions.writer.size());
   }
 
   enum class Result : uint8_t { exists, impossible, undecided };
 
   // Runs the search, visiting at most about `work` nodes, steps and options. If no execution
-  // exists, sets `contradiction` to the transactions that prove it. `interrupt` is called
+  // exists, sets `counterexample` to the transactions that prove it. `interrupt` is called
   // periodically and may throw.
-  Result find(int64_t work, std::vector<int32_t>& contradiction, const Interrupt& interrupt) {
+  Result find(int64_t work, std::vector<int32_t>& counterexample, const InterruptCheck& interrupt) {
     while (true) {
       interrupt();
-      auto decided = choices_.decide(work - replay_work_, interrupt);
+      auto decided = choices_.solve(work - replay_work_, interrupt);
       if (decided == ChoiceSolver::Result::out_of_budget) return Result::undecided;
       if (decided == ChoiceSolver::Result::impossible) {
-        contradiction = core();
+        counterexample = core_transactions();
         return Result::impossible;
       }
       size_t before = choices_.size();
@@ -75,7 +75,7 @@ class ExecutionSearch {
   int64_t work() const { return replay_work_ + choices_.work(); }
 
   // Returns the number of transaction pairs that occur in choices and whose order is not forced.
-  size_t undecided() const {
+  size_t count_undecided_pairs() const {
     std::set<std::pair<int32_t, int32_t>> pairs;
     for (size_t choice = 0; choice < choices_.size(); choice++)
       if (!choices_.is_decided(choice)) {
@@ -95,33 +95,34 @@ class ExecutionSearch {
   Digraph graph_;
   TopologicalOrder order_;
   ChoiceSolver choices_;
-  int64_t replay_work_ = 0;           // nodes, steps and options, summed over all replays
-  std::vector<int32_t> replaced_by_;  // by version (see `slot`): the version that replaced it
-  std::vector<int32_t> removed_;      // by deletion: the version that it deleted, or -1
+  int64_t replay_work_ = 0;  // nodes, steps and options, summed over all replays
+  // By version (see `version_slot`): the version that replaced it.
+  std::vector<int32_t> replaced_by_;
+  std::vector<int32_t> removed_;                  // by deletion: the version that it deleted, or -1
   std::vector<std::array<int32_t, 3>> involved_;  // by choice: its transactions, padded with -1
 
   // Ranks the nodes for the first guess, following a greedy execution that explains most reads.
   // Junctions get the lowest rank.
-  std::vector<int32_t> ranks(bool timed) const {
+  std::vector<int32_t> initial_ranks(bool timed) const {
     std::vector<int32_t> found(nodes_, -1);
     SerialScheduler serial(steps_, versions_, timed, true);
     for (size_t i = 0; i < serial.order().size(); i++) {
       int32_t t = serial.order()[i];
-      found[begin(t)] = found[commit(t)] = static_cast<int32_t>(i);
+      found[begin_node(t)] = found[commit_node(t)] = static_cast<int32_t>(i);
     }
     return found;
   }
 
   // The graph nodes at which `t` reads and writes. For serializability they are the same node.
-  int32_t begin(int32_t t) const { return snapshots_ ? 2 * t : t; }
-  int32_t commit(int32_t t) const { return snapshots_ ? 2 * t + 1 : t; }
+  int32_t begin_node(int32_t t) const { return snapshots_ ? 2 * t : t; }
+  int32_t commit_node(int32_t t) const { return snapshots_ ? 2 * t + 1 : t; }
 
   // Returns the dependency edges that hold in every execution, and sets `nodes_`.
   std::vector<Edge> known_edges(uint8_t kinds) {
-    Dependencies found(steps_, versions_, kinds);
+    DependencyGraphBuilder found(steps_, versions_, kinds);
     nodes_ = found.nodes;
     if (!snapshots_) return found.edges;
-    std::vector<Edge> edges = split(found.edges, steps_.size());
+    std::vector<Edge> edges = split_begin_commit(found.edges, steps_.size());
     nodes_ = 2 * found.nodes;
     return edges;
   }
@@ -130,7 +131,7 @@ class ExecutionSearch {
   // Splits each transaction t into a begin node (2t) and a commit node (2t + 1). An rw edge runs
   // from begin to commit, and every other edge from commit to begin. The cycles that remain are
   // those without two adjacent rw edges, which snapshot isolation forbids.
-  static std::vector<Edge> split(std::span<const Edge> edges, int32_t transactions) {
+  static std::vector<Edge> split_begin_commit(std::span<const Edge> edges, int32_t transactions) {
     std::vector<Edge> found;
     for (int32_t t = 0; t < transactions; t++) found.push_back({2 * t, 2 * t + 1, BEGIN_TO_COMMIT});
     for (auto [from, to, kinds] : edges) {
@@ -144,46 +145,46 @@ class ExecutionSearch {
 
  private:
   // Returns an array index for a version: its id, or for INITIAL one extra index per key.
-  int32_t slot(int32_t key, int32_t version) const {
+  int32_t version_slot(int32_t key, int32_t version) const {
     return version == INITIAL ? static_cast<int32_t>(versions_.writer.size()) + key : version;
   }
   // Returns the transaction that wrote the version in `slot`, or -1 for an initial state.
-  int32_t writer(int32_t slot) const {
+  int32_t writer_of_slot(int32_t slot) const {
     return slot < static_cast<int32_t>(versions_.writer.size()) ? versions_.writer[slot] : -1;
   }
 
   // Replays the transactions in the current order, and adds a choice for each contradicted read.
   void replay() {
     std::vector<int32_t> current(steps_.keys());
-    for (int32_t key = 0; key < steps_.keys(); key++) current[key] = slot(key, INITIAL);
+    for (int32_t key = 0; key < steps_.keys(); key++) current[key] = version_slot(key, INITIAL);
     std::vector<int32_t> order = order_.order();
     replay_work_ += static_cast<int64_t>(order.size() + steps_.what.size());
     for (int32_t node : order) {
       if (node >= (snapshots_ ? 2 : 1) * steps_.size()) continue;
       int32_t t = snapshots_ ? node / 2 : node;
       if (!versions_.took_effect[t]) continue;
-      if (!snapshots_ || node % 2 == 0) read(t, current);
-      if (!snapshots_ || node % 2 == 1) write(t, current);
+      if (!snapshots_ || node % 2 == 0) replay_reads(t, current);
+      if (!snapshots_ || node % 2 == 1) replay_writes(t, current);
     }
   }
 
   // Replays the reads of `t`, and adds a choice for each read that did not see the current version.
   // `current` holds the slot of each key's current version.
-  void read(int32_t t, const std::vector<int32_t>& current) {
+  void replay_reads(int32_t t, const std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
       if ((steps_.what[step] != Step::read && steps_.what[step] != Step::list) ||
           version == NOT_EXTERNAL)
         continue;
-      int32_t seen = slot(key, version);
+      int32_t seen = version_slot(key, version);
       if (current[key] != seen) forbid_intervening_write(t, seen, replaced_by_[seen]);
     }
-    versions_.each_ambiguous_read(t, [&](uint32_t step) {
+    versions_.for_each_ambiguous_read(t, [&](uint32_t step) {
       int32_t now = current[steps_.key[step]];
-      if (writer(now) < 0 || versions_.may_have_read(step, now)) return;
+      if (writer_of_slot(now) < 0 || versions_.may_have_read(step, now)) return;
       Disjunction options;
-      add_unseen_write_options(options, t, step, writer(now));
-      require(std::move(options));
+      add_unseen_write_options(options, t, step, writer_of_slot(now));
+      add_disjunction(std::move(options));
     });
     if (!removed_.empty()) record_deleted_versions(t, current);
   }
@@ -193,15 +194,16 @@ class ExecutionSearch {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       if (steps_.what[step] != Step::write || steps_.value[step] != NIL) continue;
       int32_t now = current[steps_.key[step]];
-      removed_[versions_.version[step]] = writer(now) < 0 || versions_.is_removal(now) ? -1 : now;
+      removed_[versions_.version[step]] =
+          writer_of_slot(now) < 0 || versions_.is_deletion(now) ? -1 : now;
     }
   }
 
   // A set of options of which at least one must hold.
   struct Disjunction {
     std::vector<Option> all;
-    // by option: its transactions, padded with -1
-    std::vector<std::array<int32_t, 3>> about;
+    // By option: its transactions, padded with -1.
+    std::vector<std::array<int32_t, 3>> transactions_by_option;
     size_t nearest = 0;  // the index of the option closest to the current order, to try first
     int32_t min_distance = std::numeric_limits<int32_t>::max();
 
@@ -209,62 +211,66 @@ class ExecutionSearch {
       if (distance < min_distance) nearest = all.size();
       min_distance = std::min(min_distance, distance);
       all.push_back(std::move(option));
-      about.push_back(transactions);
+      transactions_by_option.push_back(transactions);
     }
   };
 
   // Passes a disjunction to the solver.
-  void require(Disjunction options) {
+  void add_disjunction(Disjunction options) {
     replay_work_ += static_cast<int64_t>(options.all.size());
-    involved_.insert(involved_.end(), options.about.begin(), options.about.end());
-    choices_.require(std::move(options.all), options.nearest);
+    involved_.insert(involved_.end(), options.transactions_by_option.begin(),
+                     options.transactions_by_option.end());
+    choices_.require_one_of(std::move(options.all), options.nearest);
   }
 
   // Adds the ways in which an ambiguous read can have missed the write of `other`: that write came
   // later, or a version that the read may have seen came in between.
   void add_unseen_write_options(Disjunction& options, int32_t reader, uint32_t step,
                                 int32_t other) {
-    int32_t now = order_.position(begin(reader)), position = order_.position(commit(other));
-    options.add({{{begin(reader), commit(other)}}}, {reader, other, -1}, now - position);
-    versions_.each_candidate(reader, step, [&](int32_t version) {
-      int32_t candidate = writer(version), at = order_.position(commit(candidate));
+    int32_t now = order_.position(begin_node(reader)),
+            position = order_.position(commit_node(other));
+    options.add({{{begin_node(reader), commit_node(other)}}}, {reader, other, -1}, now - position);
+    versions_.for_each_candidate(reader, step, [&](int32_t version) {
+      int32_t candidate = writer_of_slot(version), at = order_.position(commit_node(candidate));
       if (candidate != other)
-        options.add({{{commit(other), begin(candidate)}, {commit(candidate), begin(reader)}}},
+        options.add({{{commit_node(other), begin_node(candidate)},
+                      {commit_node(candidate), begin_node(reader)}}},
                     {reader, candidate, other}, at > now ? at - now : position - at);
     });
   }
 
   // Returns whether a version is a deletion, which does not count as a write if the key was absent.
   bool may_be_noop_delete(int32_t version) const {
-    return snapshots_ && writer(version) >= 0 && versions_.is_removal(version);
+    return snapshots_ && writer_of_slot(version) >= 0 && versions_.is_deletion(version);
   }
   // If `version` is a deletion, adds the options under which it found the key absent, and so wrote
   // nothing.
   void add_noop_delete_options(Disjunction& options, int32_t version) {
     if (may_be_noop_delete(version))
-      add_unseen_write_options(options, writer(version), versions_.step_of(version),
-                               writer(removed_[version]));
+      add_unseen_write_options(options, writer_of_slot(version), versions_.step_of(version),
+                               writer_of_slot(removed_[version]));
   }
 
   // Requires that `next` was not written between the version `seen` and its reader.
   void forbid_intervening_write(int32_t reader, int32_t seen, int32_t next) {
-    int32_t wrote = writer(seen), other = writer(next);
+    int32_t wrote = writer_of_slot(seen), other = writer_of_slot(next);
     if (other == reader || other == wrote) return;
-    Option before, after{{{begin(reader), commit(other)}}};
+    Option before, after{{{begin_node(reader), commit_node(other)}}};
     if (wrote < 0)
-      before.edges.push_back({begin(reader), begin(reader)});  // nothing precedes the initial state
+      // Nothing precedes the initial state.
+      before.edges.push_back({begin_node(reader), begin_node(reader)});
     else
-      before.edges.push_back({commit(other), begin(wrote)});
-    if (snapshots_ && wrote >= 0) after.edges.push_back({commit(wrote), begin(other)});
+      before.edges.push_back({commit_node(other), begin_node(wrote)});
+    if (snapshots_ && wrote >= 0) after.edges.push_back({commit_node(wrote), begin_node(other)});
     bool prefer_after =
-        wrote < 0 || order_.position(begin(reader)) - order_.position(commit(other)) <=
-                         order_.position(commit(other)) - order_.position(commit(wrote));
+        wrote < 0 || order_.position(begin_node(reader)) - order_.position(commit_node(other)) <=
+                         order_.position(commit_node(other)) - order_.position(commit_node(wrote));
     if (may_be_noop_delete(next)) {
       Disjunction options;
       options.add(std::move(before), {reader, wrote, other}, prefer_after);
       options.add(std::move(after), {reader, wrote, other}, !prefer_after);
       add_noop_delete_options(options, next);
-      return require(std::move(options));
+      return add_disjunction(std::move(options));
     }
     choices_.add(std::move(before), std::move(after), prefer_after);
     involved_.push_back({reader, wrote, other});
@@ -272,14 +278,15 @@ class ExecutionSearch {
 
   // Replays the writes of `t`. Under snapshot isolation, adds a choice for each write that
   // conflicts with a concurrent transaction.
-  void write(int32_t t, std::vector<int32_t>& current) {
+  void replay_writes(int32_t t, std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
       if ((steps_.what[step] != Step::write && steps_.what[step] != Step::append) ||
           !versions_.last[version] || (may_be_noop_delete(version) && removed_[version] < 0))
         continue;
-      int32_t other = writer(current[key]);
-      if (snapshots_ && other >= 0 && order_.position(commit(other)) > order_.position(begin(t)))
+      int32_t other = writer_of_slot(current[key]);
+      if (snapshots_ && other >= 0 &&
+          order_.position(commit_node(other)) > order_.position(begin_node(t)))
         forbid_concurrent_writes(t, version, current[key]);
       replaced_by_[current[key]] = version;
       current[key] = version;
@@ -288,23 +295,24 @@ class ExecutionSearch {
 
   // Requires that two writers of the same key did not run concurrently (first committer wins).
   void forbid_concurrent_writes(int32_t t, int32_t version, int32_t before) {
-    int32_t other = writer(before);
-    Option first{{{commit(other), begin(t)}}}, second{{{commit(t), begin(other)}}};
+    int32_t other = writer_of_slot(before);
+    Option first{{{commit_node(other), begin_node(t)}}},
+        second{{{commit_node(t), begin_node(other)}}};
     if (may_be_noop_delete(version) || may_be_noop_delete(before)) {
       Disjunction options;
       options.add(std::move(first), {t, other, -1}, 0);
       options.add(std::move(second), {t, other, -1}, 1);
       add_noop_delete_options(options, version);
       add_noop_delete_options(options, before);
-      return require(std::move(options));
+      return add_disjunction(std::move(options));
     }
     choices_.add(std::move(first), std::move(second), false);
     involved_.push_back({t, other, -1});
   }
 
   // Returns the transactions in the solver's unsatisfiable core, in ascending order.
-  std::vector<int32_t> core() const {
-    ChoiceSolver::Core found = choices_.core();
+  std::vector<int32_t> core_transactions() const {
+    ChoiceSolver::UnsatisfiableCore found = choices_.unsatisfiable_core();
     std::vector<int32_t> involved;
     int32_t nodes_per_transaction = snapshots_ ? 2 : 1;
     for (int32_t node : found.nodes)

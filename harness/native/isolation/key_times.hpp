@@ -17,8 +17,8 @@
 namespace harness::transactions {
 
 // Returns whether the serial execution `order`, of all transactions, respects per-key real time.
-inline bool keeps_key_times(const Steps& steps, const Versions& versions,
-                            std::span<const int32_t> order) {
+inline bool respects_per_key_real_time(const Steps& steps, const Versions& versions,
+                                       std::span<const int32_t> order) {
   // By key, over the transactions later in the order: `earliest_end` covers the next writer and
   // everything after it, and `readers` covers the readers before that writer.
   std::vector<int64_t> earliest_end(steps.keys(), FOREVER), readers(steps.keys(), FOREVER);
@@ -51,29 +51,29 @@ inline bool keeps_key_times(const Steps& steps, const Versions& versions,
 
 // Generates the edges of per-key real-time order. The constructor does all the work.
 template <typename Add>
-class KeyTimes {
+class PerKeyRealTimeEdges {
  public:
   // `nodes` is the next free node id, and is incremented for each junction. `add` receives each
   // edge.
-  KeyTimes(const Steps& steps, const Versions& versions, int32_t& nodes, Add add)
+  PerKeyRealTimeEdges(const Steps& steps, const Versions& versions, int32_t& nodes, Add add)
       : steps_(steps),
         versions_(versions),
         nodes_(nodes),
         add_(add),
-        read_last_(versions.writer.size() + steps.keys()) {
-    std::vector<Use> uses = by_key(all_uses());
-    for (size_t begin = 0, end; begin < uses.size(); begin = end) {
-      for (end = begin; end < uses.size() && uses[end].key == uses[begin].key;) end++;
-      order(std::span(uses).subspan(begin, end - begin));
+        last_read_index_(versions.writer.size() + steps.keys()) {
+    std::vector<KeyAccess> accesses = sort_by_key(collect_accesses());
+    for (size_t begin = 0, end; begin < accesses.size(); begin = end) {
+      for (end = begin; end < accesses.size() && accesses[end].key == accesses[begin].key;) end++;
+      add_edges_for_key(std::span(accesses).subspan(begin, end - begin));
     }
   }
 
  private:
-  // as a version: the transaction wrote the key
-  static constexpr int32_t CHANGED = NOT_EXTERNAL;
+  // As a version: the transaction wrote the key.
+  static constexpr int32_t WROTE_KEY = NOT_EXTERNAL;
 
-  // One transaction's access to a key. `version` is the version read, or CHANGED for a write.
-  struct Use {
+  // One transaction's access to a key. `version` is the version read, or WROTE_KEY for a write.
+  struct KeyAccess {
     int32_t key, transaction, version;
   };
 
@@ -87,80 +87,81 @@ class KeyTimes {
   const Versions& versions_;
   int32_t& nodes_;
   Add add_;
-  std::vector<uint32_t> read_last_;  // by version: the index of its last read-only use
+  std::vector<uint32_t> last_read_index_;  // by version: the index of its last read-only access
 
   // Returns one entry for each transaction and each key that it accessed, in transaction order.
-  std::vector<Use> all_uses() const {
-    std::vector<Use> found;
-    std::vector<size_t> last_use(steps_.keys());  // by key: 1 + the index of its last use
+  std::vector<KeyAccess> collect_accesses() const {
+    std::vector<KeyAccess> found;
+    std::vector<size_t> last_access(steps_.keys());  // by key: 1 + the index of its last access
     for (int32_t t = 0; t < steps_.size(); t++) {
       if (!versions_.took_effect[t]) continue;
       for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
         int32_t key = steps_.key[step];
         bool writes = steps_.what[step] == Step::write || steps_.what[step] == Step::append;
-        int32_t version = writes ? CHANGED : versions_.version[step];
+        int32_t version = writes ? WROTE_KEY : versions_.version[step];
         if (!writes && (version == NOT_EXTERNAL || steps_.outcome[t] != Outcome::committed))
           continue;
-        if (last_use[key] > 0 && found[last_use[key] - 1].transaction == t) {
-          if (writes) found[last_use[key] - 1].version = CHANGED;
+        if (last_access[key] > 0 && found[last_access[key] - 1].transaction == t) {
+          if (writes) found[last_access[key] - 1].version = WROTE_KEY;
           continue;
         }
         found.push_back({key, t, version});
-        last_use[key] = found.size();
+        last_access[key] = found.size();
       }
     }
     return found;
   }
 
-  // Returns `uses` sorted by key, with a stable counting sort.
-  std::vector<Use> by_key(const std::vector<Use>& uses) const {
+  // Returns `accesses` sorted by key, with a stable counting sort.
+  std::vector<KeyAccess> sort_by_key(const std::vector<KeyAccess>& accesses) const {
     std::vector<uint32_t> next(steps_.keys() + 1);
-    for (const Use& use : uses) next[use.key + 1]++;
+    for (const KeyAccess& access : accesses) next[access.key + 1]++;
     for (int32_t key = 0; key < steps_.keys(); key++) next[key + 1] += next[key];
-    std::vector<Use> found(uses.size());
-    for (const Use& use : uses) found[next[use.key]++] = use;
+    std::vector<KeyAccess> found(accesses.size());
+    for (const KeyAccess& access : accesses) found[next[access.key]++] = access;
     return found;
   }
 
-  // Returns the index of the last use that only read the same version as `use`.
-  uint32_t& read_last(const Use& use) {
-    return read_last_[use.version == INITIAL ? versions_.writer.size() + use.key : use.version];
+  // Returns the index of the last access that only read the same version as `access`.
+  uint32_t& last_read_index(const KeyAccess& access) {
+    return last_read_index_[access.version == INITIAL ? versions_.writer.size() + access.key
+                                                      : access.version];
   }
 
-  // Adds the edges for one key. `uses` is in the order in which the transactions began.
-  void order(std::span<const Use> uses) {
+  // Adds the edges for one key. `accesses` is in the order in which the transactions began.
+  void add_edges_for_key(std::span<const KeyAccess> accesses) {
     std::vector<std::pair<int64_t, uint32_t>> ends;
-    for (uint32_t i = 0; i < uses.size(); i++) {
-      if (uses[i].version != CHANGED) read_last(uses[i]) = i;
-      if (steps_.has_ended(uses[i].transaction))
-        ends.push_back({steps_.ended[uses[i].transaction], i});
+    for (uint32_t i = 0; i < accesses.size(); i++) {
+      if (accesses[i].version != WROTE_KEY) last_read_index(accesses[i]) = i;
+      if (steps_.has_ended(accesses[i].transaction))
+        ends.push_back({steps_.ended[accesses[i].transaction], i});
     }
     std::sort(ends.begin(), ends.end());
     Junction past;
     std::map<int32_t, Junction> read_again;  // by version
     size_t ended = 0;
-    for (uint32_t i = 0; i < uses.size(); i++) {
-      const Use& now = uses[i];
+    for (uint32_t i = 0; i < accesses.size(); i++) {
+      const KeyAccess& now = accesses[i];
       for (; ended < ends.size() && ends[ended].first < steps_.began[now.transaction]; ended++) {
-        const Use& before = uses[ends[ended].second];
-        bool again = before.version != CHANGED && read_last(before) >= i;
-        end(before.transaction, again ? read_again[before.version] : past);
+        const KeyAccess& before = accesses[ends[ended].second];
+        bool again = before.version != WROTE_KEY && last_read_index(before) >= i;
+        link_to_junction(before.transaction, again ? read_again[before.version] : past);
       }
-      begin(now.transaction, past);
+      link_from_junction(now.transaction, past);
       for (auto& [version, junction] : read_again) {
         if (version == now.version) continue;
-        begin(now.transaction, junction);
+        link_from_junction(now.transaction, junction);
         break;
       }
       auto entry = read_again.find(now.version);
-      if (entry == read_again.end() || read_last(now) != i) continue;
-      end(entry->second.node, past);
+      if (entry == read_again.end() || last_read_index(now) != i) continue;
+      link_to_junction(entry->second.node, past);
       read_again.erase(entry);
     }
   }
 
   // Makes `node`, which has ended, a predecessor of the junction.
-  void end(int32_t node, Junction& junction) {
+  void link_to_junction(int32_t node, Junction& junction) {
     if (junction.node < 0 || junction.has_successor) {
       int32_t next = nodes_++;
       if (junction.node >= 0) add_(junction.node, next);
@@ -170,7 +171,7 @@ class KeyTimes {
   }
 
   // Makes `transaction`, which begins, a successor of the junction.
-  void begin(int32_t transaction, Junction& junction) {
+  void link_from_junction(int32_t transaction, Junction& junction) {
     if (junction.node < 0) return;
     add_(junction.node, transaction);
     junction.has_successor = true;

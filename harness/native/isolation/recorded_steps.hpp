@@ -10,7 +10,7 @@
 
 namespace harness::transactions {
 
-// Builds `Steps` one transaction at a time, and throws `Malformed` for an invalid step.
+// Builds `Steps` one transaction at a time, and throws `MalformedHistory` for an invalid step.
 //
 // The template argument `Source` yields the parts of one step, in order:
 //   std::string_view what();                // empty if it is not a string
@@ -20,13 +20,13 @@ namespace harness::transactions {
 //   Token value();                          // consumes the value
 //   void skip();                            // consumes and ignores the value
 //   bool select(Select& found, bool known); // replaces key and value; false if malformed
-class RecordedSteps {
+class StepsBuilder {
  public:
   Steps steps;
 
   // `initial`: the initial value of registers. `whole`: keys whose lists are opaque register
   // values.
-  RecordedSteps(Token initial, const std::set<int32_t>& whole) : initial_(initial), whole_(whole) {}
+  StepsBuilder(Token initial, const std::set<int32_t>& whole) : initial_(initial), whole_(whole) {}
 
   // Starts a transaction. `began` and `ended` are positions in the history.
   void begin(int32_t session, int64_t began, int64_t ended, Outcome outcome) {
@@ -35,15 +35,15 @@ class RecordedSteps {
 
   // Reports the current transaction as malformed unless `is_valid`.
   void check(bool is_valid) const {
-    if (!is_valid) throw Malformed({steps.size() - 1});
+    if (!is_valid) throw MalformedHistory({steps.size() - 1});
   }
 
   // Adds a step to the current transaction. Each `group` is a separate key space.
   template <typename Source>
   void add(Source& source, Token group) {
     std::string_view what = source.what();
-    if (what == "select") return add_select(source, group);
-    int32_t key = keys_.of(group, source.key());
+    if (what == "select") return add_range_query(source, group);
+    int32_t key = keys_.id_of(group, source.key());
     if (what == "r" || what == "read") return add_read(source, key);
     bool is_delete = what == "delete", is_write = what == "w" || what == "write" || is_delete;
     check(is_write || what == "append");
@@ -59,12 +59,12 @@ class RecordedSteps {
 
   // Returns all steps that were added.
   Steps take() {
-    if (!selects_.empty()) selects_.resolve(steps, keys_);
+    if (!range_queries_.empty()) range_queries_.expand_into_reads(steps, keys_);
     return std::move(steps);
   }
 
  private:
-  Selects selects_;
+  RangeQueryExpander range_queries_;
   Token initial_;
   const std::set<int32_t>& whole_;
   TokenIds keys_;
@@ -72,11 +72,11 @@ class RecordedSteps {
   // Adds a range query. That requires nil as the initial value, since otherwise every possible key
   // would exist.
   template <typename Source>
-  void add_select(Source& source, Token group) {
-    Select found;
+  void add_range_query(Source& source, Token group) {
+    RangeQuery found;
     bool is_known = steps.outcome.back() == Outcome::committed;
     check(source.select(found, is_known) && found.rows_match_query() && initial_ == NIL);
-    if (is_known) selects_.add(steps, keys_, group, found);
+    if (is_known) range_queries_.add(steps, keys_, group, found);
   }
 
   template <typename Source>
@@ -86,7 +86,7 @@ class RecordedSteps {
     if (source.is_list() && !whole_.contains(key)) return source.list(steps, key);
     Token seen = source.value();
     // The initial value is always stored as NIL, so an actual read of nil needs another token.
-    if (initial_ != NIL) seen = seen == initial_ ? NIL : seen == NIL ? NOTHING : seen;
+    if (initial_ != NIL) seen = seen == initial_ ? NIL : seen == NIL ? EXPLICIT_NIL : seen;
     steps.add(Step::read, key, seen);
   }
 };

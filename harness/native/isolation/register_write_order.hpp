@@ -25,19 +25,20 @@ class RegisterWriteOrder {
   // Calls `visit(from, to, reader)` whenever the reads of `reader` force the writer `from` to
   // precede `to`, which is a writer or INITIAL.
   template <typename Visit>
-  void each(Visit visit) {
+  void for_each_implied_edge(Visit visit) {
     last_read_.assign(steps_.keys(), {});
     last_writer_.assign(atomic_ ? steps_.keys() : 0, -1);
-    for (int32_t t : by_session()) {
+    for (int32_t t : transactions_by_session()) {
       if (!versions_.took_effect[t]) continue;
-      if (atomic_) follow_session(t, visit);
+      if (atomic_) visit_session_writes(t, visit);
       find_sources(t);
       // Scan backward, so that `last_read_` holds exactly the reads to which a writer is visible.
       uint32_t step = steps_.first[t + 1];
       for (auto [first, writer] : sources_) {
-        for (uint32_t until = atomic_ ? steps_.first[t] : steps_.end_of(first); step > until;)
+        for (uint32_t until = atomic_ ? steps_.first[t] : steps_.statement_end(first);
+             step > until;)
           visit_read(t, --step, visit);
-        follow_source(t, step, writer, visit);
+        visit_source_writes(t, step, writer, visit);
       }
     }
   }
@@ -59,7 +60,7 @@ class RegisterWriteOrder {
   std::vector<std::pair<uint32_t, int32_t>> sources_;
 
   // Returns all transactions grouped by session, each session in its own order.
-  std::vector<int32_t> by_session() const {
+  std::vector<int32_t> transactions_by_session() const {
     std::vector<uint32_t> next;
     for (int32_t session : steps_.session) {
       if (session + 2 > static_cast<int32_t>(next.size())) next.resize(session + 2);
@@ -71,17 +72,17 @@ class RegisterWriteOrder {
     return found;
   }
 
-  bool writes(uint32_t step) const {
+  bool is_write(uint32_t step) const {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
   // Returns whether `step` is an external read: a read of INITIAL or of another transaction's
   // write.
-  bool reads(uint32_t step) const {
-    return !writes(step) && versions_.version[step] != NOT_EXTERNAL;
+  bool is_external_read(uint32_t step) const {
+    return !is_write(step) && versions_.version[step] != NOT_EXTERNAL;
   }
 
-  int32_t writer(int32_t version) const {
+  int32_t writer_of(int32_t version) const {
     return version == INITIAL ? INITIAL : versions_.writer[version];
   }
 
@@ -89,35 +90,36 @@ class RegisterWriteOrder {
   // different writer, this read's writer must precede that one.
   template <typename Visit>
   void visit_read(int32_t t, uint32_t step, Visit visit) {
-    if (!reads(step)) return;
+    if (!is_external_read(step)) return;
     int32_t version = versions_.version[step];
     LastRead& later_read = last_read_[steps_.key[step]];
     if (later_read.reader == t && version != INITIAL &&
-        writer(later_read.version) != writer(version))
-      visit(writer(version), writer(later_read.version), t);
+        writer_of(later_read.version) != writer_of(version))
+      visit(writer_of(version), writer_of(later_read.version), t);
     later_read = {t, version};
   }
 
   // Orders the session's last write of each key that `t` reads before the version that `t` read.
   // Then records the writes of `t` as the session's latest.
   template <typename Visit>
-  void follow_session(int32_t t, Visit visit) {
+  void visit_session_writes(int32_t t, Visit visit) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t before = last_writer_[steps_.key[step]];
-      if (!reads(step) || before < 0 || steps_.session[before] != steps_.session[t]) continue;
-      if (int32_t read_from = writer(versions_.version[step]); read_from != before)
+      if (!is_external_read(step) || before < 0 || steps_.session[before] != steps_.session[t])
+        continue;
+      if (int32_t read_from = writer_of(versions_.version[step]); read_from != before)
         visit(before, read_from, t);
     }
     if (!steps_.has_ended(t)) return;
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (writes(step)) last_writer_[steps_.key[step]] = t;
+      if (is_write(step)) last_writer_[steps_.key[step]] = t;
   }
 
   // Fills `sources_` with the transactions that `t` reads from.
   void find_sources(int32_t t) {
     sources_.clear();
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (reads(step) && versions_.version[step] != INITIAL)
+      if (is_external_read(step) && versions_.version[step] != INITIAL)
         sources_.push_back({step, versions_.writer[versions_.version[step]]});
     if (sources_.size() < 2) return;
     auto by_writer = [](auto one, auto two) {
@@ -132,18 +134,18 @@ class RegisterWriteOrder {
   // Handles a transaction `source` that `t` has read from: all of its writes are visible to the
   // steps of `t` from `first` on. Iterates over whichever of the two has fewer steps.
   template <typename Visit>
-  void follow_source(int32_t t, uint32_t first, int32_t source, Visit visit) const {
+  void visit_source_writes(int32_t t, uint32_t first, int32_t source, Visit visit) const {
     auto compare = [&](int32_t version) {
-      if (int32_t read_from = writer(version); read_from != source) visit(source, read_from, t);
+      if (int32_t read_from = writer_of(version); read_from != source) visit(source, read_from, t);
     };
     uint32_t begin = steps_.first[source], end = steps_.first[source + 1];
     if (end - begin <= steps_.first[t + 1] - first) {
       for (uint32_t step = begin; step < end; step++)
-        if (const LastRead& read = last_read_[steps_.key[step]]; writes(step) && read.reader == t)
+        if (const LastRead& read = last_read_[steps_.key[step]]; is_write(step) && read.reader == t)
           compare(read.version);
     } else {
       for (uint32_t step = first; step < steps_.first[t + 1]; step++) {
-        if (!reads(step)) continue;
+        if (!is_external_read(step)) continue;
         auto writers = versions_.writers(steps_.key[step]);
         if (std::binary_search(writers.begin(), writers.end(), source))
           compare(versions_.version[step]);

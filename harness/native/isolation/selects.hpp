@@ -10,41 +10,43 @@
 namespace harness::transactions {
 
 // A range query and its result.
-struct Select {
-  Range keys, values;
+struct RangeQuery {
+  TokenRange keys, values;
   std::vector<std::pair<Token, Token>> rows;  // the (key, value) pairs that the query returned
 
   bool rows_match_query() const {
     return std::all_of(rows.begin(), rows.end(), [&](const auto& row) {
-      return keys.has(row.first) && values.has(row.second);
+      return keys.contains(row.first) && values.contains(row.second);
     });
   }
 };
 
 // Collects range queries, and expands them into reads once all written keys are known.
-class Selects {
+class RangeQueryExpander {
  public:
-  bool empty() const { return selects_.empty(); }
+  bool empty() const { return range_queries_.empty(); }
 
   // Adds a range query after the steps that the current transaction has so far.
-  void add(const Steps& steps, TokenIds& keys, Token group, const Select& select) {
-    selects_.push_back(
+  void add(const Steps& steps, TokenIds& keys, Token group, const RangeQuery& select) {
+    range_queries_.push_back(
         {steps.size() - 1, steps.what.size(), group, select.keys, select.values, {}});
-    for (auto [key, value] : select.rows) selects_.back().rows.emplace(keys.of(group, key), value);
-    if (selects_.back().rows.size() < select.rows.size()) throw Malformed({steps.size() - 1});
+    for (auto [key, value] : select.rows)
+      range_queries_.back().rows.emplace(keys.id_of(group, key), value);
+    if (range_queries_.back().rows.size() < select.rows.size())
+      throw MalformedHistory({steps.size() - 1});
   }
 
   // Expands the range queries into reads, at their positions among the steps.
-  void resolve(Steps& steps, const TokenIds& keys) {
-    sort_written(steps, keys);
+  void expand_into_reads(Steps& steps, const TokenIds& keys) {
+    collect_written_keys(steps, keys);
     std::vector<uint32_t> first = std::exchange(steps.first, {0});
     std::vector<Step> what = std::exchange(steps.what, {});
     std::vector<int32_t> key = std::exchange(steps.key, {});
     std::vector<int64_t> value = std::exchange(steps.value, {});
-    auto next = selects_.begin();
+    auto next = range_queries_.begin();
     for (int32_t t = 0; t < steps.size(); t++) {
       for (size_t at = first[t];; at++) {
-        for (; next != selects_.end() && next->transaction == t && next->at == at; ++next) {
+        for (; next != range_queries_.end() && next->transaction == t && next->at == at; ++next) {
           auto begin = static_cast<uint32_t>(steps.what.size());
           add_reads(steps, *next);
           steps.statement.resize(steps.what.size(), begin);
@@ -61,30 +63,30 @@ class Selects {
 
  private:
   // A range query that has not been expanded yet. `rows` maps key ids to the values returned.
-  struct PendingSelect {
+  struct PendingRangeQuery {
     int32_t transaction;
     size_t at;  // the index of the step that follows the query
     Token group;
-    Range keys, values;
+    TokenRange keys, values;
     std::map<int32_t, Token> rows;
   };
   // A key that some transaction writes, with its dense id in `number`.
-  struct Key {
+  struct WrittenKey {
     Token group, token;
     int32_t number;
-    auto operator<=>(const Key&) const = default;
+    auto operator<=>(const WrittenKey&) const = default;
   };
 
-  std::vector<PendingSelect> selects_;
-  std::vector<Key> written_;
-  std::map<std::pair<Token, Token>, Token> missed_;  // by range: its MISSED token
+  std::vector<PendingRangeQuery> range_queries_;
+  std::vector<WrittenKey> written_;
+  std::map<std::pair<Token, Token>, Token> missed_;  // by range: its RANGE_MISS token
 
   // Fills `written_` with the written keys, sorted so that a key range is contiguous.
-  void sort_written(const Steps& steps, const TokenIds& keys) {
+  void collect_written_keys(const Steps& steps, const TokenIds& keys) {
     std::vector<uint8_t> is_written(steps.keys());
     for (size_t i = 0; i < steps.what.size(); i++)
       is_written[steps.key[i]] |= steps.what[i] == Step::write;
-    keys.each([&](Token group, Token token, int32_t number) {
+    keys.for_each([&](Token group, Token token, int32_t number) {
       if (number < steps.keys() && is_written[number]) written_.push_back({group, token, number});
     });
     std::sort(written_.begin(), written_.end());
@@ -92,22 +94,22 @@ class Selects {
 
   // Adds a read for each returned row, and a read that found nothing for every other written key in
   // the range.
-  void add_reads(Steps& steps, const PendingSelect& select) {
+  void add_reads(Steps& steps, const PendingRangeQuery& select) {
     for (auto [key, value] : select.rows) steps.add(Step::read, key, value);
     Token missed = miss_token(steps, select.values);
-    auto at =
-        std::lower_bound(written_.begin(), written_.end(), Key{select.group, select.keys.low, -1});
+    auto at = std::lower_bound(written_.begin(), written_.end(),
+                               WrittenKey{select.group, select.keys.low, -1});
     for (; at != written_.end() && at->group == select.group; ++at) {
       if (select.keys.high != NIL && at->token > select.keys.high) break;
-      if (select.keys.has(at->token) && !select.rows.contains(at->number))
+      if (select.keys.contains(at->token) && !select.rows.contains(at->number))
         steps.add(Step::read, at->number, missed);
     }
   }
 
-  // Returns the token for a read that found no value within `range`; see MISSED.
-  Token miss_token(Steps& steps, const Range& range) {
+  // Returns the token for a read that found no value within `range`; see RANGE_MISS.
+  Token miss_token(Steps& steps, const TokenRange& range) {
     auto [at, is_new] = missed_.emplace(std::pair(range.low, range.high),
-                                        MISSED + static_cast<Token>(steps.ranges.size()));
+                                        RANGE_MISS + static_cast<Token>(steps.ranges.size()));
     if (is_new) steps.ranges.push_back(range);
     return at->second;
   }

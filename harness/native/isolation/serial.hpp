@@ -38,11 +38,11 @@ class SerialScheduler {
         force_early_(force_early) {
     count_readers();
     current_.resize(steps.keys());
-    for (int32_t key = 0; key < steps.keys(); key++) current_[key] = slot(key, INITIAL);
+    for (int32_t key = 0; key < steps.keys(); key++) current_[key] = version_slot(key, INITIAL);
     queue_sessions();
     run();
     is_complete_ = !forced_ && order_.size() == expected_;
-    respects_time_ = timed && ends_in_order();
+    respects_time_ = timed && order_respects_real_time();
   }
 
   // Returns whether every transaction ran without being forced. Session order is always respected.
@@ -57,19 +57,19 @@ class SerialScheduler {
   // predecessors.
   using Priority = std::pair<int64_t, int32_t>;
 
-  // A transaction with more steps resumes its scan where it blocked; see `resume_waiting`.
+  // A transaction with more steps resumes its scan where it blocked; see `resume_scan`.
   static constexpr uint32_t LONG_TRANSACTION_STEPS = 64;
 
   // How far the steps of a long transaction have been checked without blocking. There is one cursor
   // for each reason to block.
-  struct Progress {
+  struct ScanProgress {
     uint32_t reads, appends, absences, writes;
     std::unordered_map<int32_t, int32_t> own;  // by slot: how often the transaction reads it
   };
 
   const Steps& steps_;
   const Versions& versions_;
-  std::unordered_map<int32_t, Progress> progress_;  // by transaction
+  std::unordered_map<int32_t, ScanProgress> progress_;  // by transaction
   // A slot is an array index for a version: its id, or one extra index per key for the initial
   // state.
   std::vector<int32_t> readers_;         // by slot: the number of reads that have yet to run
@@ -78,7 +78,7 @@ class SerialScheduler {
   std::vector<int32_t> waiting_;         // by slot: the first transaction that waits for it, or -1
   // By transaction: links to the next waiter for the same slot, and to the session successor.
   std::vector<int32_t> next_waiting_, next_in_session_;
-  // by transaction: its end time or depth; lower runs first
+  // By transaction: its end time or depth; lower runs first.
   std::vector<int64_t> priority_;
   // By transaction: whether it has run, is waiting for a slot, and has been released by its
   // session.
@@ -87,7 +87,7 @@ class SerialScheduler {
   // `blocked_` holds the transactions that wait until a current version is read or replaced.
   Queue ready_, blocked_;
   std::vector<int32_t> order_;
-  // the number of transactions that took effect
+  // The number of transactions that took effect.
   size_t expected_ = 0;
   bool timed_, force_blocked_, force_early_, forced_ = false, is_complete_, respects_time_;
 
@@ -99,46 +99,47 @@ class SerialScheduler {
         if (force_early_ && !blocked_.empty() && blocked_.top().first < steps_.began[t]) {
           int32_t late = blocked_.top().second;
           blocked_.pop();
-          if (parked_[late] && !done_[late]) force(late);
+          if (parked_[late] && !done_[late]) force_execute(late);
           continue;
         }
         ready_.pop();
         if (done_[t] || parked_[t]) continue;
-        if (steps_.first[t + 1] - steps_.first[t] > LONG_TRANSACTION_STEPS && resume_waiting(t))
+        if (steps_.first[t + 1] - steps_.first[t] > LONG_TRANSACTION_STEPS && resume_scan(t))
           continue;
-        if (!timed_ && find_depth(t) > priority)
+        if (!timed_ && update_depth(t) > priority)
           ready_.push({priority_[t], t});
         else
-          attempt(t);
+          try_execute(t);
       }
       while (!blocked_.empty() && done_[blocked_.top().second]) blocked_.pop();
       if (!force_blocked_ || blocked_.empty()) return;
-      force(blocked_.top().second);
+      force_execute(blocked_.top().second);
     }
   }
 
-  int32_t slot(int32_t key, int32_t version) const {
+  int32_t version_slot(int32_t key, int32_t version) const {
     return version == INITIAL ? static_cast<int32_t>(versions_.writer.size()) + key : version;
   }
 
-  bool writes(uint32_t step) const {
+  bool is_write(uint32_t step) const {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
-  // Calls `visit(key, slot)` for each version that `t` read, until `visit` returns false.
+  // Calls `visit(key, version_slot)` for each version that `t` read, until `visit` returns false.
   template <typename Visit>
-  bool each_read(int32_t t, Visit visit) const {
+  bool for_each_read(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (!writes(step) && versions_.version[step] != NOT_EXTERNAL)
-        if (!visit(steps_.key[step], slot(steps_.key[step], versions_.version[step]))) return false;
+      if (!is_write(step) && versions_.version[step] != NOT_EXTERNAL)
+        if (!visit(steps_.key[step], version_slot(steps_.key[step], versions_.version[step])))
+          return false;
     return true;
   }
 
-  // Calls `visit(key, slot)` for each final write of `t`, until `visit` returns false.
+  // Calls `visit(key, version_slot)` for each final write of `t`, until `visit` returns false.
   template <typename Visit>
-  bool each_write(int32_t t, Visit visit) const {
+  bool for_each_write(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (writes(step) && versions_.last[versions_.version[step]])
+      if (is_write(step) && versions_.last[versions_.version[step]])
         if (!visit(steps_.key[step], versions_.version[step])) return false;
     return true;
   }
@@ -150,15 +151,15 @@ class SerialScheduler {
     wake_threshold_.assign(readers_.size(), 0);
     for (int32_t t = 0; t < steps_.size(); t++)
       if (versions_.took_effect[t])
-        each_read(t, [&](int32_t, int32_t read) { return ++readers_[read]; });
+        for_each_read(t, [&](int32_t, int32_t read) { return ++readers_[read]; });
   }
 
   // Updates and returns the depth of `t`, counting only predecessors that have run.
-  int64_t find_depth(int32_t t) {
+  int64_t update_depth(int32_t t) {
     int64_t& depth = priority_[t];
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t before = versions_.version[step];
-      if (before >= 0 && steps_.what[step] == Step::append) before = append_before(step);
+      if (before >= 0 && steps_.what[step] == Step::append) before = previous_list_element(step);
       if (before >= 0 && steps_.what[step] != Step::write && done_[versions_.writer[before]])
         depth =
             std::max(depth, priority_[versions_.writer[before]] + (versions_.writer[before] != t));
@@ -168,7 +169,7 @@ class SerialScheduler {
 
   // Returns the list element observed directly before the one that `step` appended, or
   // NEVER_WRITTEN.
-  int32_t append_before(uint32_t step) const {
+  int32_t previous_list_element(uint32_t step) const {
     int32_t position = versions_.position[versions_.version[step]];
     return position == UNSEEN || position == 0 ? NEVER_WRITTEN
                                                : versions_.order[steps_.key[step]][position - 1];
@@ -194,12 +195,12 @@ class SerialScheduler {
       last[session] = t;
       if (timed_) priority_[t] = steps_.ended[t];
     }
-    for (int32_t t : heads) release(t, 0);
+    for (int32_t t : heads) make_ready(t, 0);
   }
 
   // Makes `t` ready. If its outcome is unknown, its session successors are released too. `depth` is
   // the minimum depth that its session implies.
-  void release(int32_t t, int64_t depth) {
+  void make_ready(int32_t t, int64_t depth) {
     for (; t >= 0; t = next_in_session_[t]) {
       released_[t] = 1;
       if (!timed_) priority_[t] = std::max(priority_[t], depth);
@@ -210,37 +211,39 @@ class SerialScheduler {
 
   // Executes `t` if the versions that it read are current, and no other transaction still has to
   // read a version that `t` replaces. Otherwise parks `t`.
-  void attempt(int32_t t) {
+  void try_execute(int32_t t) {
     int32_t blocked = -1;
-    bool reads = each_read(t, [&](int32_t key, int32_t read) {
+    bool reads = for_each_read(t, [&](int32_t key, int32_t read) {
       if (current_[key] != read) blocked = read;
       return blocked < 0;
     });
-    if (!reads || !appends_follow(t, blocked)) return wait_for_writer(t, blocked);
-    if (int32_t seen = blocking_version(t); seen >= 0) return wait_for_others(t, seen, 0);
+    if (!reads || !can_append_now(t, blocked)) return wait_for_writer(t, blocked);
+    if (int32_t seen = blocking_version(t); seen >= 0)
+      return wait_for_readers_or_overwrite(t, seen, 0);
     // The reads of `t` must not block its own writes, so they are discounted for this test.
-    count_reads(t, -1);
-    bool free = each_write(t, [&](int32_t key, int32_t) {
+    adjust_pending_reads(t, -1);
+    bool free = for_each_write(t, [&](int32_t key, int32_t) {
       if (readers_[current_[key]]) blocked = current_[key];
       return blocked < 0;
     });
-    count_reads(t, 1);
+    adjust_pending_reads(t, 1);
     if (free) return execute(t);
     int32_t own = 0;
-    each_read(t, [&](int32_t, int32_t read) { return own += read == blocked, true; });
-    wait_for_others(t, blocked, own);
+    for_each_read(t, [&](int32_t, int32_t read) { return own += read == blocked, true; });
+    wait_for_readers_or_overwrite(t, blocked, own);
   }
 
   // Resumes the scan of a long transaction where it last blocked. It may block once per step, so
-  // rescanning would be quadratic. Returns whether it blocks again. If not, `attempt` rechecks all
-  // steps, because the state may have changed since they were scanned.
-  bool resume_waiting(int32_t t) {
+  // rescanning would be quadratic. Returns whether it blocks again. If not, `try_execute` rechecks
+  // all steps, because the state may have changed since they were scanned.
+  bool resume_scan(int32_t t) {
     uint32_t begin = steps_.first[t], end = steps_.first[t + 1];
-    auto [at, is_new] = progress_.try_emplace(t, Progress{begin, begin, begin, begin, {}});
-    Progress& progress = at->second;
+    auto [at, is_new] = progress_.try_emplace(t, ScanProgress{begin, begin, begin, begin, {}});
+    ScanProgress& progress = at->second;
     for (; progress.reads < end; progress.reads++) {
-      if (writes(progress.reads) || versions_.version[progress.reads] == NOT_EXTERNAL) continue;
-      int32_t key = steps_.key[progress.reads], read = slot(key, versions_.version[progress.reads]);
+      if (is_write(progress.reads) || versions_.version[progress.reads] == NOT_EXTERNAL) continue;
+      int32_t key = steps_.key[progress.reads],
+              read = version_slot(key, versions_.version[progress.reads]);
       if (current_[key] != read) return wait_for_writer(t, read), true;
       progress.own[read]++;
     }
@@ -251,33 +254,33 @@ class SerialScheduler {
       if (std::binary_search(versions_.ambiguous_reads.begin(), versions_.ambiguous_reads.end(),
                              progress.absences) &&
           blocks_empty_read(progress.absences))
-        return wait_for_others(t, current_[steps_.key[progress.absences]], 0), true;
+        return wait_for_readers_or_overwrite(t, current_[steps_.key[progress.absences]], 0), true;
     for (; progress.writes < end; progress.writes++) {
       int32_t now = current_[steps_.key[progress.writes]];
-      if (writes(progress.writes) && readers_[now] > 0 && readers_[now] > progress.own[now])
-        return wait_for_others(t, now, progress.own[now]), true;
+      if (is_write(progress.writes) && readers_[now] > 0 && readers_[now] > progress.own[now])
+        return wait_for_readers_or_overwrite(t, now, progress.own[now]), true;
     }
     progress_.erase(at);
     return false;
   }
 
   // Parks `t` until `version` is replaced, or its only pending reads are the `own` reads of `t`.
-  void wait_for_others(int32_t t, int32_t version, int32_t own) {
+  void wait_for_readers_or_overwrite(int32_t t, int32_t version, int32_t own) {
     blocked_.push({priority_[t], t});
     park(t, version);
     wake_threshold_[version] = std::max(wake_threshold_[version], own);
   }
 
   // Adds `change` to the count of pending reads of each version that `t` read.
-  void count_reads(int32_t t, int32_t change) {
-    each_read(t, [&](int32_t, int32_t read) {
+  void adjust_pending_reads(int32_t t, int32_t change) {
+    for_each_read(t, [&](int32_t, int32_t read) {
       readers_[read] += change;
       return true;
     });
   }
 
   // Executes a blocked transaction. The resulting order no longer proves serializability.
-  void force(int32_t t) {
+  void force_execute(int32_t t) {
     forced_ = true;
     execute(t);
   }
@@ -286,21 +289,21 @@ class SerialScheduler {
   void execute(int32_t t) {
     done_[t] = 1;
     order_.push_back(t);
-    count_reads(t, -1);
-    each_read(t, [&](int32_t, int32_t read) {
-      return readers_[read] > wake_threshold_[read] || wake(read);
+    adjust_pending_reads(t, -1);
+    for_each_read(t, [&](int32_t, int32_t read) {
+      return readers_[read] > wake_threshold_[read] || wake_waiters(read);
     });
-    each_write(t, [&](int32_t key, int32_t written) {
-      return wake(std::exchange(current_[key], written)) && wake(written);
+    for_each_write(t, [&](int32_t key, int32_t written) {
+      return wake_waiters(std::exchange(current_[key], written)) && wake_waiters(written);
     });
-    if (steps_.has_ended(t)) release(next_in_session_[t], priority_[t] + 1);
+    if (steps_.has_ended(t)) make_ready(next_in_session_[t], priority_[t] + 1);
   }
 
   // Returns a current version that `t` would see although its read of that key found nothing, or
   // -1.
   int32_t blocking_version(int32_t t) const {
     int32_t found = -1;
-    versions_.each_ambiguous_read(t, [&](uint32_t step) {
+    versions_.for_each_ambiguous_read(t, [&](uint32_t step) {
       if (blocks_empty_read(step)) found = current_[steps_.key[step]];
     });
     return found;
@@ -315,7 +318,7 @@ class SerialScheduler {
 
   // Returns whether each append of `t` would land at its observed position. If not, sets `blocked`
   // to the missing version.
-  bool appends_follow(int32_t t, int32_t& blocked) const {
+  bool can_append_now(int32_t t, int32_t& blocked) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
       if (int32_t needed = missing_predecessor(t, step); needed >= 0)
         return blocked = needed, false;
@@ -328,7 +331,7 @@ class SerialScheduler {
     int32_t key = steps_.key[step], position = versions_.position[versions_.version[step]];
     const std::vector<int32_t>& order = versions_.order[key];
     auto before = position == UNSEEN ? static_cast<int32_t>(order.size()) - 1 : position - 1;
-    int32_t needed = slot(key, before < 0 ? INITIAL : order[before]), now = current_[key];
+    int32_t needed = version_slot(key, before < 0 ? INITIAL : order[before]), now = current_[key];
     bool is_later = position == UNSEEN && now < static_cast<int32_t>(versions_.writer.size()) &&
                     versions_.position[now] == UNSEEN;
     return now == needed || is_later || is_appended_by(order, before, t) ? -1 : needed;
@@ -344,7 +347,7 @@ class SerialScheduler {
   void wait_for_writer(int32_t t, int32_t version) {
     bool is_written = version >= 0 && version < static_cast<int32_t>(versions_.writer.size());
     if (!is_written || done_[versions_.writer[version]]) {
-      if (force_blocked_) return force(t);
+      if (force_blocked_) return force_execute(t);
       ready_ = {};
       return;
     }
@@ -364,7 +367,7 @@ class SerialScheduler {
 
   // Makes all transactions that wait for the slot `version` ready. Always returns true, so that it
   // can serve as a visitor that continues the iteration.
-  bool wake(int32_t version) {
+  bool wake_waiters(int32_t version) {
     for (int32_t t = std::exchange(waiting_[version], -1); t >= 0;) {
       parked_[t] = 0;
       ready_.push({priority_[t], t});
@@ -375,7 +378,7 @@ class SerialScheduler {
 
   // Returns whether the order respects real time: no transaction follows one that began after it
   // ended.
-  bool ends_in_order() const {
+  bool order_respects_real_time() const {
     int64_t earliest = FOREVER;  // the earliest end among the later transactions
     for (size_t i = order_.size(); i-- > 0;) {
       if (earliest < steps_.began[order_[i]]) return false;

@@ -20,31 +20,33 @@ namespace harness::transactions {
 // Stands for a value. Two tokens are equal exactly when their values are.
 using Token = int64_t;
 constexpr Token NIL = std::numeric_limits<Token>::min();  // the value of a key before it is written
-constexpr Token NOTHING = NIL + 1;  // a read of nil, when keys start with another value
-constexpr Token EMPTY = NIL + 2;    // an empty list, which may also stand for nil
-// The token MISSED + i stands for a key that a range query did not return: the key was nil, or its
-// value was outside `Steps::ranges[i]`.
-constexpr Token MISSED = NIL + 16;
-// the end time of a transaction of unknown outcome
+constexpr Token EXPLICIT_NIL = NIL + 1;  // a read of nil, when keys start with another value
+constexpr Token EMPTY_LIST = NIL + 2;    // an empty list, which may also stand for nil
+// The token RANGE_MISS + i stands for a key that a range query did not return: the key was nil, or
+// its value was outside `Steps::ranges[i]`.
+constexpr Token RANGE_MISS = NIL + 16;
+// The end time of a transaction of unknown outcome.
 constexpr int64_t FOREVER = std::numeric_limits<int64_t>::max();
 
 // An inclusive range of numbers, where a NIL bound means unbounded. The tokens of numbers are even,
 // and ordered like the numbers.
-struct Range {
+struct TokenRange {
   Token low = NIL, high = NIL;
 
   bool is_valid() const {
-    auto is_number = [](Token token) { return token == NIL || (token % 2 == 0 && token > EMPTY); };
+    auto is_number = [](Token token) {
+      return token == NIL || (token % 2 == 0 && token > EMPTY_LIST);
+    };
     return is_number(low) && is_number(high);
   }
-  bool is_open() const { return low == NIL && high == NIL; }
+  bool is_unbounded() const { return low == NIL && high == NIL; }
   // Returns whether a value is in the range. An unbounded range contains every value except nil.
-  bool has(Token token) const {
-    if (token == NIL || is_open()) return token != NIL;
-    bool is_number = token % 2 == 0 && token > EMPTY;
+  bool contains(Token token) const {
+    if (token == NIL || is_unbounded()) return token != NIL;
+    bool is_number = token % 2 == 0 && token > EMPTY_LIST;
     return is_number && low <= token && (high == NIL || token <= high);
   }
-  bool operator==(const Range&) const = default;
+  bool operator==(const TokenRange&) const = default;
 };
 
 enum class Outcome : uint8_t { committed, unknown, aborted };
@@ -53,9 +55,9 @@ enum class Step : uint8_t { read, write, append, list };
 
 // Thrown if the history cannot be checked, for example because a value is written twice.
 // `transactions` lists the transactions at fault.
-struct Malformed : std::runtime_error {
+struct MalformedHistory : std::runtime_error {
   std::vector<int32_t> transactions;
-  explicit Malformed(std::vector<int32_t> involved)
+  explicit MalformedHistory(std::vector<int32_t> involved)
       : std::runtime_error("a malformed transaction"), transactions(std::move(involved)) {}
 };
 
@@ -65,14 +67,14 @@ class TokenIds {
  public:
   // Calls `visit(group, token, id)` for each pair.
   template <typename Visit>
-  void each(Visit visit) const {
+  void for_each(Visit visit) const {
     for (size_t token = 0; token < small_.size(); token++)
       if (small_[token] >= 0) visit(0, static_cast<Token>(token), small_[token]);
     for (const Pair& entry : pairs_) visit(entry.group, entry.token, entry.number);
   }
 
   // Returns the id of a (group, token) pair, and assigns the next id to a new pair.
-  int32_t of(Token group, Token token) {
+  int32_t id_of(Token group, Token token) {
     // The common case, a small token without a group, is an array lookup.
     if (group == 0 && token >= 0 && token < DIRECT_TOKEN_LIMIT) {
       if (token >= static_cast<Token>(small_.size()))
@@ -104,7 +106,8 @@ class TokenIds {
 
   size_t find_slot(Token group, Token token) const {
     size_t mask = slots_.size() - 1;
-    size_t at = mix(static_cast<uint64_t>(token) ^ mix(static_cast<uint64_t>(group))) & mask;
+    size_t at =
+        mix_bits(static_cast<uint64_t>(token) ^ mix_bits(static_cast<uint64_t>(group))) & mask;
     auto is_other = [&](const Pair& entry) { return entry.group != group || entry.token != token; };
     while (slots_[at] >= 0 && is_other(pairs_[slots_[at]])) at = (at + 1) & mask;
     return at;
@@ -118,7 +121,7 @@ class TokenIds {
 };
 
 // A list as a committed transaction read it, without that transaction's own appends.
-struct Contents {
+struct ListRead {
   std::vector<Token> elements;
   int32_t reader = -1;
 };
@@ -133,7 +136,7 @@ struct Steps {
   std::vector<int32_t> session;
   std::vector<int64_t> began, ended;  // positions in the history; FOREVER if unknown
   std::vector<Outcome> outcome;
-  // the index of the transaction's first step, plus an end sentinel
+  // The index of the transaction's first step, plus an end sentinel.
   std::vector<uint32_t> first{0};
   // Columns indexed by step.
   std::vector<Step> what;
@@ -143,19 +146,23 @@ struct Steps {
   // many reads. Empty if there are no range queries.
   std::vector<uint32_t> statement;
   // Columns indexed by key.
-  std::vector<Contents> longest;  // the longest list that was read from the key
+  std::vector<ListRead> longest;  // the longest list that was read from the key
   std::vector<uint8_t> appended;  // whether the key is a list rather than a register
 
-  std::vector<Range> ranges;  // the value ranges of range queries; see MISSED
+  std::vector<TokenRange> ranges;  // the value ranges of range queries; see RANGE_MISS
 
-  // list reads that are not a prefix of the longest read
-  std::vector<Contents> irregular;
-  std::vector<uint8_t> lacks_own;  // by irregular read: whether it lacks the reader's own appends
+  // List reads that are not a prefix of the longest read.
+  std::vector<ListRead> irregular;
+  // By irregular read: whether it lacks the reader's own appends.
+  std::vector<uint8_t> lacks_own_appends;
 
   int32_t size() const { return static_cast<int32_t>(session.size()); }
-  // `begin_of` and `end_of` return the bounds [begin, end) of the statement that contains `step`.
-  uint32_t begin_of(uint32_t step) const { return statement.empty() ? step : statement[step]; }
-  uint32_t end_of(uint32_t step) const {
+  // `statement_begin` and `statement_end` return the bounds [begin, end) of the statement that
+  // contains `step`.
+  uint32_t statement_begin(uint32_t step) const {
+    return statement.empty() ? step : statement[step];
+  }
+  uint32_t statement_end(uint32_t step) const {
     uint32_t end = step + 1;
     while (end < statement.size() && statement[end] == statement[step]) end++;
     return end;
@@ -175,18 +182,19 @@ struct Steps {
   }
 
   // Returns whether a read found no value, either at all or within the range that it queried.
-  bool is_missing(uint32_t step) const { return value[step] == NIL || is_outside(step); }
+  bool found_no_value(uint32_t step) const { return value[step] == NIL || is_range_miss(step); }
   // Returns whether `step` stands for a key that a range query did not return.
-  bool is_outside(uint32_t step) const {
-    return what[step] == Step::read && value[step] >= MISSED &&
-           value[step] < MISSED + static_cast<Token>(ranges.size());
+  bool is_range_miss(uint32_t step) const {
+    return what[step] == Step::read && value[step] >= RANGE_MISS &&
+           value[step] < RANGE_MISS + static_cast<Token>(ranges.size());
   }
   // Returns whether a read that found no value is consistent with the key holding `token`.
-  bool may_miss(uint32_t step, Token token) const {
-    return token == NIL || (is_outside(step) && !ranges[value[step] - MISSED].has(token));
+  bool is_consistent_with_miss(uint32_t step, Token token) const {
+    return token == NIL ||
+           (is_range_miss(step) && !ranges[value[step] - RANGE_MISS].contains(token));
   }
 
-  // Starts a transaction. `add` and `add_list` add steps to it until `end` is called.
+  // Starts a transaction. `add` and `add_list_read` add steps to it until `end` is called.
   void begin(int32_t session_id, int64_t at, int64_t end_at, Outcome result) {
     session.push_back(session_id);
     began.push_back(at);
@@ -210,28 +218,29 @@ struct Steps {
   }
 
   // Adds a read of the list `seen`, which must end with the current transaction's own appends.
-  void add_list(int32_t key_id, std::span<const Token> seen) {
+  void add_list_read(int32_t key_id, std::span<const Token> seen) {
     size_t own = own_appends(key_id).count, at = seen.size();
-    bool ends_with_own = own <= seen.size() &&
-                         each_own(key_id, [&](Token appended_) { return seen[--at] == appended_; });
-    add_contents(key_id, ends_with_own ? seen.first(seen.size() - own) : seen, !ends_with_own);
+    bool ends_with_own = own <= seen.size() && for_each_own_append(key_id, [&](Token appended_) {
+                           return seen[--at] == appended_;
+                         });
+    add_list_contents(key_id, ends_with_own ? seen.first(seen.size() - own) : seen, !ends_with_own);
   }
 
   // The number of the current transaction's appends to one key, and the index of the last one in
   // `own_`.
-  struct Own {
+  struct OwnAppends {
     size_t count = 0;
     int32_t last = -1;
   };
-  Own own_appends(int32_t key_id) const {
+  OwnAppends own_appends(int32_t key_id) const {
     bool has_appended = key_id < keys() && last_own_[key_id].transaction == size();
-    return has_appended ? last_own_[key_id].own : Own{};
+    return has_appended ? last_own_[key_id].own : OwnAppends{};
   }
 
   // Calls `visit` with the current transaction's appends to a key, newest first, until it returns
   // false. Returns whether all calls returned true.
   template <typename Visit>
-  bool each_own(int32_t key_id, Visit visit) const {
+  bool for_each_own_append(int32_t key_id, Visit visit) const {
     for (int32_t at = own_appends(key_id).last; at >= 0; at = own_[at].before)
       if (!visit(own_[at].token)) return false;
     return true;
@@ -239,9 +248,9 @@ struct Steps {
 
   // Adds a read of the first `length` elements of the longest list. If `more` is not empty, the
   // read covers that whole list and extends it by `more`.
-  void add_prefix(int32_t key_id, size_t length, std::span<const Token> more) {
+  void add_prefix_read(int32_t key_id, size_t length, std::span<const Token> more) {
     ensure_key(key_id);
-    Contents& known = longest[key_id];
+    ListRead& known = longest[key_id];
     if (!more.empty()) {
       known.elements.insert(known.elements.end(), more.begin(), more.end());
       known.reader = size() - 1;
@@ -252,12 +261,12 @@ struct Steps {
   }
 
   // Adds a read of a list. `seen` excludes the transaction's own appends, unless some are missing.
-  void add_contents(int32_t key_id, std::span<const Token> seen, bool misses_own_appends) {
+  void add_list_contents(int32_t key_id, std::span<const Token> seen, bool misses_own_appends) {
     ensure_key(key_id);
     int64_t known = misses_own_appends ? -1 : merge_with_longest(key_id, seen);
     if (known < 0) {
       irregular.push_back({{seen.begin(), seen.end()}, size() - 1});
-      lacks_own.push_back(misses_own_appends);
+      lacks_own_appends.push_back(misses_own_appends);
       known = ~static_cast<int64_t>(irregular.size() - 1);
     }
     what.push_back(Step::list);
@@ -265,7 +274,7 @@ struct Steps {
     value.push_back(known);
   }
 
-  // Returns the list that a step read, as passed to `add_contents`.
+  // Returns the list that a step read, as passed to `add_list_contents`.
   std::span<const Token> contents(uint32_t step) const {
     if (value[step] < 0) return irregular[~value[step]].elements;
     return std::span(longest[key[step]].elements).first(value[step]);
@@ -285,23 +294,23 @@ struct Steps {
     std::vector<int32_t> list_registers;
     if (std::ranges::find(what, Step::list) != what.end())
       list_registers = classify_list_keys(lists_are_values);
-    if (std::ranges::find(value, EMPTY) != value.end()) read_empty_as_nil();
+    if (std::ranges::find(value, EMPTY_LIST) != value.end()) read_empty_as_nil();
     return list_registers;
   }
 
  private:
   // An append of the current transaction, as a node in a linked list per key.
-  struct Appended {
+  struct OwnAppend {
     Token token;
     int32_t before;  // the transaction's previous append to the same key, or -1
   };
   // The appends to one key by the last transaction that appended to it.
-  struct LastOwn {
+  struct LastAppender {
     int32_t transaction = 0;  // 1 + the transaction's index, so that 0 means none
-    Own own;
+    OwnAppends own;
   };
-  std::vector<Appended> own_;      // the appends of the current transaction
-  std::vector<LastOwn> last_own_;  // by key
+  std::vector<OwnAppend> own_;          // the appends of the current transaction
+  std::vector<LastAppender> last_own_;  // by key
 
   // Marks the keys that are lists. Returns the registers that were read as lists.
   std::vector<int32_t> classify_list_keys(bool lists_are_values) {
@@ -329,9 +338,9 @@ struct Steps {
     std::vector<uint8_t> written(keys());
     for (int32_t t = 0; t < size(); t++)
       for (uint32_t i = first[t]; i < first[t + 1] && outcome[t] != Outcome::aborted; i++)
-        written[key[i]] |= what[i] == Step::write && value[i] == EMPTY;
+        written[key[i]] |= what[i] == Step::write && value[i] == EMPTY_LIST;
     for (size_t i = 0; i < what.size(); i++)
-      if (what[i] == Step::read && value[i] == EMPTY && !written[key[i]]) value[i] = NIL;
+      if (what[i] == Step::read && value[i] == EMPTY_LIST && !written[key[i]]) value[i] = NIL;
   }
 
   void ensure_key(int32_t key_id) {
@@ -344,7 +353,7 @@ struct Steps {
   // Extends the longest list by `seen` if needed. Returns the length of `seen`, or -1 if they
   // diverge.
   int64_t merge_with_longest(int32_t key_id, std::span<const Token> seen) {
-    Contents& known = longest[key_id];
+    ListRead& known = longest[key_id];
     size_t both = std::min(seen.size(), known.elements.size());
     if (!std::equal(seen.begin(), seen.begin() + both, known.elements.begin())) return -1;
     if (seen.size() > both || known.reader < 0) {

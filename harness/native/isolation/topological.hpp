@@ -18,7 +18,7 @@ class TopologicalOrder {
   TopologicalOrder(std::span<const Edge> edges, const Digraph& graph, uint8_t kinds,
                    std::vector<int32_t> order)
       : graph_(graph),
-        reversed_(graph.size(), reversed(edges)),
+        reversed_(graph.size(), reverse_edges(edges)),
         kinds_(kinds),
         order_(std::move(order)),
         position_(graph.size()),
@@ -30,8 +30,8 @@ class TopologicalOrder {
 
   const std::vector<int32_t>& order() const { return order_; }
   int32_t position(int32_t node) const { return position_[node]; }
-  // the number of added edges
-  size_t added() const { return added_.size(); }
+  // The number of added edges.
+  size_t added_edge_count() const { return added_.size(); }
   int64_t work() const { return work_; }  // nodes visited so far
 
   // A node on a path, and the `cause` that was passed to `add` for the edge that leaves the node.
@@ -46,11 +46,11 @@ class TopologicalOrder {
     if (from == to) return {{from, cause}};
     if (position_[from] > position_[to]) {
       std::vector<int32_t> after, before;
-      bool is_cyclic = reach(to, from, position_[from], after);
+      bool is_cyclic = search_forward(to, from, position_[from], after);
       work_ += static_cast<int64_t>(after.size());
-      if (is_cyclic) return path(to, from, after);
+      if (is_cyclic) return trace_path(to, from, after);
       for (int32_t node : after) parent_[node] = -1;
-      reach_back(from, position_[to], before);
+      search_backward(from, position_[to], before);
       work_ += static_cast<int64_t>(before.size());
       reorder(before, after);
     }
@@ -83,7 +83,7 @@ class TopologicalOrder {
   int64_t work_ = 0;
   std::vector<int32_t> parent_;  // by node: its predecessor in the current search, or -1
 
-  static std::vector<Edge> reversed(std::span<const Edge> edges) {
+  static std::vector<Edge> reverse_edges(std::span<const Edge> edges) {
     std::vector<Edge> found;
     found.reserve(edges.size());
     for (const Edge& edge : edges) found.push_back({edge.to, edge.from, edge.kinds});
@@ -92,7 +92,7 @@ class TopologicalOrder {
 
   // Collects in `found` the nodes reachable from `start`, up to position `until`. Returns whether
   // `end` is among them, and stops early if so.
-  bool reach(int32_t start, int32_t end, int32_t until, std::vector<int32_t>& found) {
+  bool search_forward(int32_t start, int32_t end, int32_t until, std::vector<int32_t>& found) {
     parent_[start] = start;
     found.push_back(start);
     for (size_t i = 0; i < found.size(); i++) {
@@ -104,7 +104,7 @@ class TopologicalOrder {
         found.push_back(to);
         arrived |= to == end;
       };
-      graph_.each(node, [&](int32_t to, uint8_t kinds) {
+      graph_.for_each_edge(node, [&](int32_t to, uint8_t kinds) {
         if (kinds & kinds_) visit(to);
       });
       for (const AddedEdge& edge : out_[node]) visit(edge.node);
@@ -114,7 +114,7 @@ class TopologicalOrder {
   }
 
   // Collects in `found` the nodes from which `start` is reachable, down to position `from`.
-  void reach_back(int32_t start, int32_t from, std::vector<int32_t>& found) {
+  void search_backward(int32_t start, int32_t from, std::vector<int32_t>& found) {
     parent_[start] = start;
     found.push_back(start);
     for (size_t i = 0; i < found.size(); i++) {
@@ -123,7 +123,7 @@ class TopologicalOrder {
         parent_[to] = to;
         found.push_back(to);
       };
-      reversed_.each(found[i], [&](int32_t to, uint8_t kinds) {
+      reversed_.for_each_edge(found[i], [&](int32_t to, uint8_t kinds) {
         if (kinds & kinds_) visit(to);
       });
       for (const AddedEdge& edge : in_[found[i]]) visit(edge.node);
@@ -146,21 +146,21 @@ class TopologicalOrder {
     }
   }
 
-  // Returns the path from `start` to `end` that `reach` found, in reverse order, and resets the
-  // search marks of the nodes in `seen`.
-  std::vector<PathStep> path(int32_t start, int32_t end, const std::vector<int32_t>& seen) {
+  // Returns the path from `start` to `end` that `search_forward` found, in reverse order, and
+  // resets the search marks of the nodes in `seen`.
+  std::vector<PathStep> trace_path(int32_t start, int32_t end, const std::vector<int32_t>& seen) {
     std::vector<PathStep> found{{end, -1}};
     for (int32_t node = end; node != start; node = parent_[node])
-      found.push_back({parent_[node], cause(parent_[node], node)});
+      found.push_back({parent_[node], edge_cause(parent_[node], node)});
     for (int32_t node : seen) parent_[node] = -1;
     return found;
   }
 
   // Returns the cause of the edge between two nodes, or -1 if the edge is permanent.
-  int32_t cause(int32_t from, int32_t to) const {
+  int32_t edge_cause(int32_t from, int32_t to) const {
     bool is_fixed = false;
-    graph_.each(from,
-                [&](int32_t node, uint8_t kinds) { is_fixed |= node == to && (kinds & kinds_); });
+    graph_.for_each_edge(
+        from, [&](int32_t node, uint8_t kinds) { is_fixed |= node == to && (kinds & kinds_); });
     if (is_fixed) return -1;
     for (const AddedEdge& edge : out_[from])
       if (edge.node == to) return edge.cause;

@@ -20,12 +20,12 @@ constexpr int32_t INITIAL = -1;        // the version before all writes
 constexpr int32_t NEVER_WRITTEN = -2;  // a version that was never written
 // As a step's version: the step reveals nothing about the writes of other transactions.
 constexpr int32_t NOT_EXTERNAL = -3;
-constexpr int32_t SEVERAL = -4;  // one of several versions; see `ambiguous_reads`
+constexpr int32_t AMBIGUOUS = -4;  // one of several versions; see `ambiguous_reads`
 // As a version's position in its list: no read includes the version.
 constexpr int32_t UNSEEN = std::numeric_limits<int32_t>::max();
 
-// Anomalies that are detected without searching for a cycle. The order must match `ANOMALIES` in
-// bindings.cpp.
+// Anomalies that are detected without searching for a cycle. The order must match `ANOMALY_NAMES`
+// in bindings.cpp.
 enum class Anomaly : uint8_t {
   thin_air,
   duplicate_elements,
@@ -66,12 +66,12 @@ class Versions {
   explicit Versions(const Steps& steps) : steps_(steps) {
     sort_by_key();
     version.assign(steps.what.size(), NOT_EXTERNAL);
-    reserve();
+    reserve_columns();
     first.push_back(0);
     order.resize(steps.keys());
     bad_elements_.resize(steps.keys());
     for (Outcome outcome : steps.outcome) took_effect.push_back(outcome == Outcome::committed);
-    for (int32_t key = 0; key < steps.keys(); key++) resolve(key);
+    for (int32_t key = 0; key < steps.keys(); key++) resolve_key(key);
     by_key_ = std::vector<uint32_t>();  // `= {}` would keep the memory
     transaction_ = std::vector<int32_t>();
     slots_ = std::vector<int32_t>();
@@ -80,7 +80,7 @@ class Versions {
     read_.assign(steps.keys(), -1);
     wrote_.assign(steps.keys(), -1);
     for (int32_t t = 0; t < steps.size(); t++)
-      if (steps.outcome[t] == Outcome::committed) check(t);
+      if (steps.outcome[t] == Outcome::committed) check_transaction(t);
     read_ = std::vector<int64_t>();
     wrote_ = std::vector<int64_t>();
   }
@@ -91,34 +91,36 @@ class Versions {
     return of == INITIAL ? first_overwriter_[key] : overwriter_[of];
   }
 
-  bool has_removals() const {
+  bool has_deletions() const {
     return std::any_of(write_step_.begin(), write_step_.end(),
                        [&](uint32_t step) { return steps_.value[step] == NIL; });
   }
-  bool is_removal(int32_t version_id) const { return steps_.value[write_step_[version_id]] == NIL; }
+  bool is_deletion(int32_t version_id) const {
+    return steps_.value[write_step_[version_id]] == NIL;
+  }
   uint32_t step_of(int32_t version_id) const { return write_step_[version_id]; }
 
   // Calls `visit` with each external read of `t`: a step that read INITIAL or a known version of
   // another transaction. Does nothing if `t` did not take effect.
   template <typename Visit>
-  void each_read(int32_t t, Visit visit) const {
+  void for_each_read(int32_t t, Visit visit) const {
     if (!took_effect[t]) return;
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (!writes(step) && version[step] != NOT_EXTERNAL) visit(step);
+      if (!is_write(step) && version[step] != NOT_EXTERNAL) visit(step);
   }
 
   // Calls `visit` with each step of `t` that writes or appends. Does nothing if `t` did not take
   // effect.
   template <typename Visit>
-  void each_write(int32_t t, Visit visit) const {
+  void for_each_write(int32_t t, Visit visit) const {
     if (!took_effect[t]) return;
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (writes(step)) visit(step);
+      if (is_write(step)) visit(step);
   }
 
   // Calls `visit` with each ambiguous read of `t`.
   template <typename Visit>
-  void each_ambiguous_read(int32_t t, Visit visit) const {
+  void for_each_ambiguous_read(int32_t t, Visit visit) const {
     if (ambiguous_reads.empty()) return;
     for (auto at =
              std::lower_bound(ambiguous_reads.begin(), ambiguous_reads.end(), steps_.first[t]);
@@ -128,13 +130,14 @@ class Versions {
 
   // Returns whether an ambiguous read may have seen a version, which may be INITIAL.
   bool may_have_read(uint32_t step, int32_t version_id) const {
-    return version_id == INITIAL || steps_.may_miss(step, steps_.value[write_step_[version_id]]);
+    return version_id == INITIAL ||
+           steps_.is_consistent_with_miss(step, steps_.value[write_step_[version_id]]);
   }
 
   // Calls `visit` with each version other than INITIAL that an ambiguous read of `t` may have seen.
   // For a step that deletes the key, those are the other deletions.
   template <typename Visit>
-  void each_candidate(int32_t t, uint32_t step, Visit visit) const {
+  void for_each_candidate(int32_t t, uint32_t step, Visit visit) const {
     int32_t key = steps_.key[step];
     for (uint32_t each = first[key]; each < first[key + 1]; each++)
       if (last[each] && writer[each] != t && took_effect[writer[each]] &&
@@ -144,7 +147,7 @@ class Versions {
 
   // Calls `visit` with each transaction that wrote, or tried to write, one of `values` to `key`.
   template <typename Visit>
-  void each_writer(int32_t key, const std::set<Token>& values, Visit visit) const {
+  void for_each_writer_of_values(int32_t key, const std::set<Token>& values, Visit visit) const {
     for (uint32_t each = first[key]; each < first[key + 1]; each++)
       if (values.contains(steps_.value[write_step_[each]])) visit(writer[each]);
   }
@@ -155,7 +158,7 @@ class Versions {
   }
 
   // Returns the last version of `key` that `t` wrote, or -1.
-  int32_t wrote(int32_t t, int32_t key) const {
+  int32_t last_version_written_by(int32_t t, int32_t key) const {
     auto key_writers = writers(key);
     auto at = std::upper_bound(key_writers.begin(), key_writers.end(), t);
     if (at == key_writers.begin() || *(at - 1) != t) return -1;
@@ -189,14 +192,14 @@ class Versions {
   std::vector<int64_t> read_, wrote_;
 
   // Records the transactions involved in an anomaly, unless that kind of anomaly was already found.
-  void report(Anomaly anomaly, std::vector<int32_t> transactions) {
+  void report_anomaly(Anomaly anomaly, std::vector<int32_t> transactions) {
     auto& known = anomalies[static_cast<size_t>(anomaly)];
     if (known.empty()) known = std::move(transactions);
   }
 
   // Reserves the maximum capacity for each column. A growing column would be copied repeatedly,
   // whereas untouched pages cost no memory.
-  void reserve() {
+  void reserve_columns() {
     size_t capacity = steps_.what.size();
     for (auto* column : {&writer, &position}) column->reserve(capacity);
     write_step_.reserve(capacity);
@@ -222,56 +225,57 @@ class Versions {
     return {by_key_.data() + first_by_key_[key], first_by_key_[key + 1] - first_by_key_[key]};
   }
 
-  bool writes(uint32_t step) const {
+  bool is_write(uint32_t step) const {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
   // --- the values of one key
 
   // Returns the index in `slots_` that holds the version with `value`, or the free index for it.
-  size_t slot(Token value) const {
-    size_t mask = slots_.size() - 1, at = mix(static_cast<uint64_t>(value)) & mask;
+  size_t find_hash_slot(Token value) const {
+    size_t mask = slots_.size() - 1, at = mix_bits(static_cast<uint64_t>(value)) & mask;
     while (slots_[at] >= 0 && steps_.value[write_step_[slots_[at]]] != value) at = (at + 1) & mask;
     return at;
   }
 
   // Returns the version with a value that was read, and marks its writer as having taken effect.
-  int32_t source(Token value) {
-    int32_t found = value == NOTHING ? -1 : slots_[slot(value)];
+  int32_t resolve_value(Token value) {
+    int32_t found = value == EXPLICIT_NIL ? -1 : slots_[find_hash_slot(value)];
     if (found < 0) return NEVER_WRITTEN;
     if (steps_.outcome[writer[found]] == Outcome::unknown) took_effect[writer[found]] = 1;
     return found;
   }
 
   // Creates the versions of one key, and resolves the key's reads to them.
-  void resolve(int32_t key) {
+  void resolve_key(int32_t key) {
     auto key_steps = steps_of(key);
     size_t count = std::count_if(key_steps.begin(), key_steps.end(),
-                                 [&](uint32_t step) { return writes(step); });
+                                 [&](uint32_t step) { return is_write(step); });
     size_t capacity = 4;
     while (capacity < 2 * count) capacity *= 2;
     slots_.assign(capacity, -1);
     for (uint32_t step : key_steps)
-      if (writes(step)) add_write(key, step);
+      if (is_write(step)) add_write(key, step);
     first.push_back(static_cast<uint32_t>(writer.size()));
     summary_.reset();
     for (uint32_t step : key_steps)
-      if (steps_.what[step] == Step::read) version[step] = read_register(key, step);
+      if (steps_.what[step] == Step::read) version[step] = resolve_register_read(key, step);
     if (!steps_.appended[key]) return;
-    for (Token element : steps_.longest[key].elements) order[key].push_back(source(element));
+    for (Token element : steps_.longest[key].elements) order[key].push_back(resolve_value(element));
     bad_elements_[key] = find_bad_elements(order[key]);
     position_appends(key);
     for (uint32_t step : key_steps)
-      if (steps_.what[step] == Step::list && steps_.value[step] < 0) check_irregular(key, step);
+      if (steps_.what[step] == Step::list && steps_.value[step] < 0)
+        check_irregular_read(key, step);
   }
 
   // Creates the version for a write or an append. Throws if a list is written as a register.
   void add_write(int32_t key, uint32_t step) {
     int32_t t = transaction_[step];
     if (steps_.appended[key] && steps_.what[step] == Step::write)
-      throw Malformed({appender(key), t});
+      throw MalformedHistory({first_appender(key), t});
     auto new_version = static_cast<int32_t>(writer.size());
-    if (steps_.value[step] != NIL) index(t, steps_.value[step], new_version);
+    if (steps_.value[step] != NIL) index_by_value(t, steps_.value[step], new_version);
     if (new_version > static_cast<int32_t>(first[key]) && writer.back() == t) last.back() = 0;
     writer.push_back(t);
     last.push_back(1);
@@ -281,17 +285,17 @@ class Versions {
   }
 
   // Enters a version into the hash table by its value. Throws if the value is written twice.
-  void index(int32_t t, Token value, int32_t new_version) {
+  void index_by_value(int32_t t, Token value, int32_t new_version) {
     bool aborted = steps_.outcome[t] == Outcome::aborted;
-    size_t at = slot(value);
+    size_t at = find_hash_slot(value);
     if (slots_[at] >= 0 && !aborted) {  // aborted transactions may have tried the same value
       int32_t other = writer[slots_[at]];
-      if (steps_.outcome[other] != Outcome::aborted) throw Malformed({other, t});
+      if (steps_.outcome[other] != Outcome::aborted) throw MalformedHistory({other, t});
     }
     if (slots_[at] < 0 || !aborted) slots_[at] = new_version;
   }
 
-  KeySummary summarize(int32_t key) const {
+  KeySummary summarize_key(int32_t key) const {
     KeySummary found;
     for (uint32_t each = first[key]; each < first[key + 1]; each++) {
       Outcome outcome = steps_.outcome[writer[each]];
@@ -299,7 +303,7 @@ class Versions {
       if (outcome == Outcome::unknown) found.unknown.push_back(static_cast<int32_t>(each));
       Token value = steps_.value[write_step_[each]];
       found.is_removed |= value == NIL;
-      found.has_non_numbers |= value % 2 != 0 || value == EMPTY;
+      found.has_non_numbers |= value % 2 != 0 || value == EMPTY_LIST;
       if (value == NIL) continue;
       found.min_value = found.min_value == NIL ? value : std::min(found.min_value, value);
       found.max_value = std::max(found.max_value, value);
@@ -307,39 +311,41 @@ class Versions {
     return found;
   }
 
-  // Resolves a read that found nothing, to INITIAL or SEVERAL. Writers of unknown outcome that
+  // Resolves a read that found nothing, to INITIAL or AMBIGUOUS. Writers of unknown outcome that
   // could explain the read are assumed to have taken effect. That is harmless: if no other read saw
   // them, they can be ordered last.
-  int32_t read_nothing(uint32_t step) {
-    if (!summary_) summary_ = summarize(steps_.key[step]);
-    Range range = steps_.is_outside(step) ? steps_.ranges[steps_.value[step] - MISSED] : Range();
-    bool is_inside = range.is_open() || summary_->min_value == NIL ||
-                     (!summary_->has_non_numbers && range.has(summary_->min_value) &&
-                      range.has(summary_->max_value));
+  int32_t resolve_empty_read(uint32_t step) {
+    if (!summary_) summary_ = summarize_key(steps_.key[step]);
+    TokenRange range =
+        steps_.is_range_miss(step) ? steps_.ranges[steps_.value[step] - RANGE_MISS] : TokenRange();
+    bool is_inside = range.is_unbounded() || summary_->min_value == NIL ||
+                     (!summary_->has_non_numbers && range.contains(summary_->min_value) &&
+                      range.contains(summary_->max_value));
     if (!summary_->is_removed && is_inside) return INITIAL;
     std::erase_if(summary_->unknown, [&](int32_t each) {
       if (may_have_read(step, each)) took_effect[writer[each]] = 1;
       return took_effect[writer[each]];
     });
-    return SEVERAL;
+    return AMBIGUOUS;
   }
 
   // Returns the first transaction that appended to `key`, for an error report.
-  int32_t appender(int32_t key) const {
+  int32_t first_appender(int32_t key) const {
     for (uint32_t step : steps_of(key))
       if (steps_.what[step] == Step::append) return transaction_[step];
     return 0;
   }
 
   // Returns the version that a read of a single value saw: an id, INITIAL, NEVER_WRITTEN or
-  // SEVERAL.
-  int32_t read_register(int32_t key, uint32_t step) {
+  // AMBIGUOUS.
+  int32_t resolve_register_read(int32_t key, uint32_t step) {
     Token value = steps_.value[step];
-    bool none = value == NIL || value == NOTHING;
-    if (steps_.appended[key] && !none) throw Malformed({transaction_[step], appender(key)});
+    bool none = value == NIL || value == EXPLICIT_NIL;
+    if (steps_.appended[key] && !none)
+      throw MalformedHistory({transaction_[step], first_appender(key)});
     if (steps_.appended[key]) return INITIAL;
-    if (steps_.is_missing(step)) return read_nothing(step);
-    return source(value);
+    if (steps_.found_no_value(step)) return resolve_empty_read(step);
+    return resolve_value(value);
   }
 
   // --- lists
@@ -364,9 +370,11 @@ class Versions {
   bool check_prefix(int32_t reader, std::span<const int32_t> seen, const BadElements& bad,
                     int64_t length) {
     if (bad.invalid < length)
-      report(seen[bad.invalid] == NEVER_WRITTEN ? Anomaly::thin_air : Anomaly::duplicate_elements,
-             {reader});
-    if (bad.aborted < length) report(Anomaly::aborted_read, {reader, writer[seen[bad.aborted]]});
+      report_anomaly(
+          seen[bad.invalid] == NEVER_WRITTEN ? Anomaly::thin_air : Anomaly::duplicate_elements,
+          {reader});
+    if (bad.aborted < length)
+      report_anomaly(Anomaly::aborted_read, {reader, writer[seen[bad.aborted]]});
     return std::min(bad.invalid, bad.aborted) >= length;
   }
 
@@ -377,78 +385,82 @@ class Versions {
       if (order[key][i] != NEVER_WRITTEN) position[order[key][i]] = static_cast<int32_t>(i);
     for (uint32_t each = first[key]; each + 1 < first[key + 1]; each++)
       if (writer[each] == writer[each + 1] && position[each] > position[each + 1])
-        report(Anomaly::cyclic_versions, {writer[each], steps_.longest[key].reader});
+        report_anomaly(Anomaly::cyclic_versions, {writer[each], steps_.longest[key].reader});
   }
 
   // Reports the anomalies of a list read that disagrees with the longest one.
-  void check_irregular(int32_t key, uint32_t step) {
+  void check_irregular_read(int32_t key, uint32_t step) {
     size_t at = ~steps_.value[step];
     int32_t reader = transaction_[step];
     std::vector<Token> elements = steps_.irregular[at].elements;
     std::sort(elements.begin(), elements.end());
     if (std::adjacent_find(elements.begin(), elements.end()) != elements.end())
-      return report(Anomaly::duplicate_elements, {reader});
+      return report_anomaly(Anomaly::duplicate_elements, {reader});
     std::vector<int32_t> seen;
-    for (Token element : steps_.irregular[at].elements) seen.push_back(source(element));
-    if (steps_.lacks_own[at]) return report(Anomaly::internal, {reader});
+    for (Token element : steps_.irregular[at].elements) seen.push_back(resolve_value(element));
+    if (steps_.lacks_own_appends[at]) return report_anomaly(Anomaly::internal, {reader});
     check_prefix(reader, seen, find_bad_elements(seen), static_cast<int64_t>(seen.size()));
-    report(Anomaly::incompatible_order, {reader, steps_.longest[key].reader});
+    report_anomaly(Anomaly::incompatible_order, {reader, steps_.longest[key].reader});
     if (seen.size() <= order[key].size()) return;
     std::map<int32_t, int32_t> latest;  // by writer; this read is longer than `order`
     for (int32_t each : seen)
       if (each != NEVER_WRITTEN && std::exchange(latest[writer[each]], each) > each)
-        report(Anomaly::cyclic_versions, {writer[each], reader});
+        report_anomaly(Anomaly::cyclic_versions, {writer[each], reader});
   }
 
   // --- checks within one transaction
 
   // Checks the reads of a committed transaction against each other and against its own writes, and
   // sets the final `version` of each read.
-  void check(int32_t t) {
+  void check_transaction(int32_t t) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t key = steps_.key[step];
       bool had_read = read_[key] >= steps_.first[t], had_written = wrote_[key] >= steps_.first[t];
-      if (writes(step)) {
+      if (is_write(step)) {
         wrote_[key] = step;
-        if (had_read) overwrite(t, key, read_[key], version[step]);
+        if (had_read) record_overwrite(t, key, read_[key], version[step]);
         continue;
       }
       bool of_list = steps_.appended[key];
       if (had_written && (!of_list || steps_.what[step] == Step::read)) {  // or a list read as nil
-        if (!is_own(step, steps_.value[wrote_[key]])) report(Anomaly::internal, {t});
+        if (!matches_own_write(step, steps_.value[wrote_[key]]))
+          report_anomaly(Anomaly::internal, {t});
         version[step] = NOT_EXTERNAL;
         continue;
       }
       bool knows_more = had_read && is_inconclusive(read_[key]);
-      if (had_read && !knows_more && !is_inconclusive(step) && !same(step, read_[key]))
-        report(Anomaly::non_repeatable_read, {t});
+      if (had_read && !knows_more && !is_inconclusive(step) && !read_same_value(step, read_[key]))
+        report_anomaly(Anomaly::non_repeatable_read, {t});
       if (!had_read || knows_more) read_[key] = step;
-      if (version[step] == SEVERAL) {
+      if (version[step] == AMBIGUOUS) {
         ambiguous_reads.push_back(step);
         version[step] = NOT_EXTERNAL;
         continue;
       }
-      version[step] = of_list ? read_list(t, key, step) : check_external_read(t, version[step]);
-      if (had_written && !had_read) overwrite(t, key, step, NOT_EXTERNAL);
+      version[step] =
+          of_list ? resolve_list_read(t, key, step) : check_external_read(t, version[step]);
+      if (had_written && !had_read) record_overwrite(t, key, step, NOT_EXTERNAL);
     }
   }
 
   // Returns whether a read agrees with the transaction's own earlier write.
-  bool is_own(uint32_t step, Token own) const {
-    return steps_.is_outside(step) ? steps_.may_miss(step, own) : steps_.value[step] == own;
+  bool matches_own_write(uint32_t step, Token own) const {
+    return steps_.is_range_miss(step) ? steps_.is_consistent_with_miss(step, own)
+                                      : steps_.value[step] == own;
   }
 
   // Returns whether a step found nothing in its range, while the key may have held another value.
   bool is_inconclusive(int64_t step) const {
-    return steps_.is_outside(static_cast<uint32_t>(step)) && version[step] != INITIAL;
+    return steps_.is_range_miss(static_cast<uint32_t>(step)) && version[step] != INITIAL;
   }
 
   // Returns whether two steps read the same value. A list that lacks the reader's own appends
   // counts as the same, because it is reported as a different anomaly.
-  bool same(int64_t step, int64_t other) const {
+  bool read_same_value(int64_t step, int64_t other) const {
     int64_t one = length_or_value(step), two = length_or_value(other);
     if (one == two || !steps_.appended[steps_.key[step]]) return one == two;
-    if ((one < 0 && steps_.lacks_own[~one]) || (two < 0 && steps_.lacks_own[~two])) return true;
+    if ((one < 0 && steps_.lacks_own_appends[~one]) || (two < 0 && steps_.lacks_own_appends[~two]))
+      return true;
     return one < 0 && two < 0 && steps_.irregular[~one].elements == steps_.irregular[~two].elements;
   }
 
@@ -456,15 +468,15 @@ class Versions {
   // is irregular), or the token of a register's value.
   int64_t length_or_value(int64_t step) const {
     bool is_empty = steps_.what[step] == Step::read && steps_.appended[steps_.key[step]];
-    if (steps_.is_outside(static_cast<uint32_t>(step))) return NIL;
+    if (steps_.is_range_miss(static_cast<uint32_t>(step))) return NIL;
     return is_empty ? 0 : steps_.value[step];
   }
 
   // Returns the version of the last element that a list read saw, INITIAL for an empty list, or
   // NOT_EXTERNAL if the read is anomalous.
-  int32_t read_list(int32_t t, int32_t key, uint32_t step) {
+  int32_t resolve_list_read(int32_t t, int32_t key, uint32_t step) {
     int64_t length = length_or_value(step);
-    if (length < 0) return NOT_EXTERNAL;  // reported by `check_irregular`
+    if (length < 0) return NOT_EXTERNAL;  // reported by `check_irregular_read`
     if (length == 0) return INITIAL;
     if (!check_prefix(t, order[key], bad_elements_[key], length)) return NOT_EXTERNAL;
     return check_external_read(t, order[key][length - 1]);
@@ -475,13 +487,13 @@ class Versions {
   int32_t check_external_read(int32_t t, int32_t found) {
     if (found == INITIAL) return INITIAL;
     if (found == NEVER_WRITTEN) {
-      report(Anomaly::thin_air, {t});
+      report_anomaly(Anomaly::thin_air, {t});
     } else if (writer[found] == t) {
-      report(Anomaly::future_read, {t});
+      report_anomaly(Anomaly::future_read, {t});
     } else if (steps_.outcome[writer[found]] == Outcome::aborted) {
-      report(Anomaly::aborted_read, {t, writer[found]});
+      report_anomaly(Anomaly::aborted_read, {t, writer[found]});
     } else {
-      if (!last[found]) report(Anomaly::intermediate_read, {t, writer[found]});
+      if (!last[found]) report_anomaly(Anomaly::intermediate_read, {t, writer[found]});
       return found;
     }
     return NOT_EXTERNAL;
@@ -489,13 +501,13 @@ class Versions {
 
   // Records that `t` both read and wrote a key, and detects lost updates. `new_version` is the
   // version written, if the write came after the read.
-  void overwrite(int32_t t, int32_t key, int64_t read, int32_t new_version) {
+  void record_overwrite(int32_t t, int32_t key, int64_t read, int32_t new_version) {
     if (new_version >= 0 && steps_.appended[key] && position[new_version] < length_or_value(read))
-      report(Anomaly::future_read, {t});
+      report_anomaly(Anomaly::future_read, {t});
     int32_t before = version[read];
     if (before == NOT_EXTERNAL) return;
     int32_t& known = before == INITIAL ? first_overwriter_[key] : overwriter_[before];
-    if (known >= 0 && known != t) report(Anomaly::lost_update, {known, t});
+    if (known >= 0 && known != t) report_anomaly(Anomaly::lost_update, {known, t});
     if (known < 0) known = t;
   }
 };

@@ -31,8 +31,13 @@
 
 namespace harness::transactions {
 
-// The levels that `VisibilityChecker` checks. The order must match `AXIOMS` in bindings.cpp.
-enum class Level : uint8_t { monotonic_atomic_view, session_read_committed, read_atomic, causal };
+// The levels that `VisibilityChecker` checks. The order must match `LEVEL_NAMES` in bindings.cpp.
+enum class VisibilityLevel : uint8_t {
+  monotonic_atomic_view,
+  session_read_committed,
+  read_atomic,
+  causal
+};
 
 // Checks an isolation level by adding the write order that it implies, and searching for a cycle.
 class VisibilityChecker {
@@ -40,36 +45,37 @@ class VisibilityChecker {
   VisibilityChecker(const Steps& steps, const Versions& versions)
       : steps_(steps),
         versions_(versions),
-        edges_(Dependencies(steps, versions, WW | WR | SESSION).edges),
+        edges_(DependencyGraphBuilder(steps, versions, WW | WR | SESSION).edges),
         nodes_(steps.size()) {
-    if (std::ranges::count(steps.appended, 1)) add_lists();
+    if (std::ranges::count(steps.appended, 1)) add_list_junctions();
   }
 
   // Returns the transactions that violate `level`, or an empty vector if it holds.
-  std::vector<int32_t> contradiction(Level level) {
+  std::vector<int32_t> find_counterexample(VisibilityLevel level) {
     size_t known = edges_.size();
     implied_.clear();
     direct_conflict_.clear();
-    respected_ = level == Level::monotonic_atomic_view ? ALL & ~SESSION : ALL;
-    bool is_local = level != Level::causal && nodes_ == steps_.size();  // no lists
+    respected_ = level == VisibilityLevel::monotonic_atomic_view ? ALL & ~SESSION : ALL;
+    bool is_local = level != VisibilityLevel::causal && nodes_ == steps_.size();  // no lists
     if (!is_local && !sessions_) sessions_.emplace(steps_, versions_);
-    std::vector<int32_t> found = is_local                 ? check_registers(level)
-                                 : level == Level::causal ? causal()
-                                                          : saturate(level);
+    std::vector<int32_t> found = is_local                           ? check_registers(level)
+                                 : level == VisibilityLevel::causal ? check_causal()
+                                                                    : check_by_saturation(level);
     edges_.resize(known);
     return found;
   }
 
  private:
-  static constexpr uint8_t SEEN = 128;  // edge kind: an append is part of a list that was read
+  // Edge kind: an append is part of a list that was read.
+  static constexpr uint8_t IN_LIST_READ = 128;
   // CAUSES: the edge kinds that define causal order. ALL: every edge kind in this graph.
-  static constexpr uint8_t CAUSES = WR | SESSION | SEEN, ALL = CAUSES | WW | IMPLIED;
+  static constexpr uint8_t CAUSES = WR | SESSION | IN_LIST_READ, ALL = CAUSES | WW | IMPLIED;
 
   // Above this many steps, versions or sessions, the check switches to a method that scales better.
   static constexpr uint32_t SCAN_LIMIT = 16;
 
   // An implied edge between two writers, and the transaction whose read implies it.
-  struct Implied {
+  struct ImpliedEdge {
     int32_t from, to, reader;
   };
 
@@ -78,7 +84,7 @@ class VisibilityChecker {
   std::vector<Edge> edges_;
   int32_t nodes_;
   uint8_t respected_ = ALL;  // the edge kinds that the level respects
-  std::vector<Implied> implied_;
+  std::vector<ImpliedEdge> implied_;
   std::vector<int32_t> rank_;      // by node: its priority in the guessed order
   std::vector<int32_t> position_;  // by node: its index in the guessed order
   std::vector<int32_t> sorted_;    // each key's versions in that order, from `versions_.first` on
@@ -86,96 +92,99 @@ class VisibilityChecker {
   std::vector<uint32_t> end_;             // by key: the end of its versions in `sorted_`
   std::vector<int32_t> direct_conflict_;  // (reader, writer) of a violation that needs no cycle
   std::optional<CausalSessions> sessions_;
-  // caches the results of `by_session`
+  // Caches the results of `versions_by_session`.
   std::unordered_map<int32_t, std::vector<int32_t>> by_session_;
 
-  uint8_t causes() const { return CAUSES & respected_; }
+  uint8_t causal_edge_kinds() const { return CAUSES & respected_; }
 
   // Ranks each node by the longest path to it. A transaction with many predecessors probably ran
   // late, so this order contradicts few reads.
-  void rank(const Digraph& graph) {
+  void rank_by_depth(const Digraph& graph) {
     rank_.assign(nodes_, 0);
-    for (int32_t node : graph.sorted(ALL))
-      graph.each(node, [&](int32_t to, uint8_t) {
+    for (int32_t node : graph.topological_order(ALL))
+      graph.for_each_edge(node, [&](int32_t to, uint8_t) {
         rank_[to] = std::max(rank_[to], rank_[node] + (to < steps_.size()));
       });
   }
 
   // Adds a chain of junctions along each list, so that one edge makes a whole prefix visible to a
   // reader.
-  void add_lists() {
+  void add_list_junctions() {
     std::vector<std::vector<int32_t>> junctions(steps_.keys());
     for (int32_t key = 0; key < steps_.keys(); key++)
       for (int32_t each : versions_.order[key]) {
         int32_t before = junctions[key].empty() ? -1 : junctions[key].back();
         junctions[key].push_back(nodes_++);
-        if (before >= 0) edges_.push_back({before, junctions[key].back(), SEEN});
+        if (before >= 0) edges_.push_back({before, junctions[key].back(), IN_LIST_READ});
         if (each != NEVER_WRITTEN && versions_.took_effect[versions_.writer[each]])
-          edges_.push_back({versions_.writer[each], junctions[key].back(), SEEN});
+          edges_.push_back({versions_.writer[each], junctions[key].back(), IN_LIST_READ});
       }
     for (int32_t t = 0; t < steps_.size(); t++)
-      versions_.each_read(t, [&](uint32_t step) {
+      versions_.for_each_read(t, [&](uint32_t step) {
         int32_t version = versions_.version[step], key = steps_.key[step];
         if (steps_.appended[key] && version != INITIAL && versions_.position[version] > 0)
-          edges_.push_back({junctions[key][versions_.position[version] - 1], t, SEEN});
+          edges_.push_back({junctions[key][versions_.position[version] - 1], t, IN_LIST_READ});
       });
   }
 
   // Checks a level below causal consistency, on a history in which no list element was read.
-  std::vector<int32_t> check_registers(Level level) {
-    RegisterWriteOrder write_order(steps_, versions_, level == Level::read_atomic);
-    write_order.each([&](int32_t from, int32_t to, int32_t reader) {
+  std::vector<int32_t> check_registers(VisibilityLevel level) {
+    RegisterWriteOrder write_order(steps_, versions_, level == VisibilityLevel::read_atomic);
+    write_order.for_each_implied_edge([&](int32_t from, int32_t to, int32_t reader) {
       if (to == INITIAL) return direct_conflict_.assign({reader, from});
       edges_.push_back({from, to, IMPLIED});
     });
     Digraph graph(nodes_, edges_);
     if (!direct_conflict_.empty())
-      return with_path(graph, direct_conflict_[1], direct_conflict_[0]);
-    if (static_cast<int32_t>(graph.sorted(respected_).size()) == nodes_) return {};
+      return conflict_counterexample(graph, direct_conflict_[1], direct_conflict_[0]);
+    if (static_cast<int32_t>(graph.topological_order(respected_).size()) == nodes_) return {};
     // The readers behind the edges are needed only for a counterexample, so they are collected now.
-    write_order.each(
+    write_order.for_each_implied_edge(
         [&](int32_t from, int32_t to, int32_t reader) { implied_.push_back({from, to, reader}); });
-    return cycle(graph);
+    return cycle_counterexample(graph);
   }
 
   // Checks causal consistency. The cost of vector clocks grows with the number of sessions, so with
   // many sessions a guessed order is tried first.
-  std::vector<int32_t> causal() {
+  std::vector<int32_t> check_causal() {
     Digraph graph(nodes_, edges_);
     bool many_sessions = sessions_->count > static_cast<int32_t>(SCAN_LIMIT);
-    std::vector<int32_t> order = many_sessions ? guess(graph) : graph.sorted(respected_);
-    if (static_cast<int32_t>(order.size()) < nodes_) return cycle(graph);
+    std::vector<int32_t> order =
+        many_sessions ? guess_order(graph) : graph.topological_order(respected_);
+    if (static_cast<int32_t>(order.size()) < nodes_) return cycle_counterexample(graph);
     if (many_sessions && !has_intervening_versions()) return {};
     CausalWriteOrder(steps_, versions_, *sessions_, graph, CAUSES)
-        .each(order,
-              [&](int32_t t, uint32_t step, int32_t version) { add_implied(t, step, version); });
+        .for_each_visible_version(order, [&](int32_t t, uint32_t step, int32_t version) {
+          add_implied_order(t, step, version);
+        });
     if (!direct_conflict_.empty())
-      return with_path(graph, direct_conflict_[1], direct_conflict_[0]);
+      return conflict_counterexample(graph, direct_conflict_[1], direct_conflict_[0]);
     if (implied_.empty()) return {};
     graph = Digraph(nodes_, edges_);
-    if (static_cast<int32_t>(graph.sorted(respected_).size()) == nodes_) return {};
-    return cycle(graph);
+    if (static_cast<int32_t>(graph.topological_order(respected_).size()) == nodes_) return {};
+    return cycle_counterexample(graph);
   }
 
   // Checks a level lazily: guesses an order and adds the implied edges that it violates, until
   // there is a cycle or the order violates none.
-  std::vector<int32_t> saturate(Level level) {
+  std::vector<int32_t> check_by_saturation(VisibilityLevel level) {
     while (true) {
       Digraph graph(nodes_, edges_);
-      if (static_cast<int32_t>(guess(graph).size()) < nodes_) return cycle(graph);
+      if (static_cast<int32_t>(guess_order(graph).size()) < nodes_)
+        return cycle_counterexample(graph);
       size_t known = edges_.size();
       add_visible_versions(level);
       if (!direct_conflict_.empty())
-        return with_path(graph, direct_conflict_[1], direct_conflict_[0]);
+        return conflict_counterexample(graph, direct_conflict_[1], direct_conflict_[0]);
       if (edges_.size() == known) return {};
     }
   }
 
   // Returns a topological order by rank, and indexes the nodes and versions by it. If there is a
   // cycle, the order is incomplete and nothing is indexed.
-  std::vector<int32_t> guess(const Digraph& graph) {
-    if (rank_.empty()) rank(graph);
-    std::vector<int32_t> order = graph.sorted(respected_, rank_);
+  std::vector<int32_t> guess_order(const Digraph& graph) {
+    if (rank_.empty()) rank_by_depth(graph);
+    std::vector<int32_t> order = graph.topological_order(respected_, rank_);
     if (static_cast<int32_t>(order.size()) < nodes_) return order;
     position_.resize(nodes_);
     for (int32_t i = 0; i < nodes_; i++) position_[order[i]] = i;
@@ -190,7 +199,7 @@ class VisibilityChecker {
     sorted_index_.resize(versions_.writer.size());
     for (int32_t t : order) {
       if (t >= steps_.size()) continue;
-      versions_.each_write(t, [&](uint32_t step) {
+      versions_.for_each_write(t, [&](uint32_t step) {
         int32_t version = versions_.version[step];
         sorted_index_[version] = end_[steps_.key[step]];
         if (versions_.last[version]) sorted_[end_[steps_.key[step]]++] = version;
@@ -200,7 +209,7 @@ class VisibilityChecker {
 
   // Calls `visit` with each version between the version that `step` read and its reader `t`.
   template <typename Visit>
-  void each_between(int32_t t, uint32_t step, Visit visit) const {
+  void for_each_version_between(int32_t t, uint32_t step, Visit visit) const {
     int32_t key = steps_.key[step], seen = versions_.version[step];
     for (uint32_t at = seen == INITIAL ? versions_.first[key] : sorted_index_[seen] + 1;
          at < end_[key] && position_[versions_.writer[sorted_[at]]] < position_[t]; at++)
@@ -208,24 +217,27 @@ class VisibilityChecker {
   }
 
   // Returns whether more than `count` versions lie between the version that `step` read and `t`.
-  bool has_between(int32_t t, uint32_t step, size_t count) const {
+  bool has_versions_between(int32_t t, uint32_t step, size_t count) const {
     int32_t key = steps_.key[step], seen = versions_.version[step];
     size_t at = count + (seen == INITIAL ? versions_.first[key] : sorted_index_[seen] + 1);
     return at < end_[key] && position_[versions_.writer[sorted_[at]]] < position_[t];
   }
 
-  // Calls `add_implied` for a visible version if it lies between the version read and the reader.
+  // Calls `add_implied_order` for a visible version if it lies between the version read and the
+  // reader.
   void add_if_between(int32_t t, uint32_t step, int32_t version) {
     int32_t seen = versions_.version[step];
     bool is_later = seen == INITIAL || sorted_index_[version] > sorted_index_[seen];
     if (is_later && position_[versions_.writer[version]] < position_[t])
-      add_implied(t, step, version);
+      add_implied_order(t, step, version);
   }
 
-  int32_t session_of(int32_t version) const { return sessions_->of[versions_.writer[version]]; }
+  int32_t session_of(int32_t version) const {
+    return sessions_->by_transaction[versions_.writer[version]];
+  }
 
   // Returns the final writes of `key`, sorted by session.
-  std::span<const int32_t> by_session(int32_t key) {
+  std::span<const int32_t> versions_by_session(int32_t key) {
     auto [at, is_new] = by_session_.try_emplace(key);
     std::vector<int32_t>& versions = at->second;
     if (!is_new) return versions;
@@ -240,9 +252,9 @@ class VisibilityChecker {
   // versions precede it. `sees(writer)` returns whether a writer is visible. Returns the versions
   // of the later sessions.
   template <typename Sees>
-  std::span<const int32_t> add_last_of_session(int32_t t, uint32_t step,
-                                               std::span<const int32_t> versions, int32_t session,
-                                               Sees sees) {
+  std::span<const int32_t> add_last_write_of_session(int32_t t, uint32_t step,
+                                                     std::span<const int32_t> versions,
+                                                     int32_t session, Sees sees) {
     auto end = std::partition_point(versions.begin(), versions.end(),
                                     [&](int32_t each) { return session_of(each) <= session; });
     auto unseen = std::partition_point(versions.begin(), end, [&](int32_t each) {
@@ -255,20 +267,20 @@ class VisibilityChecker {
 
   // Returns a counterexample for a cyclic graph: the transactions on a short cycle and, for each
   // implied edge on it, the reader and the path that made the write visible to that reader.
-  std::vector<int32_t> cycle(const Digraph& graph) {
-    ShortCycle search(graph, steps_.size());
+  std::vector<int32_t> cycle_counterexample(const Digraph& graph) {
+    ShortCycleSearch search(graph, steps_.size());
     std::vector<int32_t> nodes = search.find(respected_), found;
     // By node: its successor on the cycle, and the reader that implies that edge.
     std::vector<int32_t> next(nodes_, -1), reader(nodes_, -1);
     for (size_t i = 0; i < nodes.size(); i++) next[nodes[i]] = nodes[(i + 1) % nodes.size()];
-    for (const Implied& each : implied_)
+    for (const ImpliedEdge& each : implied_)
       if (next[each.from] == each.to && reader[each.from] < 0) reader[each.from] = each.reader;
     int64_t work = 0;
     for (int32_t from : nodes) {
       if (from < steps_.size()) found.push_back(from);
       if (reader[from] < 0) continue;
-      for (int32_t node :
-           search.path(from, reader[from], causes(), [](int32_t) { return true; }, work))
+      for (int32_t node : search.shortest_path(
+               from, reader[from], causal_edge_kinds(), [](int32_t) { return true; }, work))
         if (node < steps_.size()) found.push_back(node);
       found.push_back(reader[from]);
     }
@@ -277,18 +289,19 @@ class VisibilityChecker {
 
   // Returns a counterexample for a direct conflict: the reader `to`, and the causal path that leads
   // to it from the writer `from`.
-  std::vector<int32_t> with_path(const Digraph& graph, int32_t from, int32_t to) {
+  std::vector<int32_t> conflict_counterexample(const Digraph& graph, int32_t from, int32_t to) {
     int64_t work = 0;
     std::vector<int32_t> found{to};
-    ShortCycle search(graph, steps_.size());
-    for (int32_t node : search.path(from, to, causes(), [](int32_t) { return true; }, work))
+    ShortCycleSearch search(graph, steps_.size());
+    for (int32_t node :
+         search.shortest_path(from, to, causal_edge_kinds(), [](int32_t) { return true; }, work))
       if (node < steps_.size()) found.push_back(node);
     return found;
   }
 
   // Records that the version `visible` must precede the version that `read` saw: as an implied
   // edge, or as a direct conflict if the opposite order is already known.
-  void add_implied(int32_t t, uint32_t read, int32_t visible) {
+  void add_implied_order(int32_t t, uint32_t read, int32_t visible) {
     int32_t seen = versions_.version[read], writer = versions_.writer[visible];
     if (writer == t || (seen != INITIAL && versions_.writer[seen] == writer)) return;
     if (seen == INITIAL || versions_.position[visible] != versions_.position[seen]) {
@@ -305,26 +318,28 @@ class VisibilityChecker {
 
   // Adds an implied edge for each version that is visible to a read under `level`, and that the
   // guessed order places between the version read and the reader.
-  void add_visible_versions(Level level) {
-    bool atomic = level == Level::read_atomic;
+  void add_visible_versions(VisibilityLevel level) {
+    bool atomic = level == VisibilityLevel::read_atomic;
     for (int32_t t = 0; t < steps_.size(); t++) {
       bool is_short = steps_.first[t + 1] - steps_.first[t] <= SCAN_LIMIT;
       std::optional<Sources> known;
-      versions_.each_read(t, [&](uint32_t step) {
-        if (!has_between(t, step, 0)) return;
-        uint32_t until = atomic ? steps_.first[t + 1] : steps_.begin_of(step);
-        if (!is_short || has_between(t, step, SCAN_LIMIT)) {
-          if (!known) known = sources(t);
-          add_from_sources(t, step, *known, until);
+      versions_.for_each_read(t, [&](uint32_t step) {
+        if (!has_versions_between(t, step, 0)) return;
+        uint32_t until = atomic ? steps_.first[t + 1] : steps_.statement_begin(step);
+        if (!is_short || has_versions_between(t, step, SCAN_LIMIT)) {
+          if (!known) known = find_sources(t);
+          add_writes_of_sources(t, step, *known, until);
           if (atomic)
-            add_last_of_session(t, step, by_session(steps_.key[step]), steps_.session[t],
-                                [&](int32_t writer) { return writer < t; });
+            add_last_write_of_session(t, step, versions_by_session(steps_.key[step]),
+                                      steps_.session[t],
+                                      [&](int32_t writer) { return writer < t; });
           return;
         }
-        each_between(t, step, [&](int32_t version) {
+        for_each_version_between(t, step, [&](int32_t version) {
           int32_t writer = versions_.writer[version];
-          bool is_own = atomic && writer < t && sessions_->of[writer] == steps_.session[t];
-          if (is_own || has_read_from(t, writer, until)) add_implied(t, step, version);
+          bool is_own =
+              atomic && writer < t && sessions_->by_transaction[writer] == steps_.session[t];
+          if (is_own || has_read_from(t, writer, until)) add_implied_order(t, step, version);
         });
       });
     }
@@ -332,9 +347,9 @@ class VisibilityChecker {
 
   // The transactions that a transaction read from, each with the first step that did so.
   using Sources = std::map<int32_t, uint32_t>;
-  Sources sources(int32_t t) const {
+  Sources find_sources(int32_t t) const {
     Sources found;
-    versions_.each_read(t, [&](uint32_t step) {
+    versions_.for_each_read(t, [&](uint32_t step) {
       int32_t version = versions_.version[step], key = steps_.key[step];
       if (version == INITIAL) return;
       found.try_emplace(versions_.writer[version], step);
@@ -346,17 +361,18 @@ class VisibilityChecker {
 
   // Handles the writes of the transactions that `t` read from before step `until`. Iterates over
   // those transactions or over the intervening versions, whichever are fewer.
-  void add_from_sources(int32_t t, uint32_t step, const Sources& sources, uint32_t until) {
-    if (has_between(t, step, sources.size())) {
+  void add_writes_of_sources(int32_t t, uint32_t step, const Sources& sources, uint32_t until) {
+    if (has_versions_between(t, step, sources.size())) {
       for (auto [writer, first] : sources)
-        if (int32_t written = first < until ? versions_.wrote(writer, steps_.key[step]) : -1;
+        if (int32_t written =
+                first < until ? versions_.last_version_written_by(writer, steps_.key[step]) : -1;
             written >= 0)
           add_if_between(t, step, written);
       return;
     }
-    each_between(t, step, [&](int32_t version) {
+    for_each_version_between(t, step, [&](int32_t version) {
       auto at = sources.find(versions_.writer[version]);
-      if (at != sources.end() && at->second < until) add_implied(t, step, version);
+      if (at != sources.end() && at->second < until) add_implied_order(t, step, version);
     });
   }
 
@@ -369,7 +385,7 @@ class VisibilityChecker {
       if (versions_.writer[version] == writer) return true;
       if (!steps_.appended[key]) continue;
       // The list may contain only an earlier append of this writer.
-      int32_t other = versions_.wrote(writer, key);
+      int32_t other = versions_.last_version_written_by(writer, key);
       while (other >= 0 && other >= static_cast<int32_t>(versions_.first[key]) &&
              versions_.writer[other] == writer &&
              versions_.position[other] > versions_.position[version])
@@ -384,7 +400,7 @@ class VisibilityChecker {
   bool has_intervening_versions() const {
     bool found = false;
     for (int32_t t = 0; t < steps_.size() && !found; t++)
-      versions_.each_read(t, [&](uint32_t step) { found |= has_between(t, step, 0); });
+      versions_.for_each_read(t, [&](uint32_t step) { found |= has_versions_between(t, step, 0); });
     return found;
   }
 };

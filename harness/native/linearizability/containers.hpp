@@ -9,7 +9,7 @@ namespace harness {
 
 // Which value a container removes next: the oldest (queue), the newest (stack) or the smallest
 // (priority queue). The values must match harness/models/base.py.
-enum Discipline : int32_t { FIRST, LAST, LEAST };
+enum RemovalOrder : int32_t { FIRST, LAST, LEAST };
 
 // Replaces the values of one key by their ranks, and returns the number of distinct values.
 // `present` is a scratch buffer.
@@ -29,22 +29,22 @@ inline int32_t rank_values(std::span<ContainerOp> ops, std::vector<int32_t>& pre
 // Returns a verdict for every key of a history. Verdicts identify operations by row.
 //
 // `value` holds a non-negative id, by which LEAST compares values, or -1 for no value.
-inline std::vector<Verdict> check_containers(Discipline discipline, std::span<const int64_t> call,
+inline std::vector<Verdict> check_containers(RemovalOrder discipline, std::span<const int64_t> call,
                                              std::span<const int64_t> ret,
                                              std::span<const int32_t> key,
                                              std::span<const int32_t> kind,
                                              std::span<const int32_t> value, int32_t keys) {
   size_t n = call.size();
-  Ranks ranks(call, ret);
-  Grouped<ContainerOp> grouped(
+  TimestampRanks ranks(call, ret);
+  RowsByKey<ContainerOp> grouped(
       key, keys, n, 1, [](size_t) { return true; },
       [&](size_t i) -> ContainerOp { return {ranks.call(i), ranks.ret(i), kind[i], value[i]}; });
   std::vector<Verdict> verdicts;
   StateMap values;
   std::vector<int32_t> present;
-  Fifo fifo;
-  Stack stack;
-  PriorityQueue priority;
+  FifoQueueChecker fifo;
+  StackChecker stack;
+  PriorityQueueChecker priority;
   for (int32_t k = 0; k < keys; k++) {
     std::span<ContainerOp> ops =
         std::span(grouped.items).subspan(grouped.begin[k], grouped.begin[k + 1] - grouped.begin[k]);
@@ -52,9 +52,9 @@ inline std::vector<Verdict> check_containers(Discipline discipline, std::span<co
     if (discipline == LEAST) {
       value_count = rank_values(ops, present);
     } else {
-      values.begin();
+      values.start_partition();
       for (ContainerOp& op : ops)
-        if (op.value >= 0) op.value = values.of(op.value);
+        if (op.value >= 0) op.value = values.dense_id(op.value);
       value_count = values.size();
     }
     Verdict v = discipline == FIRST  ? fifo.check(ops, value_count)

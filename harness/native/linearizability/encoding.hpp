@@ -13,7 +13,7 @@ namespace harness {
 // The recorded function and value of each operation, as columns. `f` is the id of the function. A
 // value that is a flat list of two or three elements has that length as its `shape`, and the ids of
 // its elements in `a`, `b` and `c`. Any other value has shape 0, and its id in `a`.
-struct Values {
+struct ValueColumns {
   std::span<const int32_t> f, shape, a, b, c;
   std::span<const int64_t> ret;  // INT64_MAX for an unknown outcome
 };
@@ -24,7 +24,7 @@ struct DistinctOps {
 };
 
 // Numbers the distinct operations. Rows that differ only in time and key get the same id.
-inline DistinctOps distinct(const Values& v) {
+inline DistinctOps number_distinct_ops(const ValueColumns& v) {
   size_t n = v.f.size(), size = 16;
   while (size < 2 * n) size *= 2;
   DistinctOps found;
@@ -38,7 +38,7 @@ inline DistinctOps distinct(const Values& v) {
     uint64_t hash = static_cast<uint64_t>(v.f[i]) << 3 ^ static_cast<uint64_t>(v.shape[i]) ^
                     static_cast<uint64_t>(v.ret[i] == INT64_MAX) << 2;
     for (int32_t part : {v.a[i], v.b[i], v.c[i]})
-      hash = mix(hash << 32 ^ hash >> 32 ^ static_cast<uint32_t>(part));
+      hash = mix_bits(hash << 32 ^ hash >> 32 ^ static_cast<uint32_t>(part));
     for (size_t at = hash & (size - 1);; at = (at + 1) & (size - 1)) {
       int32_t other = table[at];
       if (other >= 0 && !same(i, static_cast<size_t>(other))) continue;
@@ -56,22 +56,23 @@ inline DistinctOps distinct(const Values& v) {
 }
 
 // The state that each row requires and installs, encoded as in `Op`.
-struct Transitions {
+struct RegisterTransitions {
   std::vector<int32_t> requires_, installs;  // by row
 };
 
 // What a function does to a register. The values must match harness/models/base.py.
-enum Role : int32_t { READ, WRITE, CAS };
+enum RegisterRole : int32_t { READ, WRITE, CAS };
 
 // Encodes register operations, whose states are the values themselves. Returns nullopt if a value
 // has an unexpected shape.
 //
 // The value of a `cas` is (old, new), or (old, new, seen) if the value that it saw is known. `seen`
 // equals `differed` if the only thing known is that the value was not `old`.
-inline std::optional<Transitions> registers(const Values& v, std::span<const int32_t> roles,
-                                            int32_t differed) {
+inline std::optional<RegisterTransitions> encode_register_ops(const ValueColumns& v,
+                                                              std::span<const int32_t> roles,
+                                                              int32_t differed) {
   size_t n = v.f.size();
-  Transitions transitions;
+  RegisterTransitions transitions;
   transitions.requires_.resize(n);
   transitions.installs.resize(n);
   for (size_t i = 0; i < n; i++) {
@@ -81,7 +82,7 @@ inline std::optional<Transitions> registers(const Values& v, std::span<const int
     int32_t& requires_ = transitions.requires_[i];
     int32_t& installs = transitions.installs[i];
     if (role == READ) {
-      // a read of unknown outcome returned nothing to check
+      // A read of unknown outcome returned nothing to check.
       requires_ = known ? v.a[i] : ANY;
       installs = KEEP;
     } else if (role == WRITE) {
@@ -92,7 +93,7 @@ inline std::optional<Transitions> registers(const Values& v, std::span<const int
       installs = v.b[i];
     } else {
       // The compare-and-set saw another value and wrote nothing, so it counts as a read.
-      requires_ = v.c[i] == differed ? all_but(v.a[i]) : v.c[i];
+      requires_ = v.c[i] == differed ? all_states_except(v.a[i]) : v.c[i];
       installs = KEEP;
     }
   }

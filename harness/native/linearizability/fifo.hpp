@@ -23,7 +23,7 @@
 namespace harness {
 
 // Checks the linearizability of a FIFO queue with unique values.
-class Fifo {
+class FifoQueueChecker {
  public:
   // Checks the operations of one queue, whose value ids are below `values`.
   //
@@ -37,14 +37,14 @@ class Fifo {
     verdict_ = {};
     verdict_.how = "fifo";
     if (!insertions_.match(ops, values, verdict_)) return verdict_;
-    if (in_order() && empty_results_legal()) {
+    if (dequeues_are_in_order() && empty_dequeues_are_legal()) {
       verdict_.valid = 1;
     } else if (insertions_.has_unknown_removals) {
       // A dequeue of unknown outcome may have taken any value that was never returned, so check
       // again without those values.
-      for (Lifetime& v : insertions_.lifetimes)
+      for (ValueLifetime& v : insertions_.lifetimes)
         if (v.remove < 0) v.insert = -1;
-      if (in_order() && empty_results_legal()) {
+      if (dequeues_are_in_order() && empty_dequeues_are_legal()) {
         verdict_ = {};
         verdict_.how = "removals of unknown outcome";
       } else {
@@ -61,51 +61,51 @@ class Fifo {
  private:
   std::span<const ContainerOp> ops_;
   Verdict verdict_;
-  Insertions insertions_;
+  InsertionMatcher insertions_;
 
-  // Records a violation with the counterexample `core`, and returns false.
-  bool refute(const char* how, std::vector<int32_t> core, int32_t stuck) {
-    Insertions::refute(verdict_, how, std::move(core), stuck);
+  // Records a violation with its counterexample, and returns false.
+  bool report_violation(const char* how, std::vector<int32_t> counterexample, int32_t stuck) {
+    InsertionMatcher::report_violation(verdict_, how, std::move(counterexample), stuck);
     return false;
   }
 
   // Checks that no value is dequeued ahead of a value that was enqueued before it.
-  bool in_order() {
-    std::vector<const Lifetime*> by_in_ret, by_in_call;
-    for (const Lifetime& v : insertions_.lifetimes) {
+  bool dequeues_are_in_order() {
+    std::vector<const ValueLifetime*> by_in_ret, by_in_call;
+    for (const ValueLifetime& v : insertions_.lifetimes) {
       if (v.insert < 0) continue;
       if (v.in_ret != NEVER) by_in_ret.push_back(&v);
       if (v.remove >= 0) by_in_call.push_back(&v);
     }
     sort_by_rank(by_in_ret, [](auto v) { return v->in_ret; });
     sort_by_rank(by_in_call, [](auto v) { return v->in_call; });
-    const Lifetime* last = nullptr;  // of the values enqueued before b, the one dequeued last
+    const ValueLifetime* last = nullptr;  // of the values enqueued before b, the one dequeued last
     size_t next = 0;
-    for (const Lifetime* b : by_in_call) {
+    for (const ValueLifetime* b : by_in_call) {
       for (; next < by_in_ret.size() && by_in_ret[next]->in_ret < b->in_call; next++)
         if (!last || by_in_ret[next]->out_call > last->out_call) last = by_in_ret[next];
       if (last && last->out_call > b->out_ret)
-        return refute("out of order", {last->insert, last->remove, b->insert, b->remove},
-                      b->remove);
+        return report_violation("out of order", {last->insert, last->remove, b->insert, b->remove},
+                                b->remove);
     }
     return true;
   }
 
   // Checks that each dequeue that found the queue empty spans an instant at which no value is
   // certainly in the queue.
-  bool empty_results_legal() {
+  bool empty_dequeues_are_legal() {
     // An interval during which a value is certainly in the queue.
-    struct Span {
+    struct PresenceInterval {
       int32_t from, to;
-      const Lifetime* value;
+      const ValueLifetime* value;
     };
-    std::vector<Span> inside;
-    for (const Lifetime& v : insertions_.lifetimes)
+    std::vector<PresenceInterval> inside;
+    for (const ValueLifetime& v : insertions_.lifetimes)
       if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call, &v});
     std::sort(inside.begin(), inside.end(),
-              [](const Span& a, const Span& b) { return a.from < b.from; });
+              [](const PresenceInterval& a, const PresenceInterval& b) { return a.from < b.from; });
     // Merged spans, each with the index of its first span in `inside`.
-    std::vector<std::pair<Span, size_t>> covered;
+    std::vector<std::pair<PresenceInterval, size_t>> covered;
     for (size_t i = 0; i < inside.size(); i++) {
       if (covered.empty() || inside[i].from > covered.back().first.to) {
         covered.push_back({inside[i], i});
@@ -122,18 +122,18 @@ class Fifo {
       const auto& [span, first] = *std::prev(after);
       if (span.from >= op.call || span.to <= op.ret) continue;
       // The counterexample is the dequeue, plus a chain of overlapping values that covers it.
-      std::vector<int32_t> core{i};
+      std::vector<int32_t> counterexample{i};
       int32_t until = op.call;
       for (size_t k = first; until < op.ret;) {
-        const Span* farthest = nullptr;
+        const PresenceInterval* farthest = nullptr;
         for (; k < inside.size() && inside[k].from < until; k++)
           if (!farthest || inside[k].to > farthest->to) farthest = &inside[k];
         if (!farthest || farthest->to <= until) break;
-        core.push_back(farthest->value->insert);
-        core.push_back(farthest->value->remove);
+        counterexample.push_back(farthest->value->insert);
+        counterexample.push_back(farthest->value->remove);
         until = farthest->to;
       }
-      return refute("empty while a value was inside", std::move(core), i);
+      return report_violation("empty while a value was inside", std::move(counterexample), i);
     }
     return true;
   }

@@ -9,7 +9,7 @@ namespace harness {
 
 // One item for each selected row of a history, stored contiguously by key and in row order.
 template <typename Item>
-class Grouped {
+class RowsByKey {
  public:
   std::vector<int32_t> begin;  // by key: its first index in `row` and `items`, plus an end sentinel
   std::span<int32_t> row;      // by index: the input row of the item
@@ -18,8 +18,8 @@ class Grouped {
   // `key` is empty if there is a single key. `wanted(row)` selects the rows to include, and
   // `make(row)` builds the item for a row.
   template <typename Wanted, typename Make>
-  Grouped(std::span<const int32_t> key, int32_t keys, size_t n, int threads, Wanted wanted,
-          Make make)
+  RowsByKey(std::span<const int32_t> key, int32_t keys, size_t n, int threads, Wanted wanted,
+            Make make)
       : begin(keys + 1, 0) {
     auto parts = static_cast<size_t>(
         std::clamp<int64_t>(static_cast<int64_t>(n / ROWS_PER_THREAD), 1, threads));
@@ -29,19 +29,19 @@ class Grouped {
       for (size_t i = n * part / parts; i < n * (part + 1) / parts; i++)
         if (wanted(i)) action(i, next[part][key.empty() ? 0 : key[i]]);
     };
-    in_parts(parts,
-             [&](size_t part) { for_each_row(part, [](size_t, int32_t& count) { count++; }); });
+    run_parts_in_parallel(
+        parts, [&](size_t part) { for_each_row(part, [](size_t, int32_t& count) { count++; }); });
     int32_t at = 0;
     for (int32_t k = 0; k < keys; k++) {
       begin[k] = at;
-      for (auto& of_part : next) at += std::exchange(of_part[k], at);
+      for (auto& part_counts : next) at += std::exchange(part_counts[k], at);
     }
     begin[keys] = at;
     rows_ = std::make_unique_for_overwrite<int32_t[]>(at);
     items_ = std::make_unique_for_overwrite<Item[]>(at);
     row = {rows_.get(), static_cast<size_t>(at)};
     items = {items_.get(), static_cast<size_t>(at)};
-    in_parts(parts, [&](size_t part) {
+    run_parts_in_parallel(parts, [&](size_t part) {
       for_each_row(part, [&](size_t i, int32_t& index) {
         row[index] = static_cast<int32_t>(i);
         items[index++] = make(i);
@@ -56,8 +56,8 @@ class Grouped {
   std::unique_ptr<Item[]> items_;
 
   // Calls `action(part)` for each part in its own thread, and waits for all of them.
-  template <typename Act>
-  static void in_parts(size_t parts, Act action) {
+  template <typename Action>
+  static void run_parts_in_parallel(size_t parts, Action action) {
     ThreadGroup others;
     for (size_t part = 1; part < parts; part++) others.start(action, part);
     action(0);

@@ -6,7 +6,7 @@
 namespace harness {
 
 // What an operation does to a container. The values must match harness/models/base.py.
-enum Kind : int32_t { INSERT, REMOVE };
+enum ContainerOpKind : int32_t { INSERT, REMOVE };
 
 // An operation on a queue, stack or priority queue. `call` and `ret` are ranks, as in `Op`.
 struct ContainerOp {
@@ -15,15 +15,15 @@ struct ContainerOp {
 
 // The time that a value spends in the container: the operations that insert and remove it (or -1),
 // and bounds on the linearization points of the insertion (`in_`) and the removal (`out_`).
-struct Lifetime {
+struct ValueLifetime {
   int32_t insert = -1, remove = -1;
   int32_t in_call = 0, in_ret = NEVER;
   int32_t out_call = NEVER, out_ret = NEVER;
 };
 
-// Computes the `Lifetime` of each value, and detects the violations that all containers share: a
-// value is removed twice, removed without having been inserted, or removed before its insertion.
-class Insertions {
+// Computes the `ValueLifetime` of each value, and detects the violations that all containers share:
+// a value is removed twice, removed without having been inserted, or removed before its insertion.
+class InsertionMatcher {
  public:
   // Fills `lifetimes` for the value ids below `values`. Returns false if that already settles
   // `verdict`: either as a violation, or as undecided because a value is inserted twice.
@@ -36,18 +36,20 @@ class Insertions {
   }
 
   // By value; `insert` is -1 unless the value is known to have been inserted.
-  std::vector<Lifetime> lifetimes;
+  std::vector<ValueLifetime> lifetimes;
   bool has_unknown_removals = false;  // whether any removal has an unknown outcome
 
-  // Marks `verdict` as invalid, with the operations in `core` as the counterexample. Entries of -1
+  // Marks `verdict` as invalid, and stores the operations of the counterexample. Entries of -1
   // and duplicates are removed.
-  static void refute(Verdict& verdict, const char* how, std::vector<int32_t> core, int32_t stuck) {
-    std::erase_if(core, [](int32_t i) { return i < 0; });
-    std::sort(core.begin(), core.end());
-    core.erase(std::unique(core.begin(), core.end()), core.end());
+  static void report_violation(Verdict& verdict, const char* how,
+                               std::vector<int32_t> counterexample, int32_t stuck) {
+    std::erase_if(counterexample, [](int32_t i) { return i < 0; });
+    std::sort(counterexample.begin(), counterexample.end());
+    counterexample.erase(std::unique(counterexample.begin(), counterexample.end()),
+                         counterexample.end());
     verdict.valid = 0;
     verdict.how = how;
-    verdict.order = std::move(core);
+    verdict.order = std::move(counterexample);
     verdict.stuck = stuck;
   }
 
@@ -55,8 +57,8 @@ class Insertions {
   std::span<const ContainerOp> ops_;
   Verdict* verdict_ = nullptr;
 
-  bool refute(const char* how, std::vector<int32_t> core, int32_t stuck) {
-    refute(*verdict_, how, std::move(core), stuck);
+  bool report_violation(const char* how, std::vector<int32_t> counterexample, int32_t stuck) {
+    report_violation(*verdict_, how, std::move(counterexample), stuck);
     return false;
   }
 
@@ -78,8 +80,8 @@ class Insertions {
       if (op.ret == NEVER) {
         has_unknown_removals = true;
       } else if (op.value >= 0) {
-        Lifetime& v = lifetimes[op.value];
-        if (v.remove >= 0) return refute("removed twice", {v.insert, v.remove, i}, i);
+        ValueLifetime& v = lifetimes[op.value];
+        if (v.remove >= 0) return report_violation("removed twice", {v.insert, v.remove, i}, i);
         v.remove = i;
       }
     }
@@ -89,8 +91,9 @@ class Insertions {
   // Bounds the linearization points of each value's operations, using that the insertion precedes
   // the removal. Returns false on a violation.
   bool tighten_bounds() {
-    for (Lifetime& v : lifetimes) {
-      if (v.remove >= 0 && v.insert < 0) return refute("never inserted", {v.remove}, v.remove);
+    for (ValueLifetime& v : lifetimes) {
+      if (v.remove >= 0 && v.insert < 0)
+        return report_violation("never inserted", {v.remove}, v.remove);
       if (v.insert < 0) continue;
       const ContainerOp& in = ops_[v.insert];
       // An insertion of unknown outcome whose value was never removed is assumed to have failed.
@@ -103,7 +106,7 @@ class Insertions {
       if (v.remove < 0) continue;
       const ContainerOp& out = ops_[v.remove];
       if (out.ret < in.call)
-        return refute("removed before it was inserted", {v.insert, v.remove}, v.remove);
+        return report_violation("removed before it was inserted", {v.insert, v.remove}, v.remove);
       v.in_ret = std::min(in.ret, out.ret);
       v.out_call = std::max(out.call, in.call);
       v.out_ret = out.ret;
@@ -116,7 +119,7 @@ class Insertions {
 //
 // Slot r is the gap between the events with ranks r and r + 1. An operation can take effect in any
 // slot from `call` to `ret - 1`.
-inline int32_t make_dense(std::vector<ContainerOp>& ops) {
+inline int32_t rank_times_densely(std::vector<ContainerOp>& ops) {
   struct Event {
     int32_t rank;
     int32_t* time;

@@ -24,7 +24,7 @@
 namespace harness {
 
 // The input: a history as parallel arrays.
-struct Columns {
+struct HistoryColumns {
   std::span<const int64_t> call, ret;    // `ret` is INT64_MAX for an unknown outcome
   std::span<const int32_t> key;          // ids from 0; empty if there is a single key
   std::span<const int32_t> distinct_op;  // by row; empty if every row is its own distinct operation
@@ -33,9 +33,9 @@ struct Columns {
 };
 
 // The settings of a `KeyChecker`.
-struct Options {
-  // the configurations for all keys together, and the memory limit
-  Budget budget;
+struct CheckOptions {
+  // The configurations for all keys together, and the memory limit.
+  SearchBudget budget;
   // `zones`: whether to try the zone algorithm. `orders`: whether a valid verdict includes a
   // linearization.
   bool zones, orders;
@@ -45,7 +45,7 @@ struct Options {
 // Checks the linearizability of all keys of a history, in parallel where possible.
 class KeyChecker {
  public:
-  KeyChecker(const Columns& columns, ModelCallbacks* callbacks, const Options& options)
+  KeyChecker(const HistoryColumns& columns, ModelCallbacks* callbacks, const CheckOptions& options)
       : columns_(columns), callbacks_(callbacks), options_(options), grouped_(group_by_key()) {}
 
   // Returns the number of operations that can affect the result.
@@ -53,7 +53,7 @@ class KeyChecker {
 
   // Returns a verdict per key. `poll` runs only on the calling thread, and may throw to interrupt
   // the check.
-  std::vector<Verdict> check(const Poll& poll) {
+  std::vector<Verdict> check(const StopCheck& poll) {
     // A key that is never started, because the check was stopped first, reports a timeout.
     Verdict not_started;
     not_started.how = "time";
@@ -62,7 +62,7 @@ class KeyChecker {
     std::vector<int32_t> undecided(keys_);
     std::iota(undecided.begin(), undecided.end(), 0);
     std::stable_sort(undecided.begin(), undecided.end(),
-                     [&](int32_t a, int32_t b) { return size(a) < size(b); });
+                     [&](int32_t a, int32_t b) { return key_size(a) < key_size(b); });
     int64_t round_budget = FIRST_ROUND_CONFIGURATIONS, spent = 0;
     bool first = true;
     while (!undecided.empty()) {
@@ -74,7 +74,7 @@ class KeyChecker {
       }
       int64_t fair_share =
           first ? left : std::max<int64_t>(1, left / static_cast<int64_t>(undecided.size()));
-      Budget budget{std::min(round_budget, fair_share), options_.budget.bytes};
+      SearchBudget budget{std::min(round_budget, fair_share), options_.budget.bytes};
       run_round(undecided, budget, first, poll);
       bool refuted = false;
       std::vector<int32_t> remaining;
@@ -101,8 +101,8 @@ class KeyChecker {
   struct KeySearch {  // The search of one key, together with the data that the search references.
     Partition partition;
     StateMap states;
-    Plan plan;
-    std::unique_ptr<AnySearch> search;
+    SearchPlan plan;
+    std::unique_ptr<SearchBase> search;
     int64_t suspended_bytes = 0;  // its memory use when it was suspended
   };
   // The state of one thread, which is reused from key to key to avoid allocations.
@@ -111,28 +111,28 @@ class KeyChecker {
     std::unique_ptr<KeySearch> spare;
   };
 
-  const Columns& columns_;
+  const HistoryColumns& columns_;
   ModelCallbacks* callbacks_;
-  Options options_;
+  CheckOptions options_;
   int32_t keys_ = 1;
-  bool plain_ = false;  // no operation requires OPAQUE or all_but()
-  Grouped<Op> grouped_;
+  bool has_only_plain_ops_ = false;  // no operation requires OPAQUE or all_states_except()
+  RowsByKey<Op> grouped_;
   std::vector<Verdict> verdicts_;
-  // by key: its suspended search, or null
+  // By key: its suspended search, or null.
   std::vector<std::unique_ptr<KeySearch>> searches_;
   std::atomic<int64_t> suspended_bytes_ = 0;  // total of the suspended `searches_`
 
-  // `size` returns the number of operations of key `k`, and `row` the input row of its operation
-  // `i`.
-  int32_t size(int32_t k) const { return grouped_.begin[k + 1] - grouped_.begin[k]; }
-  int32_t row(int32_t k, int32_t i) const { return grouped_.row[grouped_.begin[k] + i]; }
+  // `key_size` returns the number of operations of key `k`, and `input_row` the input row of its
+  // operation `i`.
+  int32_t key_size(int32_t k) const { return grouped_.begin[k + 1] - grouped_.begin[k]; }
+  int32_t input_row(int32_t k, int32_t i) const { return grouped_.row[grouped_.begin[k] + i]; }
 
   // Groups the operations by key. Drops operations of unknown outcome that cannot change the state.
-  Grouped<Op> group_by_key() {
+  RowsByKey<Op> group_by_key() {
     size_t n = columns_.call.size();
-    plain_ = std::all_of(columns_.requires_.begin(), columns_.requires_.end(),
-                         [](int32_t r) { return r >= ANY; });
-    Ranks ranks(columns_.call, columns_.ret);
+    has_only_plain_ops_ = std::all_of(columns_.requires_.begin(), columns_.requires_.end(),
+                                      [](int32_t r) { return r >= ANY; });
+    TimestampRanks ranks(columns_.call, columns_.ret);
     for (int32_t k : columns_.key) keys_ = std::max(keys_, k + 1);
     auto distinct_op = [&](size_t i) {
       return columns_.distinct_op.empty() ? i : static_cast<size_t>(columns_.distinct_op[i]);
@@ -143,7 +143,7 @@ class KeyChecker {
               installs = columns_.installs[distinct_op(i)];
       return requires_ == OPAQUE || (installs != KEEP && installs != requires_);
     };
-    return Grouped<Op>(columns_.key, keys_, n, options_.threads, constrains, [&](size_t i) -> Op {
+    return RowsByKey<Op>(columns_.key, keys_, n, options_.threads, constrains, [&](size_t i) -> Op {
       int32_t requires_ = columns_.requires_[distinct_op(i)],
               installs = columns_.installs[distinct_op(i)];
       return {ranks.call(i), ranks.ret(i), requires_,
@@ -153,9 +153,9 @@ class KeyChecker {
 
   // Returns the operations of key `k`, sorted by call, with their states renumbered densely in
   // place.
-  Partition partition(int32_t k, StateMap& states) {
+  Partition make_partition(int32_t k, StateMap& states) {
     Partition p;
-    auto n = static_cast<size_t>(size(k));
+    auto n = static_cast<size_t>(key_size(k));
     p.ops = grouped_.items.subspan(grouped_.begin[k], n);
     p.row = grouped_.row.subspan(grouped_.begin[k], n);
     auto by_call = [](const Op& a, const Op& b) { return a.call < b.call; };
@@ -168,71 +168,71 @@ class KeyChecker {
     }
     bool single_key = keys_ == 1;
     if (single_key) {
-      states.begin_with_all(columns_.states);
+      states.start_with_global_ids(columns_.states);
     } else {
-      states.begin();
+      states.start_partition();
     }
-    if (single_key && plain_) return p;
+    if (single_key && has_only_plain_ops_) return p;
     for (Op& op : p.ops) {
-      if (op.req == OPAQUE) {
+      if (op.required == OPAQUE) {
         p.opaque = true;
         continue;
       }
-      p.all_buts = p.all_buts || is_all_but(op.req);
+      p.has_exclusions = p.has_exclusions || excludes_one_state(op.required);
       if (single_key) continue;
-      if (is_all_but(op.req)) {
-        // -3 - req is the inverse of all_but()
-        op.req = all_but(states.of(-3 - op.req));
-      } else if (op.req >= 0) {
-        op.req = states.of(op.req);
+      if (excludes_one_state(op.required)) {
+        // -3 - required is the inverse of all_states_except()
+        op.required = all_states_except(states.dense_id(-3 - op.required));
+      } else if (op.required >= 0) {
+        op.required = states.dense_id(op.required);
       }
-      if (op.ins >= 0) op.ins = states.of(op.ins);
+      if (op.installed >= 0) op.installed = states.dense_id(op.installed);
     }
     return p;
   }
 
   template <int WORDS>
-  std::unique_ptr<AnySearch> make_sized_search(KeySearch& d) const {
-    return std::make_unique<Search<WORDS>>(d.partition, d.plan, d.states, callbacks_,
-                                           options_.orders);
+  std::unique_ptr<SearchBase> make_sized_search(KeySearch& key_search) const {
+    return std::make_unique<Search<WORDS>>(key_search.partition, key_search.plan, key_search.states,
+                                           callbacks_, options_.orders);
   }
 
   // Creates a search with the narrowest window that has a bit for each concurrent operation.
   // Returns null if there are too many.
-  std::unique_ptr<AnySearch> make_search(KeySearch& d) const {
-    if (d.plan.slots <= 64) return make_sized_search<1>(d);
-    if (d.plan.slots <= 128) return make_sized_search<2>(d);
-    if (d.plan.slots <= 256) return make_sized_search<4>(d);
-    if (d.plan.slots <= 1024) return make_sized_search<16>(d);
+  std::unique_ptr<SearchBase> make_search(KeySearch& key_search) const {
+    if (key_search.plan.slots <= 64) return make_sized_search<1>(key_search);
+    if (key_search.plan.slots <= 128) return make_sized_search<2>(key_search);
+    if (key_search.plan.slots <= 256) return make_sized_search<4>(key_search);
+    if (key_search.plan.slots <= 1024) return make_sized_search<16>(key_search);
     return nullptr;
   }
 
   // Checks key `k` from scratch: by the zone algorithm if possible, and otherwise by a new search.
-  Verdict start(int32_t k, Worker& worker, Budget budget, const Poll& poll) {
+  Verdict start_key(int32_t k, Worker& worker, SearchBudget budget, const StopCheck& poll) {
     if (!worker.spare) worker.spare = std::make_unique<KeySearch>();
-    KeySearch& d = *worker.spare;
-    d.partition = partition(k, d.states);
+    KeySearch& key_search = *worker.spare;
+    key_search.partition = make_partition(k, key_search.states);
     Verdict v;
     v.how = "not decided";
-    if (std::all_of(d.partition.ops.begin(), d.partition.ops.end(),
+    if (std::all_of(key_search.partition.ops.begin(), key_search.partition.ops.end(),
                     [](const Op& op) { return op.ret == NEVER; })) {
       v.valid = 1;
-      v.how = size(k) ? "nothing completed" : "nothing to check";
+      v.how = key_size(k) ? "nothing completed" : "nothing to check";
       return v;
     }
-    if (options_.zones) v = worker.zones.check(d.partition, d.states.size());
+    if (options_.zones) v = worker.zones.check(key_search.partition, key_search.states.size());
     if (v.valid >= 0) return v;
-    d.plan.make(d.partition);
-    d.search = make_search(d);
-    if (!d.search) {
+    key_search.plan.build(key_search.partition);
+    key_search.search = make_search(key_search);
+    if (!key_search.search) {
       v.how = "more than 1024 operations open at once";
       return v;
     }
-    v = d.search->run(budget, poll);
+    v = key_search.search->run(budget, poll);
     if (is_out_of_budget(v)) {
-      suspend(k, std::move(worker.spare));
+      suspend_search(k, std::move(worker.spare));
     } else {
-      d.search.reset();
+      key_search.search.reset();
     }
     return v;
   }
@@ -243,43 +243,44 @@ class KeyChecker {
 
   // Suspends a search until the next round. If that would exceed the memory budget, the search is
   // discarded and starts over in that round.
-  void suspend(int32_t k, std::unique_ptr<KeySearch> d) {
-    d->suspended_bytes = d->search->bytes() + d->states.bytes();
-    if ((suspended_bytes_ += d->suspended_bytes) <= options_.budget.bytes) {
-      searches_[k] = std::move(d);
+  void suspend_search(int32_t k, std::unique_ptr<KeySearch> key_search) {
+    key_search->suspended_bytes = key_search->search->bytes() + key_search->states.bytes();
+    if ((suspended_bytes_ += key_search->suspended_bytes) <= options_.budget.bytes) {
+      searches_[k] = std::move(key_search);
     } else {
-      suspended_bytes_ -= d->suspended_bytes;
-      restore(d->partition, d->states);
+      suspended_bytes_ -= key_search->suspended_bytes;
+      restore_global_states(key_search->partition, key_search->states);
     }
   }
 
-  // Undoes the renumbering of states by `partition()`.
-  static void restore(Partition& p, const StateMap& states) {
+  // Undoes the renumbering of states by `make_partition()`.
+  static void restore_global_states(Partition& p, const StateMap& states) {
     for (Op& op : p.ops) {
-      if (op.req == OPAQUE) continue;
-      if (is_all_but(op.req)) {
-        op.req = all_but(states.global(-3 - op.req));
-      } else if (op.req >= 0) {
-        op.req = states.global(op.req);
+      if (op.required == OPAQUE) continue;
+      if (excludes_one_state(op.required)) {
+        op.required = all_states_except(states.global_id(-3 - op.required));
+      } else if (op.required >= 0) {
+        op.required = states.global_id(op.required);
       }
-      if (op.ins >= 0) op.ins = states.global(op.ins);
+      if (op.installed >= 0) op.installed = states.global_id(op.installed);
     }
   }
 
   // Starts or resumes the check of key `k`, and stores its verdict. `first` is true in the first
   // round.
-  void decide(int32_t k, Worker& worker, Budget budget, bool first, const Poll& poll) {
+  void check_key(int32_t k, Worker& worker, SearchBudget budget, bool first,
+                 const StopCheck& poll) {
     Verdict v;
-    if (auto d = std::move(searches_[k])) {
-      suspended_bytes_ -= d->suspended_bytes;
-      v = d->search->run(budget, poll);
-      if (is_out_of_budget(v)) suspend(k, std::move(d));
+    if (auto key_search = std::move(searches_[k])) {
+      suspended_bytes_ -= key_search->suspended_bytes;
+      v = key_search->search->run(budget, poll);
+      if (is_out_of_budget(v)) suspend_search(k, std::move(key_search));
     } else {
       if (!first) budget.configurations += verdicts_[k].configurations;  // that work was discarded
-      v = start(k, worker, budget, poll);
+      v = start_key(k, worker, budget, poll);
     }
-    for (int32_t& i : v.order) i = row(k, i);
-    if (v.stuck >= 0) v.stuck = row(k, v.stuck);
+    for (int32_t& i : v.order) i = input_row(k, i);
+    if (v.stuck >= 0) v.stuck = input_row(k, v.stuck);
     verdicts_[k] = std::move(v);
   }
 
@@ -288,14 +289,14 @@ class KeyChecker {
   // The first round tries all keys. Later rounds stop at the first invalid key, and discard the
   // results for keys after it, so that the set of decided keys does not depend on thread
   // scheduling.
-  void run_round(const std::vector<int32_t>& undecided, Budget budget, bool first,
-                 const Poll& poll) {
+  void run_round(const std::vector<int32_t>& undecided, SearchBudget budget, bool first,
+                 const StopCheck& poll) {
     // Model callbacks may call Python or update shared tables, so they run on a single thread.
     auto threads = callbacks_ ? 1 : std::min<size_t>(options_.threads, undecided.size());
     if (threads <= 1 || operations() < MIN_PARALLEL_OPS) {
       Worker worker;
       for (int32_t k : undecided) {
-        decide(k, worker, budget, first, poll);
+        check_key(k, worker, budget, first, poll);
         if (!first && verdicts_[k].valid == 0) return;
       }
       return;
@@ -312,10 +313,10 @@ class KeyChecker {
       Worker worker;
       try {
         for (size_t at; (at = next++) < undecided.size() && at < refuted && !stop;) {
-          Poll should_stop = [&, at]() -> const char* {
+          StopCheck should_stop = [&, at]() -> const char* {
             return stop ? "time" : at > refuted ? "stopped" : nullptr;
           };
-          decide(undecided[at], worker, budget, first, should_stop);
+          check_key(undecided[at], worker, budget, first, should_stop);
           if (first || verdicts_[undecided[at]].valid != 0) continue;
           size_t known = refuted;
           while (at < known && !refuted.compare_exchange_weak(known, at)) {

@@ -13,24 +13,24 @@ namespace harness {
 // A set of failed configurations, keyed by window, frontier and state (see search.hpp).
 //
 // A configuration also counts how many operations of unknown outcome it has used from each class
-// (see `Plan`). Using more of them only removes options, so a configuration that has used at least
-// as many of every class as a nogood is also a nogood.
+// (see `SearchPlan`). Using more of them only removes options, so a configuration that has used at
+// least as many of every class as a nogood is also a nogood.
 template <int WORDS>
-class Nogoods {
+class NogoodCache {
  public:
-  // the window: one bit per concurrent operation
+  // The window: one bit per concurrent operation.
   using Mask = std::array<uint64_t, WORDS>;
-  // by class: the operations of unknown outcome used
+  // By class: the operations of unknown outcome used.
   using Counts = std::vector<uint32_t>;
 
-  explicit Nogoods(size_t classes) : classes_(classes) {}
+  explicit NogoodCache(size_t classes) : classes_(classes) {}
 
   // Returns whether a configuration is known to fail. Adds the number of compared entries to
   // `scanned`.
-  bool has(const Mask& mask, int32_t frontier, int32_t state, const Counts& used,
-           int64_t& scanned) const {
+  bool contains(const Mask& mask, int32_t frontier, int32_t state, const Counts& used,
+                int64_t& scanned) const {
     if (size_ == 0) return false;
-    const Entry& e = table_[find(mask, frontier, state)];
+    const Entry& e = table_[find_entry(mask, frontier, state)];
     if (e.frontier < 0) return false;
     if (classes_ == 0) return true;
     for (int32_t node = e.first; node >= 0; node = next_[node]) {
@@ -43,7 +43,7 @@ class Nogoods {
   // Records that a configuration fails, and removes the nogoods that it subsumes.
   void add(const Mask& mask, int32_t frontier, int32_t state, const Counts& used) {
     if (2 * size_ >= table_.size()) grow();
-    Entry& e = table_[find(mask, frontier, state)];
+    Entry& e = table_[find_entry(mask, frontier, state)];
     if (e.frontier < 0) {
       e = {mask, frontier, state, -1};
       size_++;
@@ -98,7 +98,7 @@ class Nogoods {
   std::vector<Entry> table_;
   std::vector<int32_t> next_;     // by node: the next node in its key's list of counts
   std::vector<uint32_t> counts_;  // by node: one count per class
-  // the head of the list of reusable nodes
+  // The head of the list of reusable nodes.
   int32_t free_ = -1;
 
   const uint32_t* counts(int32_t node) const { return &counts_[node * classes_]; }
@@ -110,9 +110,9 @@ class Nogoods {
   }
 
   // Returns the index of the matching entry, or of the free entry at which it belongs.
-  size_t find(const Mask& mask, int32_t frontier, int32_t state) const {
-    uint64_t x = mix(static_cast<uint64_t>(frontier) << 32 ^ static_cast<uint32_t>(state));
-    for (uint64_t word : mask) x = mix(x ^ word);
+  size_t find_entry(const Mask& mask, int32_t frontier, int32_t state) const {
+    uint64_t x = mix_bits(static_cast<uint64_t>(frontier) << 32 ^ static_cast<uint32_t>(state));
+    for (uint64_t word : mask) x = mix_bits(x ^ word);
     size_t at = x & (table_.size() - 1);
     while (table_[at].frontier >= 0 && !(table_[at].frontier == frontier &&
                                          table_[at].state == state && table_[at].mask == mask))
@@ -124,7 +124,7 @@ class Nogoods {
     std::vector<Entry> old(std::max<size_t>(256, 2 * table_.size()));
     old.swap(table_);
     for (const Entry& e : old)
-      if (e.frontier >= 0) table_[find(e.mask, e.frontier, e.state)] = e;
+      if (e.frontier >= 0) table_[find_entry(e.mask, e.frontier, e.state)] = e;
   }
 };
 

@@ -11,13 +11,13 @@ namespace harness {
 // Each completed operation gets a slot: its bit in the search's window. Slots are an interval
 // colouring, so there are only as many as the peak number of concurrent operations.
 //
-// Operations with the same (req, ins) are the same distinct operation. Those of unknown outcome
-// form a class, whose members differ only in call time.
-struct Plan {
+// Operations with the same (required, installed) are the same distinct operation. Those of unknown
+// outcome form a class, whose members differ only in call time.
+struct SearchPlan {
   std::vector<int32_t> by_return, by_call;  // the completed operations, in each order
   std::vector<int32_t> called;  // by index in `by_return`: the number of calls before that return
   std::vector<int32_t> slot, distinct_op;  // by operation
-  // by class: its operations, in call order
+  // By class: its operations, in call order.
   std::vector<std::vector<int32_t>> classes;
   std::vector<int32_t> distinct_op_of_class;
   int32_t slots = 0, distinct_ops = 0;
@@ -28,7 +28,7 @@ struct Plan {
   }
 
   // Recomputes all tables for the operations in `partition`.
-  void make(const Partition& partition) {
+  void build(const Partition& partition) {
     std::span<const Op> ops = partition.ops;
     auto n = static_cast<int32_t>(ops.size());
     by_call.clear();
@@ -77,10 +77,10 @@ struct Plan {
   }
 
  private:
-  // the hash table of `number_distinct_ops`
+  // The hash table of `number_distinct_ops`.
   std::vector<int32_t> table_;
 
-  // Fills `distinct_op`, so that operations with the same (req, ins) have the same id.
+  // Fills `distinct_op`, so that operations with the same (required, installed) have the same id.
   void number_distinct_ops(std::span<const Op> ops) {
     size_t size = 16;
     while (size < 2 * ops.size()) size *= 2;
@@ -88,16 +88,16 @@ struct Plan {
     distinct_op.resize(ops.size());
     distinct_ops = 0;
     for (size_t i = 0; i < ops.size(); i++) {
-      uint64_t both = static_cast<uint64_t>(static_cast<uint32_t>(ops[i].req)) << 32 |
-                      static_cast<uint32_t>(ops[i].ins);
-      for (size_t at = mix(both) & (size - 1);; at = (at + 1) & (size - 1)) {
+      uint64_t both = static_cast<uint64_t>(static_cast<uint32_t>(ops[i].required)) << 32 |
+                      static_cast<uint32_t>(ops[i].installed);
+      for (size_t at = mix_bits(both) & (size - 1);; at = (at + 1) & (size - 1)) {
         int32_t other = table_[at];
         if (other < 0) {
           table_[at] = static_cast<int32_t>(i);
           distinct_op[i] = distinct_ops++;
           break;
         }
-        if (ops[other].req == ops[i].req && ops[other].ins == ops[i].ins) {
+        if (ops[other].required == ops[i].required && ops[other].installed == ops[i].installed) {
           distinct_op[i] = distinct_op[other];
           break;
         }

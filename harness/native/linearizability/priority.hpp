@@ -20,7 +20,7 @@
 namespace harness {
 
 // Checks the linearizability of a priority queue with unique values.
-class PriorityQueue {
+class PriorityQueueChecker {
  public:
   // Checks the operations of one queue. `values` is the number of distinct values, and value 0 has
   // the highest priority.
@@ -29,7 +29,7 @@ class PriorityQueue {
   // unknown outcome" if such removals might explain an apparent violation.
   Verdict check(std::span<const ContainerOp> ops, int32_t values) {
     ops_.assign(ops.begin(), ops.end());
-    int32_t slots = make_dense(ops_);
+    int32_t slots = rank_times_densely(ops_);
     Verdict verdict;
     verdict.how = "priority queue";
     if (!insertions_.match(ops_, values, verdict)) return verdict;
@@ -37,14 +37,14 @@ class PriorityQueue {
     for (int32_t s = 0; s <= slots + 1; s++) next_[s] = s;
     removed_at_.assign(values, 0);
     for (int32_t value = 0; value < values; value++) {
-      const Lifetime& v = insertions_.lifetimes[value];
+      const ValueLifetime& v = insertions_.lifetimes[value];
       if (v.insert < 0) continue;
       int32_t removed_at = slots;
       if (v.remove >= 0) {
         removed_at = next_free_slot(v.out_call);
         if (removed_at >= v.out_ret)
-          return refuted(verdict, value, v.remove, v.out_call, v.out_ret,
-                         "a better value was inside");
+          return violation_verdict(verdict, value, v.remove, v.out_call, v.out_ret,
+                                   "a better value was inside");
       }
       removed_at_[value] = removed_at;
       // Mark the slots in which this value is in the queue as covered.
@@ -55,7 +55,8 @@ class PriorityQueue {
       const ContainerOp& op = ops_[i];
       if (op.kind != REMOVE || op.value >= 0 || op.ret == NEVER) continue;
       if (next_free_slot(op.call) >= op.ret)
-        return refuted(verdict, values, i, op.call, op.ret, "empty while a value was inside");
+        return violation_verdict(verdict, values, i, op.call, op.ret,
+                                 "empty while a value was inside");
     }
     verdict.valid = 1;
     return verdict;
@@ -63,7 +64,7 @@ class PriorityQueue {
 
  private:
   std::vector<ContainerOp> ops_;
-  Insertions insertions_;
+  InsertionMatcher insertions_;
   std::vector<int32_t> next_;  // union-find: the next slot that no higher-priority value covers
   std::vector<int32_t> removed_at_;  // by value: the slot in which it is removed
 
@@ -79,28 +80,28 @@ class PriorityQueue {
   // Returns the verdict for the removal `stuck`, which has no free slot in [from, to). The
   // counterexample holds the higher-priority values that were in the queue, and the values that in
   // turn delayed their removal.
-  Verdict refuted(Verdict& verdict, int32_t value, int32_t stuck, int32_t from, int32_t to,
-                  const char* how) {
+  Verdict violation_verdict(Verdict& verdict, int32_t value, int32_t stuck, int32_t from,
+                            int32_t to, const char* how) {
     if (insertions_.has_unknown_removals) {
       verdict.how = "removals of unknown outcome";
       return verdict;
     }
-    std::vector<int32_t> core{stuck};
+    std::vector<int32_t> counterexample{stuck};
     if (value < static_cast<int32_t>(insertions_.lifetimes.size()))
-      core.push_back(insertions_.lifetimes[value].insert);
+      counterexample.push_back(insertions_.lifetimes[value].insert);
     for (int32_t better = value - 1; better >= 0; better--) {
-      const Lifetime& v = insertions_.lifetimes[better];
+      const ValueLifetime& v = insertions_.lifetimes[better];
       if (v.insert < 0 || v.in_ret >= removed_at_[better] || v.in_ret >= to ||
           removed_at_[better] <= from)
         continue;
-      core.push_back(v.insert);
-      core.push_back(v.remove);
+      counterexample.push_back(v.insert);
+      counterexample.push_back(v.remove);
       if (v.remove >= 0 && v.out_call < removed_at_[better]) {
         from = std::min(from, v.out_call);
         to = std::max(to, removed_at_[better]);
       }
     }
-    Insertions::refute(verdict, how, std::move(core), stuck);
+    InsertionMatcher::report_violation(verdict, how, std::move(counterexample), stuck);
     return verdict;
   }
 };

@@ -4,7 +4,8 @@
 // constant size instead of one bit per operation. A configuration consists of:
 // - the frontier: the length of the longest prefix of the completed operations, in return order,
 //   that is fully linearized;
-// - the window: a bit set, indexed by slot (see `Plan`), of the operations linearized beyond the
+// - the window: a bit set, indexed by slot (see `SearchPlan`), of the operations linearized beyond
+// the
 //   frontier;
 // - the state of the model.
 //
@@ -64,37 +65,37 @@ struct ModelCallbacks {
 struct OutOfStates {};
 
 // Limits on a search: the configurations that it may visit, and the memory that it may use.
-struct Budget {
+struct SearchBudget {
   int64_t configurations, bytes;
 };
 
 // Called periodically. Returns the reason to stop the search, or nullptr to continue.
-using Poll = std::function<const char*()>;
+using StopCheck = std::function<const char*()>;
 
 // The interface of `Search`, independent of the window size.
-class AnySearch {
+class SearchBase {
  public:
-  virtual ~AnySearch() = default;
+  virtual ~SearchBase() = default;
   // Resumes the search until the key is decided or the budget is spent.
-  virtual Verdict run(Budget budget, const Poll& poll) = 0;
+  virtual Verdict run(SearchBudget budget, const StopCheck& poll) = 0;
   virtual int64_t bytes() const = 0;
 };
 
 // A resumable depth-first search for a linearization of one key. WORDS is the size of the window in
 // 64-bit words.
 template <int WORDS>
-class Search final : public AnySearch {
+class Search final : public SearchBase {
  public:
   // `orders`: whether a valid verdict includes a linearization.
-  Search(const Partition& partition, const Plan& plan, StateMap& states, ModelCallbacks* callbacks,
-         bool orders)
+  Search(const Partition& partition, const SearchPlan& plan, StateMap& states,
+         ModelCallbacks* callbacks, bool orders)
       : ops_(partition.ops),
         plan_(plan),
         states_(states),
         callbacks_(callbacks),
         nogoods_(plan.classes.size()),
         opaque_(partition.opaque),
-        all_buts_(partition.all_buts),
+        has_exclusions_(partition.has_exclusions),
         orders_(orders) {
     completed_ = static_cast<int32_t>(plan_.by_return.size());
     used_.assign(plan_.classes.size(), 0);
@@ -102,17 +103,17 @@ class Search final : public AnySearch {
     previous_in_slot_.assign(ops_.size(), -1);
     candidate_of_.assign(plan_.distinct_ops, -1);
     grow_state_counts();
-    for (const Op& op : ops_) count(op, +1);
+    for (const Op& op : ops_) adjust_state_counts(op, +1);
     if (callbacks_ && callbacks_->reaches)
       for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()); i++)
-        if (ops_[i].req != OPAQUE && ops_[i].ins >= 0) explicit_writes_.push_back(i);
+        if (ops_[i].required != OPAQUE && ops_[i].installed >= 0) explicit_writes_.push_back(i);
   }
 
-  Verdict run(Budget budget, const Poll& poll) override {
+  Verdict run(SearchBudget budget, const StopCheck& poll) override {
     try {
       return search(budget, poll);
     } catch (const OutOfStates&) {
-      return give_up("memory");
+      return undecided_verdict("memory");
     }
   }
 
@@ -129,43 +130,44 @@ class Search final : public AnySearch {
 
  private:
   // The main loop. The recursion is an explicit stack of frames, so that it can be suspended.
-  Verdict search(Budget budget, const Poll& poll) {
+  Verdict search(SearchBudget budget, const StopCheck& poll) {
     verdict_ = {};
     int64_t until = configurations_ + budget.configurations;
     if (!started_) {
       started_ = true;
       if (int32_t i = find_thin_air_read(); i >= 0) {
         verdict_.order = {i};
-        return refuted(i);
+        return invalid_verdict(i);
       }
-      open_up_to(0);
-      if (enter()) return succeed();
+      open_calls_before(0);
+      if (enter_configuration()) return valid_verdict();
     }
     while (!frames_.empty()) {
-      if (!next_candidate()) {
-        nogoods_.add(mask_, frontier_, state_, used_);
+      if (!try_next_candidate()) {
+        nogoods_.add(window_, frontier_, state_, used_);
         frames_.pop_back();
-        if (!frames_.empty()) undo();
+        if (!frames_.empty()) undo_last_step();
         continue;
       }
-      if (enter()) return succeed();
+      if (enter_configuration()) return valid_verdict();
       if (configurations_ > restart_at_) restart();
-      if (configurations_ > until) return give_up("configurations");
-      if (bytes() > budget.bytes) return give_up("memory");
+      if (configurations_ > until) return undecided_verdict("configurations");
+      if (bytes() > budget.bytes) return undecided_verdict("memory");
       if (configurations_ >= poll_at_) {
         poll_at_ = configurations_ + 1024;
-        if (const char* why = poll()) return give_up(why);
+        if (const char* why = poll()) return undecided_verdict(why);
       }
     }
-    return refuted(plan_.by_return[deepest_]);
+    return invalid_verdict(plan_.by_return[deepest_]);
   }
 
-  using Mask = typename Nogoods<WORDS>::Mask;
-  // A linearized operation, and the configuration before it, for `undo`. `cls` is its class (-1 for
-  // a completed operation), and `reads` is the result of `linearize_reads` after it.
+  using Mask = typename NogoodCache<WORDS>::Mask;
+  // A linearized operation, and the configuration before it, for `undo_last_step`. `op_class` is
+  // its class (-1 for a completed operation), and `reads` is the result of `linearize_reads` after
+  // it.
   struct TrailEntry {
     Mask mask;
-    int32_t state, frontier, op, cls, reads;
+    int32_t state, frontier, op, op_class, reads;
   };
   // A configuration on the current path, with the range of its candidates.
   struct Frame {
@@ -177,53 +179,56 @@ class Search final : public AnySearch {
   // An operation that may be linearized next.
   struct Candidate {
     // The operation, the state after it, and its class (-1 for a completed operation).
-    int32_t op, to, cls;
+    int32_t op, to, op_class;
   };
   static constexpr int32_t EVICTED = -1;
-  static constexpr size_t MAX_SCANNED_WRITES = 4096;  // beyond this, may_recur() assumes true
+  static constexpr size_t MAX_SCANNED_WRITES = 4096;  // beyond this, state_may_recur() assumes true
   static constexpr size_t MAX_STORED_CANDIDATES = 1 << 20;
 
   std::span<const Op> ops_;
-  const Plan& plan_;
+  const SearchPlan& plan_;
   StateMap& states_;
   ModelCallbacks* callbacks_;
-  Nogoods<WORDS> nogoods_;
-  bool opaque_, all_buts_, orders_, started_ = false;
+  NogoodCache<WORDS> nogoods_;
+  bool opaque_, has_exclusions_, orders_, started_ = false;
   Verdict verdict_;
   int64_t configurations_ = 0, writes_reaching_bytes_ = 0, poll_at_ = 1024, scanned_ = 0;
   static constexpr int64_t INITIAL_RESTART_INTERVAL = 8192;  // in configurations
   int64_t restart_interval_ = INITIAL_RESTART_INTERVAL, restart_at_ = INITIAL_RESTART_INTERVAL;
   int32_t restarts_ = 0;  // also selects the order of candidates
   // `completed_` counts the completed operations, `deepest_` is the furthest frontier so far, and
-  // `called_` counts the operations in `Plan::by_call` that have entered the window.
+  // `called_` counts the operations in `SearchPlan::by_call` that have entered the window.
   int32_t completed_, frontier_ = 0, state_ = 0, deepest_ = 0, called_ = 0;
   // Bit sets by slot: linearized (the window); called but not behind the frontier; read-only.
-  Mask mask_{}, open_{}, reads_{};
+  Mask window_{}, open_{}, reads_{};
   // By slot: the operation that occupies it. By operation: the previous occupant of its slot.
   std::vector<int32_t> op_in_slot_, previous_in_slot_;
   // Counts by state of the operations that are not yet linearized: completed operations that
   // require the state, operations of unknown outcome that require it, and all that install it.
   std::vector<int32_t> required_by_completed_, required_by_unknown_, installers_;
-  typename Nogoods<WORDS>::Counts used_;  // by class: the number of operations linearized
+  typename NogoodCache<WORDS>::Counts used_;  // by class: the number of operations linearized
   std::vector<TrailEntry> trail_;
   std::vector<Frame> frames_;
   std::vector<Candidate> candidates_;
   std::vector<int32_t> candidate_of_;  // by distinct operation: its index in `candidates_`
-  // the cached results of `ModelCallbacks::step`
+  // The cached results of `ModelCallbacks::step`.
   MemoTable<int32_t> steps_;
-  // the cached results of `ModelCallbacks::reaches`
+  // The cached results of `ModelCallbacks::reaches`.
   MemoTable<bool> reached_;
   // Non-opaque operations that install a state, in call order.
   std::vector<int32_t> explicit_writes_;
   // By state: the `explicit_writes_` from which it is reachable.
   std::unordered_map<int32_t, std::vector<int32_t>> writes_reaching_;
-  int32_t needed_ = -1;  // the state that an upcoming read requires, or -1; see next_needed()
+  // The state that an upcoming read requires, or -1; see next_required_state().
+  int32_t next_required_ = -1;
 
-  static bool test(const Mask& mask, int32_t slot) { return mask[slot >> 6] >> (slot & 63) & 1; }
-  static void set(Mask& mask, int32_t slot) { mask[slot >> 6] |= 1ull << (slot & 63); }
-  static void clear(Mask& mask, int32_t slot) { mask[slot >> 6] &= ~(1ull << (slot & 63)); }
+  static bool test_bit(const Mask& mask, int32_t slot) {
+    return mask[slot >> 6] >> (slot & 63) & 1;
+  }
+  static void set_bit(Mask& mask, int32_t slot) { mask[slot >> 6] |= 1ull << (slot & 63); }
+  static void clear_bit(Mask& mask, int32_t slot) { mask[slot >> 6] &= ~(1ull << (slot & 63)); }
 
-  Verdict& result(int valid, const char* how) {
+  Verdict& finish_verdict(int valid, const char* how) {
     verdict_.valid = valid;
     verdict_.how = how;
     verdict_.configurations = configurations_;
@@ -232,36 +237,36 @@ class Search final : public AnySearch {
   }
 
   // Returns the undecided verdict, with `what` as the exhausted resource.
-  Verdict give_up(const char* what) {
+  Verdict undecided_verdict(const char* what) {
     verdict_.stuck = plan_.by_return[std::min(deepest_, completed_ - 1)];
-    return result(-1, what);
+    return finish_verdict(-1, what);
   }
 
-  Verdict refuted(int32_t stuck) {
+  Verdict invalid_verdict(int32_t stuck) {
     verdict_.stuck = stuck;
-    return result(0, "search");
+    return finish_verdict(0, "search");
   }
 
   // Returns the valid verdict. The trail omits read-only operations, so the path is replayed to
   // list the full linearization.
-  Verdict succeed() {
-    if (!orders_) return result(1, "search");
+  Verdict valid_verdict() {
+    if (!orders_) return finish_verdict(1, "search");
     std::vector<TrailEntry> path = trail_;
-    while (!trail_.empty()) undo();
-    while (frontier_ > 0) step_back();  // reads before the first step belong to no step
-    mask_ = {};
-    collect_ = &verdict_.order;
+    while (!trail_.empty()) undo_last_step();
+    while (frontier_ > 0) retreat_frontier();  // reads before the first step belong to no step
+    window_ = {};
+    collected_order_ = &verdict_.order;
     linearize_reads();
     for (const TrailEntry& t : path) {
       verdict_.order.push_back(t.op);
       trail_.clear();
-      linearize(t.op, t.cls, step(state_, ops_[t.op]));
+      linearize(t.op, t.op_class, step(state_, ops_[t.op]));
     }
-    collect_ = nullptr;
-    return result(1, "search");
+    collected_order_ = nullptr;
+    return finish_verdict(1, "search");
   }
-  // if set, `linearize_reads` appends to it
-  std::vector<int32_t>* collect_ = nullptr;
+  // If set, `linearize_reads` appends to it.
+  std::vector<int32_t>* collected_order_ = nullptr;
 
   // Extends the per-state counts, because the model's callbacks may create new states.
   void grow_state_counts() {
@@ -273,17 +278,17 @@ class Search final : public AnySearch {
   }
 
   // Adds `by` to the counts of the states that `op` requires and installs.
-  void count(const Op& op, int32_t by) {
-    if (op.req >= 0)
-      (op.ret == NEVER ? required_by_unknown_ : required_by_completed_)[op.req] += by;
-    if (op.ins >= 0 && op.req != OPAQUE) installers_[op.ins] += by;
+  void adjust_state_counts(const Op& op, int32_t by) {
+    if (op.required >= 0)
+      (op.ret == NEVER ? required_by_unknown_ : required_by_completed_)[op.required] += by;
+    if (op.installed >= 0 && op.required != OPAQUE) installers_[op.installed] += by;
   }
 
   // Returns a completed operation that requires a state that no operation installs, or -1.
   int32_t find_thin_air_read() const {
     if (opaque_) return -1;
     for (int32_t i : plan_.by_return) {
-      int32_t r = ops_[i].req;
+      int32_t r = ops_[i].required;
       if (r > 0 && installers_[r] == 0) return i;
     }
     return -1;
@@ -291,10 +296,11 @@ class Search final : public AnySearch {
 
   // Returns the state after applying `op` in `state`, or -1 if `op` is illegal there.
   int32_t step(int32_t state, const Op& op) {
-    if (op.req != OPAQUE) return !op.legal(state) ? -1 : op.ins == KEEP ? state : op.ins;
-    return steps_.get(state, op.ins, [this](int32_t from, int32_t distinct_op) {
-      int32_t to = callbacks_->step(states_.global(from), distinct_op);
-      if (to >= 0) to = states_.of(to);
+    if (op.required != OPAQUE)
+      return !op.is_legal_in(state) ? -1 : op.installed == KEEP ? state : op.installed;
+    return steps_.get(state, op.installed, [this](int32_t from, int32_t distinct_op) {
+      int32_t to = callbacks_->step(states_.global_id(from), distinct_op);
+      if (to >= 0) to = states_.dense_id(to);
       grow_state_counts();
       return to;
     });
@@ -303,40 +309,40 @@ class Search final : public AnySearch {
   // --- the window
 
   // Gives a slot to each operation that is called before the return at index `frontier`.
-  void open_up_to(int32_t frontier) {
+  void open_calls_before(int32_t frontier) {
     for (; called_ < plan_.called[frontier]; called_++) {
       int32_t i = plan_.by_call[called_], s = plan_.slot[i];
       previous_in_slot_[i] = op_in_slot_[s];
       op_in_slot_[s] = i;
-      set(open_, s);
-      if (ops_[i].read_only()) set(reads_, s);
+      set_bit(open_, s);
+      if (ops_[i].is_read_only()) set_bit(reads_, s);
     }
   }
 
   // Moves the frontier past a linearized operation. Returns false at the end of the history.
-  bool step_forward() {
+  bool advance_frontier() {
     int32_t s = plan_.slot[plan_.by_return[frontier_]];
-    clear(mask_, s);
-    clear(open_, s);
-    clear(reads_, s);
+    clear_bit(window_, s);
+    clear_bit(open_, s);
+    clear_bit(reads_, s);
     if (++frontier_ == completed_) return false;
-    open_up_to(frontier_);
+    open_calls_before(frontier_);
     return true;
   }
 
-  // Undoes `step_forward`, except for `mask_`, which the caller restores.
-  void step_back() {
+  // Undoes `advance_frontier`, except for `window_`, which the caller restores.
+  void retreat_frontier() {
     int32_t called = plan_.called[frontier_ - 1];
     if (frontier_ < completed_)
       while (called_ > called) {
         int32_t i = plan_.by_call[--called_], s = plan_.slot[i];
-        clear(open_, s);
-        clear(reads_, s);
+        clear_bit(open_, s);
+        clear_bit(reads_, s);
         op_in_slot_[s] = previous_in_slot_[i];
       }
     int32_t i = plan_.by_return[--frontier_], s = plan_.slot[i];
-    set(open_, s);
-    if (ops_[i].read_only()) set(reads_, s);
+    set_bit(open_, s);
+    if (ops_[i].is_read_only()) set_bit(reads_, s);
   }
 
   // Linearizes the read-only operations that are legal in the current state, and advances the
@@ -346,17 +352,17 @@ class Search final : public AnySearch {
     for (bool changed = true; changed;) {
       changed = false;
       for (int w = 0; w < WORDS; w++)
-        for (uint64_t bits = reads_[w] & ~mask_[w]; bits; bits &= bits - 1) {
+        for (uint64_t bits = reads_[w] & ~window_[w]; bits; bits &= bits - 1) {
           int32_t i = op_in_slot_[w * 64 + std::countr_zero(bits)];
           const Op& op = ops_[i];
-          if (!op.legal(state_)) continue;
-          mask_[w] |= bits & -bits;
-          if (op.req >= 0) taken++;
-          if (collect_) collect_->push_back(i);
+          if (!op.is_legal_in(state_)) continue;
+          window_[w] |= bits & -bits;
+          if (op.required >= 0) taken++;
+          if (collected_order_) collected_order_->push_back(i);
         }
-      while (test(mask_, plan_.slot[plan_.by_return[frontier_]])) {
+      while (test_bit(window_, plan_.slot[plan_.by_return[frontier_]])) {
         changed = true;
-        if (!step_forward()) break;
+        if (!advance_frontier()) break;
       }
       if (frontier_ == completed_) break;
     }
@@ -365,28 +371,28 @@ class Search final : public AnySearch {
   }
 
   // Linearizes operation `i`, which leads to the state `to`, and then all reads that become legal.
-  // `cls` is its class, or -1 for a completed operation.
-  void linearize(int32_t i, int32_t cls, int32_t to) {
-    trail_.push_back({mask_, state_, frontier_, i, cls, 0});
-    count(ops_[i], -1);
+  // `op_class` is its class, or -1 for a completed operation.
+  void linearize(int32_t i, int32_t op_class, int32_t to) {
+    trail_.push_back({window_, state_, frontier_, i, op_class, 0});
+    adjust_state_counts(ops_[i], -1);
     state_ = to;
-    if (cls >= 0) {
-      used_[cls]++;
+    if (op_class >= 0) {
+      used_[op_class]++;
     } else {
-      set(mask_, plan_.slot[i]);
+      set_bit(window_, plan_.slot[i]);
     }
     trail_.back().reads = linearize_reads();
   }
 
   // Reverts the last `linearize`.
-  void undo() {
+  void undo_last_step() {
     const TrailEntry& t = trail_.back();
     required_by_completed_[state_] += t.reads;
-    while (frontier_ > t.frontier) step_back();
-    mask_ = t.mask;
+    while (frontier_ > t.frontier) retreat_frontier();
+    window_ = t.mask;
     state_ = t.state;
-    count(ops_[t.op], +1);
-    if (t.cls >= 0) used_[t.cls]--;
+    adjust_state_counts(ops_[t.op], +1);
+    if (t.op_class >= 0) used_[t.op_class]--;
     trail_.pop_back();
   }
 
@@ -394,7 +400,7 @@ class Search final : public AnySearch {
 
   // Enters the configuration that the last step produced, or undoes the step if the configuration
   // is a nogood. Returns true if the whole history is linearized.
-  bool enter() {
+  bool enter_configuration() {
     if (frames_.empty()) linearize_reads();
     if (frontier_ == completed_) return true;
     if (frontier_ > deepest_) {
@@ -402,8 +408,8 @@ class Search final : public AnySearch {
       restart_interval_ = INITIAL_RESTART_INTERVAL;
       restart_at_ = configurations_ + restart_interval_;
     }
-    if (!frames_.empty() && nogoods_.has(mask_, frontier_, state_, used_, scanned_)) {
-      undo();
+    if (!frames_.empty() && nogoods_.contains(window_, frontier_, state_, used_, scanned_)) {
+      undo_last_step();
       return false;
     }
     configurations_ += 1 + (scanned_ >> 6);  // 64 scanned nogoods count as one configuration
@@ -419,20 +425,21 @@ class Search final : public AnySearch {
   // Returns whether the state that the next return requires can still be installed in time.
   bool next_return_is_satisfiable() {
     const Op& due = ops_[plan_.by_return[frontier_]];
-    if (due.req < 0 || due.req == state_ || opaque_) return true;
+    if (due.required < 0 || due.required == state_ || opaque_) return true;
     for (int w = 0; w < WORDS; w++)
-      for (uint64_t bits = open_[w] & ~mask_[w] & ~reads_[w]; bits; bits &= bits - 1)
-        if (ops_[op_in_slot_[w * 64 + std::countr_zero(bits)]].ins == due.req) return true;
+      for (uint64_t bits = open_[w] & ~window_[w] & ~reads_[w]; bits; bits &= bits - 1)
+        if (ops_[op_in_slot_[w * 64 + std::countr_zero(bits)]].installed == due.required)
+          return true;
     for (size_t c = 0; c < used_.size(); c++) {
       if (used_[c] == plan_.classes[c].size()) continue;
       const Op& op = ops_[plan_.classes[c][used_[c]]];
-      if (op.ins == due.req && op.call < due.ret) return true;
+      if (op.installed == due.required && op.call < due.ret) return true;
     }
     return false;
   }
 
   // Linearizes the next candidate of the current configuration. Returns false if none is left.
-  bool next_candidate() {
+  bool try_next_candidate() {
     Frame& f = frames_.back();
     // The recomputed order may differ, but the candidates already tried now lead to nogoods.
     if (f.begin == EVICTED) {
@@ -453,7 +460,7 @@ class Search final : public AnySearch {
       return false;
     }
     Candidate c = candidates_[f.begin + f.next++];
-    linearize(c.op, c.cls, c.to);
+    linearize(c.op, c.op_class, c.to);
     return true;
   }
 
@@ -468,7 +475,7 @@ class Search final : public AnySearch {
       Frame& f = frames_.back();
       if (f.begin != EVICTED) candidates_.resize(f.begin);
       frames_.pop_back();
-      undo();
+      undo_last_step();
     }
     Frame& f = frames_.back();
     if (f.begin != EVICTED) candidates_.resize(f.begin);
@@ -484,42 +491,42 @@ class Search final : public AnySearch {
 
   // Returns whether `op` may change the state to `to` without stranding an operation that requires
   // the current state.
-  bool may_leave(const Op& op, int32_t to) {
-    bool consumes = op.ret != NEVER && op.req == state_;
+  bool may_leave_state(const Op& op, int32_t to) {
+    bool consumes = op.ret != NEVER && op.required == state_;
     return required_by_completed_[state_] - (consumes ? 1 : 0) == 0 || installers_[state_] > 0 ||
-           (opaque_ && may_recur(to));
+           (opaque_ && state_may_recur(to));
   }
 
   // Returns whether the current state can recur after `to`, or after a remaining explicit write.
-  bool may_recur(int32_t to) {
+  bool state_may_recur(int32_t to) {
     if (!callbacks_->recurs) return false;
     if (!callbacks_->reaches || explicit_writes_.size() > MAX_SCANNED_WRITES || reaches(to, state_))
       return true;
     auto [it, is_new] = writes_reaching_.try_emplace(state_);
     if (is_new) {
       for (int32_t i : explicit_writes_)
-        if (reaches(ops_[i].ins, state_)) it->second.push_back(i);
+        if (reaches(ops_[i].installed, state_)) it->second.push_back(i);
       writes_reaching_bytes_ += 64 + 4 * static_cast<int64_t>(it->second.size());
     }
     int32_t due = ops_[plan_.by_return[frontier_]].ret;
     return std::any_of(it->second.rbegin(), it->second.rend(), [&](int32_t i) {
-      return ops_[i].ret == NEVER || (ops_[i].ret >= due && !linearized(i));
+      return ops_[i].ret == NEVER || (ops_[i].ret >= due && !is_in_window(i));
     });
   }
 
   // Returns whether the completed operation `i` is linearized beyond the frontier.
-  bool linearized(int32_t i) const {
-    return op_in_slot_[plan_.slot[i]] == i && test(mask_, plan_.slot[i]);
+  bool is_in_window(int32_t i) const {
+    return op_in_slot_[plan_.slot[i]] == i && test_bit(window_, plan_.slot[i]);
   }
 
   // Returns the state that the next completed read requires. Returns -1 if there is no such read
   // nearby, or if an explicit write can lead to that state whatever is linearized now.
-  int32_t next_needed() {
+  int32_t next_required_state() {
     for (int32_t k = frontier_, end = std::min(completed_, frontier_ + 256); k < end; k++) {
       int32_t i = plan_.by_return[k];
-      if (ops_[i].req < 0 || linearized(i)) continue;
-      if (ops_[i].ins != KEEP) return -1;  // it may be the operation that is linearized now
-      return is_restorable(ops_[i].req, ops_[i].ret) ? -1 : ops_[i].req;
+      if (ops_[i].required < 0 || is_in_window(i)) continue;
+      if (ops_[i].installed != KEEP) return -1;  // it may be the operation that is linearized now
+      return is_restorable(ops_[i].required, ops_[i].ret) ? -1 : ops_[i].required;
     }
     return -1;
   }
@@ -527,10 +534,10 @@ class Search final : public AnySearch {
   // Returns whether a remaining explicit write can lead to `state` before `deadline`.
   bool is_restorable(int32_t state, int32_t deadline) {
     auto leads = [&](const Op& op) {
-      return op.req != OPAQUE && op.ins >= 0 && reaches(op.ins, state);
+      return op.required != OPAQUE && op.installed >= 0 && reaches(op.installed, state);
     };
     for (int w = 0; w < WORDS; w++)
-      for (uint64_t bits = open_[w] & ~mask_[w] & ~reads_[w]; bits; bits &= bits - 1)
+      for (uint64_t bits = open_[w] & ~window_[w] & ~reads_[w]; bits; bits &= bits - 1)
         if (leads(ops_[op_in_slot_[w * 64 + std::countr_zero(bits)]])) return true;
     for (auto k = static_cast<size_t>(called_);
          k < plan_.by_call.size() && ops_[plan_.by_call[k]].call < deadline; k++)
@@ -545,19 +552,21 @@ class Search final : public AnySearch {
   bool reaches(int32_t state, int32_t later) {
     if (state == later) return true;
     return reached_.get(state, later, [this](int32_t from, int32_t to) {
-      return callbacks_->reaches(states_.global(from), states_.global(to));
+      return callbacks_->reaches(states_.global_id(from), states_.global_id(to));
     });
   }
 
-  bool makes_needed_unreachable(int32_t to) { return needed_ >= 0 && !reaches(to, needed_); }
+  bool makes_next_read_impossible(int32_t to) {
+    return next_required_ >= 0 && !reaches(to, next_required_);
+  }
 
   // Appends the completed operations that may be linearized next to `candidates_`, from index
   // `begin` on, in the order in which to try them.
   void find_candidates(int32_t begin) {
-    if (callbacks_ && callbacks_->reaches) needed_ = next_needed();
+    if (callbacks_ && callbacks_->reaches) next_required_ = next_required_state();
     int32_t due = plan_.by_return[frontier_];
     for (int w = 0; w < WORDS; w++)
-      for (uint64_t bits = open_[w] & ~mask_[w] & ~reads_[w]; bits; bits &= bits - 1) {
+      for (uint64_t bits = open_[w] & ~window_[w] & ~reads_[w]; bits; bits &= bits - 1) {
         int32_t i = op_in_slot_[w * 64 + std::countr_zero(bits)];
         const Op& op = ops_[i];
         // Of several identical operations, only the one that returns first is a candidate.
@@ -568,12 +577,13 @@ class Search final : public AnySearch {
           continue;
         }
         int32_t to = step(state_, op);
-        if (to < 0 || (to != state_ && (!may_leave(op, to) || makes_needed_unreachable(to))))
+        if (to < 0 ||
+            (to != state_ && (!may_leave_state(op, to) || makes_next_read_impossible(to))))
           continue;
         candidate = static_cast<int32_t>(candidates_.size());
         candidates_.push_back({i, to, -1});
       }
-    int32_t needed = ops_[due].req;
+    int32_t needed = ops_[due].required;
     // Restarts cycle through four candidate orders:
     // 0. the operation that returns next, then those that make it legal, then the rest, by return;
     // 1. by return only;
@@ -583,7 +593,8 @@ class Search final : public AnySearch {
     auto rank = [&](const Candidate& c) -> int64_t {
       int64_t first = !due_first || c.op == due ? 0 : needed >= 0 && c.to == needed ? 1 : 2;
       uint64_t random_rank =
-          mix(static_cast<uint64_t>(c.op) << 32 ^ static_cast<uint64_t>(restarts_)) & INT32_MAX;
+          mix_bits(static_cast<uint64_t>(c.op) << 32 ^ static_cast<uint64_t>(restarts_)) &
+          INT32_MAX;
       return first << 32 | (randomized ? static_cast<int64_t>(random_rank) : ops_[c.op].ret);
     };
     std::sort(candidates_.begin() + begin, candidates_.end(),
@@ -592,7 +603,7 @@ class Search final : public AnySearch {
 
   // Appends the operations of unknown outcome that may be linearized next: at most one per class.
   void add_unknown_candidates() {
-    if (callbacks_ && callbacks_->reaches) needed_ = next_needed();
+    if (callbacks_ && callbacks_->reaches) next_required_ = next_required_state();
     int32_t deadline = ops_[plan_.by_return[frontier_]].ret;
     for (size_t c = 0; c < used_.size(); c++) {
       if (used_[c] == plan_.classes[c].size()) continue;
@@ -600,8 +611,9 @@ class Search final : public AnySearch {
       const Op& op = ops_[i];
       if (op.call > deadline) continue;
       int32_t to = step(state_, op);
-      if (to < 0 || to == state_ || !may_leave(op, to) || makes_needed_unreachable(to)) continue;
-      if (!opaque_ && !all_buts_ && required_by_completed_[to] == 0 &&
+      if (to < 0 || to == state_ || !may_leave_state(op, to) || makes_next_read_impossible(to))
+        continue;
+      if (!opaque_ && !has_exclusions_ && required_by_completed_[to] == 0 &&
           required_by_unknown_[to] == 0)
         continue;
       candidates_.push_back({i, to, static_cast<int32_t>(c)});

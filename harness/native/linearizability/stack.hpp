@@ -39,7 +39,7 @@ class CoverageTree {
   void add(int32_t from, int32_t to, int32_t by) { add(1, 0, leaves_, from, to, by); }
 
   // Returns an uncovered slot that has not been returned before, or -1.
-  int32_t take() {
+  int32_t take_uncovered_slot() {
     if (min_[1] != 0) return -1;
     int32_t node = 1, left = 0, size = leaves_;
     for (int32_t above = 0; node < leaves_;) {
@@ -56,7 +56,7 @@ class CoverageTree {
   }
 
  private:
-  // a count that marks a slot as returned or as padding
+  // A count that marks a slot as returned or as padding.
   static constexpr int32_t TAKEN = 1 << 30;
   int32_t leaves_ = 1;
   // By node: the minimum count in its range, and the amount added to the whole range.
@@ -90,7 +90,7 @@ class InFlightOps {
   }
 
   // Removes and returns an operation that is in flight during `slot`, or returns -1.
-  int32_t take(int32_t slot) {
+  int32_t take_in_flight(int32_t slot) {
     if (latest_[1] <= slot) return -1;
     int32_t node = 1;
     while (node < leaves_) node = 2 * node + (latest_[2 * node] <= slot);
@@ -108,7 +108,7 @@ class InFlightOps {
 };
 
 // Checks the linearizability of a stack with unique values.
-class Stack {
+class StackChecker {
  public:
   // Checks the operations of one stack, whose value ids are below `values`.
   //
@@ -116,16 +116,16 @@ class Stack {
   // unknown outcome" if such removals might explain an apparent violation.
   Verdict check(std::span<const ContainerOp> ops, int32_t values) {
     ops_.assign(ops.begin(), ops.end());
-    int32_t slots = make_dense(ops_);
+    int32_t slots = rank_times_densely(ops_);
     Verdict verdict;
     verdict.how = "stack";
     if (!insertions_.match(ops_, values, verdict)) return verdict;
     CoverageTree cover(slots + 1);  // the extra slot is for pops after the end
-    std::vector<Operation> waiting;
+    std::vector<PendingOp> waiting;
     // By value: the number of its operations that still need an uncovered slot.
     std::vector<char> left(values, 0);
     for (int32_t value = 0; value < values; value++) {
-      Lifetime& v = insertions_.lifetimes[value];
+      ValueLifetime& v = insertions_.lifetimes[value];
       if (v.insert < 0) continue;
       if (v.remove < 0) v.out_call = slots;
       if (v.in_ret >= v.out_call) continue;
@@ -138,9 +138,9 @@ class Stack {
     }
     for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()); i++)
       if (is_empty_pop(i)) waiting.push_back({{ops_[i].call, ops_[i].ret}, -1 - i});
-    sort_by_rank(waiting, [](const Operation& o) { return o.interval.first; });
+    sort_by_rank(waiting, [](const PendingOp& o) { return o.interval.first; });
     std::vector<std::pair<int32_t, int32_t>> intervals;
-    for (const Operation& o : waiting) intervals.push_back(o.interval);
+    for (const PendingOp& o : waiting) intervals.push_back(o.interval);
     InFlightOps open(intervals);
     std::vector<int32_t> bottom;  // values to eliminate
     // A pop that found the stack empty needs a slot that is uncovered before any value is
@@ -150,8 +150,8 @@ class Stack {
       for (int32_t value : bottom)
         cover.add(insertions_.lifetimes[value].in_ret, insertions_.lifetimes[value].out_call, -1);
       bottom.clear();
-      for (int32_t slot; (slot = cover.take()) >= 0;)
-        for (int32_t at; (at = open.take(slot)) >= 0;) {
+      for (int32_t slot; (slot = cover.take_uncovered_slot()) >= 0;)
+        for (int32_t at; (at = open.take_in_flight(slot)) >= 0;) {
           int32_t value = waiting[at].value;
           if (value < 0) {
             if (first) mark_explained(-1 - value);
@@ -161,18 +161,18 @@ class Stack {
         }
       first = false;
     } while (!bottom.empty());
-    conclude(verdict, left);
+    set_verdict(verdict, left);
     return verdict;
   }
 
  private:
   // A push or pop that still needs a time slot at which no other value is certainly on the stack.
-  struct Operation {
+  struct PendingOp {
     std::pair<int32_t, int32_t> interval;
     int32_t value;  // or -1 - i if operation i is a pop that found the stack empty
   };
   std::vector<ContainerOp> ops_;
-  Insertions insertions_;
+  InsertionMatcher insertions_;
 
   bool is_empty_pop(int32_t i) const {
     return ops_[i].kind == REMOVE && ops_[i].value < 0 && ops_[i].ret != NEVER;
@@ -183,33 +183,33 @@ class Stack {
 
   // Sets the verdict. The history is invalid if a value could not be eliminated (`left` is not 0),
   // or if an empty pop remains unexplained.
-  void conclude(Verdict& verdict, const std::vector<char>& left) const {
-    std::vector<int32_t> core;
+  void set_verdict(Verdict& verdict, const std::vector<char>& left) const {
+    std::vector<int32_t> counterexample;
     for (size_t value = 0; value < left.size(); value++) {
       if (!left[value]) continue;
-      core.push_back(insertions_.lifetimes[value].insert);
-      core.push_back(insertions_.lifetimes[value].remove);
+      counterexample.push_back(insertions_.lifetimes[value].insert);
+      counterexample.push_back(insertions_.lifetimes[value].remove);
     }
     const char* how = "no value can be at the bottom";
     int32_t stuck = -1;
-    for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()) && core.empty(); i++) {
+    for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()) && counterexample.empty(); i++) {
       if (!is_empty_pop(i)) continue;
       how = "empty while a value was inside";
       stuck = i;
-      core.push_back(i);
-      for (const Lifetime& v : insertions_.lifetimes)
+      counterexample.push_back(i);
+      for (const ValueLifetime& v : insertions_.lifetimes)
         if (v.insert >= 0 && v.in_ret < v.out_call && v.in_ret < ops_[i].ret &&
             v.out_call > ops_[i].call) {
-          core.push_back(v.insert);
-          core.push_back(v.remove);
+          counterexample.push_back(v.insert);
+          counterexample.push_back(v.remove);
         }
     }
-    if (core.empty()) {
+    if (counterexample.empty()) {
       verdict.valid = 1;
     } else if (insertions_.has_unknown_removals) {
       verdict.how = "removals of unknown outcome";
     } else {
-      Insertions::refute(verdict, how, std::move(core), stuck);
+      InsertionMatcher::report_violation(verdict, how, std::move(counterexample), stuck);
     }
   }
 };

@@ -7,11 +7,11 @@
 namespace harness {
 
 // Checks subsets of one key's operations, and shares the model's results between the checks.
-class Subsets {
+class SubsetChecker {
  public:
   // `columns` holds one key, and is copied. `callbacks` may be null; otherwise the model must
   // outlive this object.
-  Subsets(const Columns& columns, ModelCallbacks* callbacks)
+  SubsetChecker(const HistoryColumns& columns, ModelCallbacks* callbacks)
       : call_(columns.call.begin(), columns.call.end()),
         ret_(columns.ret.begin(), columns.ret.end()),
         distinct_op_(columns.distinct_op.begin(), columns.distinct_op.end()),
@@ -19,17 +19,17 @@ class Subsets {
         installs_(columns.installs.begin(), columns.installs.end()),
         states_(columns.states),
         has_callbacks_(callbacks != nullptr) {
-    rank();
+    replace_times_by_ranks();
     if (!callbacks) return;
     memoized_.recurs = callbacks->recurs;
     memoized_.step = memoize(callbacks->step, steps_);
     if (callbacks->reaches) memoized_.reaches = memoize(callbacks->reaches, reached_);
   }
-  Subsets(const Subsets&) = delete;
+  SubsetChecker(const SubsetChecker&) = delete;
 
   // Checks the operations in `rows`. Those flagged in `open` are treated as having no return.
-  Verdict check(std::span<const int32_t> rows, std::span<const uint8_t> open, Budget budget,
-                const Poll& poll) {
+  Verdict check(std::span<const int32_t> rows, std::span<const uint8_t> open, SearchBudget budget,
+                const StopCheck& poll) {
     std::vector<int64_t> call, ret;
     std::vector<int32_t> distinct_op;
     for (size_t i = 0; i < rows.size(); i++) {
@@ -38,7 +38,7 @@ class Subsets {
       ret.push_back(open[i] ? INT64_MAX : ret_[row]);
       distinct_op.push_back(distinct_op_[row]);
     }
-    Columns subset{call, ret, {}, distinct_op, requires_, installs_, states_};
+    HistoryColumns subset{call, ret, {}, distinct_op, requires_, installs_, states_};
     KeyChecker keys(subset, has_callbacks_ ? &memoized_ : nullptr, {budget, true, false, 1});
     return std::move(keys.check(poll).front());
   }
@@ -55,8 +55,8 @@ class Subsets {
   MemoTable<bool> reached_;
 
   // Replaces times by ranks once, so that most subsets need no sorting.
-  void rank() {
-    Ranks ranks(call_, ret_);
+  void replace_times_by_ranks() {
+    TimestampRanks ranks(call_, ret_);
     std::vector<int64_t> call, ret;
     for (size_t i = 0; i < call_.size(); i++) {
       call.push_back(ranks.call(i));

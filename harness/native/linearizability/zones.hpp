@@ -32,14 +32,15 @@ class Zones {
   // Checks the operations of one key, whose state ids are below `states`.
   //
   // The verdict is undecided with "not unique" if a state is installed twice or an operation is
-  // opaque. Operations that require all_but() are ignored, so with them only an invalid verdict is
-  // conclusive.
+  // opaque. Operations that require all_states_except() are ignored, so with them only an invalid
+  // verdict is conclusive.
   Verdict check(const Partition& partition, int32_t states) {
     ops_ = partition.ops;
     verdict_ = {};
-    if (partition.opaque || !find_writers(states)) return undecided();
-    if (!activate() || !link_chains() || !walk_chains() || !compare_zones()) return verdict_;
-    if (partition.all_buts) return undecided();
+    if (partition.opaque || !find_writers(states)) return undecided_verdict();
+    if (!mark_effective_ops() || !link_chains() || !compute_zones() || !check_zone_overlaps())
+      return verdict_;
+    if (partition.has_exclusions) return undecided_verdict();
     verdict_.valid = 1;
     verdict_.how = "zones";
     return verdict_;
@@ -61,33 +62,33 @@ class Zones {
   std::span<const Op> ops_;
   Verdict verdict_;
   std::vector<State> states_;
-  std::vector<char> active_;  // by operation: whether it took effect; empty if all did
+  std::vector<char> took_effect_;  // by operation: whether it took effect; empty if all did
   std::vector<Zone> forward_, backward_;
-  // the work list of `activate`
+  // The work list of `mark_effective_ops`.
   std::vector<int32_t> pending_;
 
   int32_t size() const { return static_cast<int32_t>(ops_.size()); }
-  bool is_active(int32_t i) const { return active_.empty() || active_[i]; }
+  bool took_effect(int32_t i) const { return took_effect_.empty() || took_effect_[i]; }
 
-  Verdict undecided() {
+  Verdict undecided_verdict() {
     verdict_ = {};
     verdict_.how = "not unique";
     return verdict_;
   }
 
-  // Records a violation, and returns false. The counterexample `core` is extended by the writer of
+  // Records a violation, and returns false. The counterexample is extended by the writer of
   // every state that it observes. Without those writers it would be invalid for a different reason
   // than the history is.
-  bool refute(const char* how, std::vector<int32_t> core, int32_t stuck) {
+  bool report_violation(const char* how, std::vector<int32_t> counterexample, int32_t stuck) {
     std::vector<char> in(ops_.size(), 0);
     std::vector<int32_t> closed;
-    while (!core.empty()) {
-      int32_t i = core.back();
-      core.pop_back();
+    while (!counterexample.empty()) {
+      int32_t i = counterexample.back();
+      counterexample.pop_back();
       if (i < 0 || in[i]) continue;
       in[i] = 1;
       closed.push_back(i);
-      if (ops_[i].req >= 0) core.push_back(states_[ops_[i].req].writer);
+      if (ops_[i].required >= 0) counterexample.push_back(states_[ops_[i].required].writer);
     }
     std::sort(closed.begin(), closed.end());
     verdict_.valid = 0;
@@ -105,33 +106,33 @@ class Zones {
     for (int32_t i = 0; i < size(); i++) {
       const Op& op = ops_[i];
       open = open || op.ret == NEVER;
-      if (op.ins == KEEP) continue;
-      if (states_[op.ins].writer != NONE) return false;
-      states_[op.ins].writer = i;
+      if (op.installed == KEEP) continue;
+      if (states_[op.installed].writer != NONE) return false;
+      states_[op.installed].writer = i;
     }
-    active_.clear();
-    if (open) active_.assign(ops_.size(), 0);
+    took_effect_.clear();
+    if (open) took_effect_.assign(ops_.size(), 0);
     return true;
   }
 
   // Marks the operations that took effect. An operation of unknown outcome is assumed to have done
   // so only if its state was observed. Returns false if an observed state was never installed.
-  bool activate() {
-    if (active_.empty()) return true;
+  bool mark_effective_ops() {
+    if (took_effect_.empty()) return true;
     pending_.clear();
     for (int32_t i = 0; i < size(); i++)
       if (ops_[i].ret != NEVER) {
-        active_[i] = 1;
+        took_effect_[i] = 1;
         pending_.push_back(i);
       }
     while (!pending_.empty()) {
       int32_t i = pending_.back();
       pending_.pop_back();
-      if (ops_[i].req < 0) continue;
-      int32_t w = states_[ops_[i].req].writer;
-      if (w == NONE) return refute("thin air", {i}, i);
-      if (w == INIT || active_[w]) continue;
-      active_[w] = 1;
+      if (ops_[i].required < 0) continue;
+      int32_t w = states_[ops_[i].required].writer;
+      if (w == NONE) return report_violation("thin air", {i}, i);
+      if (w == INIT || took_effect_[w]) continue;
+      took_effect_[w] = 1;
       pending_.push_back(w);
     }
     return true;
@@ -142,11 +143,12 @@ class Zones {
   bool link_chains() {
     for (int32_t i = 0; i < size(); i++) {
       const Op& op = ops_[i];
-      if (op.req < 0 || !is_active(i)) continue;
-      State& v = states_[op.req];
-      if (v.writer == NONE) return refute("thin air", {i}, i);
-      if (op.ins != KEEP) {
-        if (v.next != NONE) return refute("two swaps from one value", {v.writer, v.next, i}, i);
+      if (op.required < 0 || !took_effect(i)) continue;
+      State& v = states_[op.required];
+      if (v.writer == NONE) return report_violation("thin air", {i}, i);
+      if (op.installed != KEEP) {
+        if (v.next != NONE)
+          return report_violation("two swaps from one value", {v.writer, v.next, i}, i);
         v.next = i;
         continue;
       }
@@ -157,109 +159,114 @@ class Zones {
   }
 
   // Returns whether a state begins a block: it is the initial state, or a plain write installed it.
-  bool is_root(const State& v) const {
-    return v.writer == INIT || (v.writer >= 0 && ops_[v.writer].req == ANY && is_active(v.writer));
+  bool begins_block(const State& v) const {
+    return v.writer == INIT ||
+           (v.writer >= 0 && ops_[v.writer].required == ANY && took_effect(v.writer));
   }
 
   // Returns the initial write of a block and all of its compare-and-sets.
-  std::vector<int32_t> chain(int32_t root) const {
+  std::vector<int32_t> block_writes(int32_t root) const {
     std::vector<int32_t> ops{states_[root].writer};
-    for (int32_t i = states_[root].next; i != NONE; i = states_[ops_[i].ins].next) ops.push_back(i);
+    for (int32_t i = states_[root].next; i != NONE; i = states_[ops_[i].installed].next)
+      ops.push_back(i);
     return ops;
   }
 
-  // `called_at` and `returned_at` return the operation with an event at rank `time`, or -1. Ranks
-  // are distinct, so at most one operation matches.
-  int32_t called_at(int32_t time) const {
+  // `op_called_at` and `op_returned_at` return the operation with an event at rank `time`, or -1.
+  // Ranks are distinct, so at most one operation matches.
+  int32_t op_called_at(int32_t time) const {
     for (int32_t i = 0; i < size(); i++)
       if (ops_[i].call == time) return i;
     return -1;
   }
-  int32_t returned_at(int32_t time) const {
+  int32_t op_returned_at(int32_t time) const {
     for (int32_t i = 0; i < size(); i++)
       if (ops_[i].ret == time) return i;
     return -1;
   }
 
   // Reports that an operation of a block returned before an earlier one in its chain was called.
-  bool refute_chain(int32_t last_call, int32_t first_return) {
-    int32_t early = returned_at(first_return);
-    return refute("out of order in a chain", {called_at(last_call), early}, early);
+  bool report_chain_out_of_order(int32_t last_call, int32_t first_return) {
+    int32_t early = op_returned_at(first_return);
+    return report_violation("out of order in a chain", {op_called_at(last_call), early}, early);
   }
 
   // Computes the zone of each block, and checks that the operations within a block respect real
   // time. Returns false on a violation.
-  bool walk_chains() {
+  bool compute_zones() {
     int32_t walked = 0, expected = 0;
     forward_.clear();
     backward_.clear();
     for (int32_t root = 0; root < static_cast<int32_t>(states_.size()); root++) {
       const State& first = states_[root];
-      if (first.writer == NONE || (first.writer >= 0 && !is_active(first.writer))) continue;
+      if (first.writer == NONE || (first.writer >= 0 && !took_effect(first.writer))) continue;
       expected++;
-      if (!is_root(first)) continue;
+      if (!begins_block(first)) continue;
       int32_t w = first.writer;
       int32_t f = w == INIT ? -1 : ops_[w].ret;
       int32_t s = w == INIT ? -1 : ops_[w].call;
       for (int32_t at = root;;) {
         const State& v = states_[at];
         walked++;
-        if (v.first_return < s) return refute_chain(s, v.first_return);
+        if (v.first_return < s) return report_chain_out_of_order(s, v.first_return);
         f = std::min(f, v.first_return);
         s = std::max(s, v.last_call);
         if (v.next == NONE) break;
         const Op& swap = ops_[v.next];
-        if (swap.ret < s) return refute_chain(s, swap.ret);
+        if (swap.ret < s) return report_chain_out_of_order(s, swap.ret);
         f = std::min(f, swap.ret);
         s = std::max(s, swap.call);
-        at = swap.ins;
+        at = swap.installed;
       }
       if (w == INIT && s < 0) continue;  // the initial state was not observed
       (f < s ? forward_ : backward_).push_back({f, s, root});
     }
     if (walked == expected) return true;
-    return refute_cycle();
+    return report_cas_cycle();
   }
 
   // Reports the compare-and-sets that no block reaches, because they derive from each other in a
   // cycle.
-  bool refute_cycle() {
+  bool report_cas_cycle() {
     std::vector<char> reached(states_.size(), 0);
     for (int32_t root = 0; root < static_cast<int32_t>(states_.size()); root++) {
-      if (!is_root(states_[root])) continue;
+      if (!begins_block(states_[root])) continue;
       reached[root] = 1;
-      for (int32_t i = states_[root].next; i != NONE; i = states_[ops_[i].ins].next)
-        reached[ops_[i].ins] = 1;
+      for (int32_t i = states_[root].next; i != NONE; i = states_[ops_[i].installed].next)
+        reached[ops_[i].installed] = 1;
     }
     std::vector<int32_t> swaps;
     for (int32_t i = 0; i < size(); i++)
-      if (ops_[i].ins != KEEP && is_active(i) && !reached[ops_[i].ins]) swaps.push_back(i);
-    return refute("a cycle of swaps", std::move(swaps), -1);
+      if (ops_[i].installed != KEEP && took_effect(i) && !reached[ops_[i].installed])
+        swaps.push_back(i);
+    return report_violation("a cycle of swaps", std::move(swaps), -1);
   }
 
   // Reports two blocks of which each must precede the other.
-  bool refute_zones(const Zone& a, const Zone& b) {
-    auto core = chain(a.root);
-    for (int32_t i : chain(b.root)) core.push_back(i);
+  bool report_conflicting_zones(const Zone& a, const Zone& b) {
+    auto counterexample = block_writes(a.root);
+    for (int32_t i : block_writes(b.root)) counterexample.push_back(i);
     for (const Zone& zone : {a, b}) {
-      core.push_back(returned_at(zone.f));
-      core.push_back(called_at(zone.s));
+      counterexample.push_back(op_returned_at(zone.f));
+      counterexample.push_back(op_called_at(zone.s));
     }
     // The later of the two last calls is the observation that cannot be explained.
-    return refute("two values must precede each other", std::move(core),
-                  called_at(std::max(a.s, b.s)));
+    return report_violation("two values must precede each other", std::move(counterexample),
+                            op_called_at(std::max(a.s, b.s)));
   }
 
   // Checks that no two forward zones overlap, and that no backward zone lies inside a forward zone.
-  bool compare_zones() {
+  bool check_zone_overlaps() {
     sort_by_rank(forward_, [](const Zone& zone) { return zone.f; });
     for (size_t i = 1; i < forward_.size(); i++)
-      if (forward_[i].f < forward_[i - 1].s) return refute_zones(forward_[i - 1], forward_[i]);
+      if (forward_[i].f < forward_[i - 1].s)
+        return report_conflicting_zones(forward_[i - 1], forward_[i]);
     sort_by_rank(backward_, [](const Zone& zone) { return zone.s; });
     size_t next = 0;  // the first forward zone that begins after the current backward zone
     for (const Zone& zone : backward_) {
       while (next < forward_.size() && forward_[next].f < zone.s) next++;
-      if (next > 0 && zone.f < forward_[next - 1].s) return refute_zones(forward_[next - 1], zone);
+      if (next > 0 && zone.f < forward_[next - 1].s)
+        return report_conflicting_zones(forward_[next - 1], zone);
     }
     return true;
   }

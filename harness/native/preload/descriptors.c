@@ -8,10 +8,10 @@
 enum { MAX_TRACKED_FDS = 1 << 16 };
 // The bits of a descriptor's state.
 enum {
-  WRITABLE = 1,   // a data file that is open for writing
-  SEEKABLE = 2,   // without O_APPEND, so a write may overwrite
-  ANNOUNCED = 4,  // an `O` line in the journal says that the file's changes are tracked
-  STREAM = 8,     // the descriptor belongs to a FILE that may be positioned before the end
+  WRITABLE = 1,  // a data file that is open for writing
+  SEEKABLE = 2,  // without O_APPEND, so a write may overwrite
+  TRACKED = 4,   // an `O` line in the journal says that the file's changes are tracked
+  STREAM = 8,    // the descriptor belongs to a FILE that may be positioned before the end
 };
 
 // The state of each descriptor. `close` is not intercepted, so an entry may be stale, which costs
@@ -21,24 +21,24 @@ static int (*real_fcntl)(int, int, ...);
 
 // Returns the state bits of a descriptor. For a descriptor beyond the table, assumes that writes
 // may overwrite.
-static int state_of(int fd) {
+static int fd_state(int fd) {
   return fd < 0 ? 0 : fd < MAX_TRACKED_FDS ? states[fd] : WRITABLE | SEEKABLE | STREAM;
 }
 
-static void set_state(int fd, int state) {
+static void set_fd_state(int fd, int state) {
   if (fd >= 0 && fd < MAX_TRACKED_FDS) states[fd] = state;
 }
 
 // Records in the journal that the library tracks changes to the open file from now on. Returns
 // whether it is a regular file in the data directory.
-bool announce(int fd) {
+bool record_tracked_file(int fd) {
   char path[PATH_BYTES];
   struct stat file;
-  int before = errno;
-  const char* name = data_name(fd, path);
-  bool is_file = name && kernel(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
-  if (is_file) record_state('O', &file, name);
-  errno = before;
+  int saved_errno = errno;
+  const char* name = data_path_of_fd(fd, path);
+  bool is_file = name && raw_syscall(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
+  if (is_file) record_file_state('O', &file, name);
+  errno = saved_errno;
   return is_file;
 }
 
@@ -46,42 +46,44 @@ bool announce(int fd) {
 // descriptor's current position.
 bool may_overwrite(int fd, int64_t offset) {
   struct stat file;
-  int state = state_of(fd), before = errno;
+  int state = fd_state(fd), saved_errno = errno;
   if (!(state & SEEKABLE)) return false;
-  bool is_file = kernel(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
-  errno = before;
-  if (is_file && !(state & ANNOUNCED) && (is_file = announce(fd))) set_state(fd, state | ANNOUNCED);
-  if (!is_file) set_state(fd, 0);
+  bool is_file = raw_syscall(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
+  errno = saved_errno;
+  if (is_file && !(state & TRACKED) && (is_file = record_tracked_file(fd)))
+    set_fd_state(fd, state | TRACKED);
+  if (!is_file) set_fd_state(fd, 0);
   return is_file && (offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset) < file.st_size;
 }
 
 // Notes that the FILE of a descriptor may be positioned before the end, so that buffered writes may
 // overwrite.
-void mark_positioned(int fd) {
-  if (state_of(fd) & SEEKABLE) set_state(fd, state_of(fd) | STREAM);
+void mark_stream_seeked(int fd) {
+  if (fd_state(fd) & SEEKABLE) set_fd_state(fd, fd_state(fd) | STREAM);
 }
 
-bool is_positioned(int fd) { return state_of(fd) & STREAM; }
+bool is_stream_seeked(int fd) { return fd_state(fd) & STREAM; }
 
 // Records the bytes that truncating the named file to `size` is about to remove.
-void record_truncation(int folder, const char* name, int64_t size) {
+void record_truncation(int dir, const char* name, int64_t size) {
   struct stat file;
-  int fd = kernel(SYS_openat, folder, name, O_PATH | O_CLOEXEC);
+  int fd = raw_syscall(SYS_openat, dir, name, O_PATH | O_CLOEXEC);
   if (fd < 0) return;
-  if (announce(fd) && is_data(fd, &file)) record_overwrite(fd, &file, size, file.st_size, true);
+  if (record_tracked_file(fd) && is_data_file(fd, &file))
+    record_overwrite(fd, &file, size, file.st_size, true);
   close(fd);
 }
 
 // Call before opening a file. Records the bytes that O_TRUNC removes, and returns whether the file
 // will be created.
-bool before_open(int folder, const char* name, int flags) {
+bool before_open(int dir, const char* name, int flags) {
   if (!disk) return false;
   if ((flags & O_TMPFILE) == O_TMPFILE) return true;
   if (!(flags & (O_CREAT | O_TRUNC))) return false;
-  int before = errno;
-  bool is_new = kernel(SYS_faccessat, folder, name, F_OK) != 0;
-  if (!is_new && flags & O_TRUNC && !(flags & O_EXCL)) record_truncation(folder, name, 0);
-  errno = before;
+  int saved_errno = errno;
+  bool is_new = raw_syscall(SYS_faccessat, dir, name, F_OK) != 0;
+  if (!is_new && flags & O_TRUNC && !(flags & O_EXCL)) record_truncation(dir, name, 0);
+  errno = saved_errno;
   return is_new;
 }
 
@@ -91,132 +93,133 @@ int after_open(int fd, int flags, bool is_new) {
   char path[PATH_BYTES];
   struct stat file;
   bool writes = flags & (O_WRONLY | O_RDWR);
-  set_state(fd, 0);
-  if (fd < 0 || !(is_new || writes) || !is_data(fd, &file)) return fd;
+  set_fd_state(fd, 0);
+  if (fd < 0 || !(is_new || writes) || !is_data_file(fd, &file)) return fd;
   int64_t inode = file.st_ino;
-  if (is_new) record('C', next_number(), &inode, 1, file.st_nlink ? data_name(fd, path) : 0, NULL);
+  if (is_new)
+    append_journal_line('C', next_sequence_number(), &inode, 1,
+                        file.st_nlink ? data_path_of_fd(fd, path) : 0, NULL);
   if (!writes) return fd;
   // Appends may bypass the library safely, but overwrites may not. So a file with existing contents
   // is announced only when its first write is seen.
   bool only_appends = flags & O_APPEND || !file.st_size;
-  if (only_appends && !is_new) announce(fd);
-  set_state(fd, WRITABLE | (flags & O_APPEND ? 0 : SEEKABLE) | (only_appends ? ANNOUNCED : 0));
+  if (only_appends && !is_new) record_tracked_file(fd);
+  set_fd_state(fd, WRITABLE | (flags & O_APPEND ? 0 : SEEKABLE) | (only_appends ? TRACKED : 0));
   if (flags & O_DSYNC) record_synchronous(&file);
   return fd;
 }
 
-void start_descriptors(void) { real_fcntl = find_original("fcntl"); }
+void init_descriptors(void) { real_fcntl = find_original("fcntl"); }
 
 // Tracks the descriptors that the process inherited across exec.
-void adopt_descriptors(void) {
-  DIR* folder = opendir("/proc/self/fd");
-  for (struct dirent* entry; folder && (entry = readdir(folder));) {
-    int fd = parse_int(entry->d_name), flags = kernel(SYS_fcntl, fd, F_GETFL);
+void track_inherited_descriptors(void) {
+  DIR* dir = opendir("/proc/self/fd");
+  for (struct dirent* entry; dir && (entry = readdir(dir));) {
+    int fd = parse_int(entry->d_name), flags = raw_syscall(SYS_fcntl, fd, F_GETFL);
     if (entry->d_name[0] != '.' && flags >= 0) after_open(fd, flags, false);
   }
-  if (folder) closedir(folder);
+  if (dir) closedir(dir);
 }
 
 // --- opening
 
 // Implements all variants of `open`.
-int open_at(int folder, const char* name, int flags, mode_t mode) {
-  bool is_new = before_open(folder, name, flags);
-  return after_open(kernel(SYS_openat, folder, name, flags, mode), flags, is_new);
+int open_at(int dir, const char* name, int flags, mode_t mode) {
+  bool is_new = before_open(dir, name, flags);
+  return after_open(raw_syscall(SYS_openat, dir, name, flags, mode), flags, is_new);
 }
 
 // Reads the optional mode argument. If the caller passed none, the kernel ignores the value.
-#define MODE                          \
+#define READ_MODE_ARGUMENT            \
   va_list more;                       \
   va_start(more, flags);              \
   mode_t mode = va_arg(more, mode_t); \
   va_end(more)
 
-REPLACES(int, open, const char* name, int flags, ...) {
-  MODE;
+INTERCEPT(int, open, const char* name, int flags, ...) {
+  READ_MODE_ARGUMENT;
   return open_at(AT_FDCWD, name, flags, mode);
 }
-ALSO(open64, open);
-ALSO(__open, open);
-ALSO(__open64, open);
+INTERCEPT_ALIAS(open64, open);
+INTERCEPT_ALIAS(__open, open);
+INTERCEPT_ALIAS(__open64, open);
 
-REPLACES(int, openat, int folder, const char* name, int flags, ...) {
-  MODE;
-  return open_at(folder, name, flags, mode);
+INTERCEPT(int, openat, int dir, const char* name, int flags, ...) {
+  READ_MODE_ARGUMENT;
+  return open_at(dir, name, flags, mode);
 }
-ALSO(openat64, openat);
+INTERCEPT_ALIAS(openat64, openat);
 
 // With _FORTIFY_SOURCE, programs call `__openat_2` or `__open_2` if the flags are not constant and
 // no mode is passed. If the flags need a mode, the original function is called, which aborts.
-REPLACES(int, __openat_2, int folder, const char* name, int flags) {
-  if (!(flags & O_CREAT) && (flags & O_TMPFILE) != O_TMPFILE)
-    return open_at(folder, name, flags, 0);
-  REPLACED(__openat_2);
-  return real(folder, name, flags);
+INTERCEPT(int, __openat_2, int dir, const char* name, int flags) {
+  if (!(flags & O_CREAT) && (flags & O_TMPFILE) != O_TMPFILE) return open_at(dir, name, flags, 0);
+  LOAD_ORIGINAL(__openat_2);
+  return real(dir, name, flags);
 }
-ALSO(__openat64_2, __openat_2);
+INTERCEPT_ALIAS(__openat64_2, __openat_2);
 
-REPLACES(int, __open_2, const char* name, int flags) {
+INTERCEPT(int, __open_2, const char* name, int flags) {
   return our___openat_2(AT_FDCWD, name, flags);
 }
-ALSO(__open64_2, __open_2);
+INTERCEPT_ALIAS(__open64_2, __open_2);
 
-REPLACES(int, creat, const char* name, mode_t mode) {
+INTERCEPT(int, creat, const char* name, mode_t mode) {
   return open_at(AT_FDCWD, name, O_WRONLY | O_CREAT | O_TRUNC, mode);
 }
-ALSO(creat64, creat);
+INTERCEPT_ALIAS(creat64, creat);
 
-REPLACES(int, mkostemps, char* pattern, int suffix, int flags) {
-  REPLACED(mkostemps);
+INTERCEPT(int, mkostemps, char* pattern, int suffix, int flags) {
+  LOAD_ORIGINAL(mkostemps);
   return after_open(real(pattern, suffix, flags), flags | O_RDWR, true);
 }
-ALSO(mkostemps64, mkostemps);
+INTERCEPT_ALIAS(mkostemps64, mkostemps);
 
-REPLACES(int, mkostemp, char* pattern, int flags) { return our_mkostemps(pattern, 0, flags); }
-ALSO(mkostemp64, mkostemp);
+INTERCEPT(int, mkostemp, char* pattern, int flags) { return our_mkostemps(pattern, 0, flags); }
+INTERCEPT_ALIAS(mkostemp64, mkostemp);
 
-REPLACES(int, mkstemps, char* pattern, int suffix) { return our_mkostemps(pattern, suffix, 0); }
-ALSO(mkstemps64, mkstemps);
+INTERCEPT(int, mkstemps, char* pattern, int suffix) { return our_mkostemps(pattern, suffix, 0); }
+INTERCEPT_ALIAS(mkstemps64, mkstemps);
 
-REPLACES(int, mkstemp, char* pattern) { return our_mkostemps(pattern, 0, 0); }
-ALSO(mkstemp64, mkstemp);
+INTERCEPT(int, mkstemp, char* pattern) { return our_mkostemps(pattern, 0, 0); }
+INTERCEPT_ALIAS(mkstemp64, mkstemp);
 
 // --- duplicating
 
 // Call after duplicating `fd` as `copy`. Copies the descriptor's state, and returns `copy`.
 int after_dup(int fd, int copy) {
-  set_state(copy, state_of(fd));
+  set_fd_state(copy, fd_state(fd));
   return copy;
 }
 
 // Call after fcntl. Tracks duplication and the clearing of O_APPEND, and returns `result`.
 int after_fcntl(int fd, int command, long argument, int result) {
   if (command == F_DUPFD || command == F_DUPFD_CLOEXEC) return after_dup(fd, result);
-  if (command == F_SETFL && result == 0 && !(argument & O_APPEND) && state_of(fd) & WRITABLE)
-    set_state(fd, state_of(fd) | SEEKABLE);
+  if (command == F_SETFL && result == 0 && !(argument & O_APPEND) && fd_state(fd) & WRITABLE)
+    set_fd_state(fd, fd_state(fd) | SEEKABLE);
   return result;
 }
 
-REPLACES(int, dup, int fd) { return after_dup(fd, kernel(SYS_dup, fd)); }
+INTERCEPT(int, dup, int fd) { return after_dup(fd, raw_syscall(SYS_dup, fd)); }
 
-REPLACES(int, dup3, int fd, int copy, int flags) {
-  return after_dup(fd, kernel(SYS_dup3, fd, copy, flags));
+INTERCEPT(int, dup3, int fd, int copy, int flags) {
+  return after_dup(fd, raw_syscall(SYS_dup3, fd, copy, flags));
 }
 
-REPLACES(int, dup2, int fd, int copy) {
+INTERCEPT(int, dup2, int fd, int copy) {
   if (fd != copy) return our_dup3(fd, copy, 0);
-  return kernel(SYS_fcntl, fd, F_GETFD) < 0 ? -1 : fd;
+  return raw_syscall(SYS_fcntl, fd, F_GETFD) < 0 ? -1 : fd;
 }
-ALSO(__dup2, dup2);
+INTERCEPT_ALIAS(__dup2, dup2);
 
-REPLACES(int, fcntl, int fd, int command, ...) {
+INTERCEPT(int, fcntl, int fd, int command, ...) {
   va_list more;
   va_start(more, command);
   long argument = va_arg(more, long);
   va_end(more);
-  int result =
-      real_fcntl ? real_fcntl(fd, command, argument) : kernel(SYS_fcntl, fd, command, argument);
+  int result = real_fcntl ? real_fcntl(fd, command, argument)
+                          : raw_syscall(SYS_fcntl, fd, command, argument);
   return after_fcntl(fd, command, argument, result);
 }
-ALSO(fcntl64, fcntl);
-ALSO(__fcntl, fcntl);
+INTERCEPT_ALIAS(fcntl64, fcntl);
+INTERCEPT_ALIAS(__fcntl, fcntl);

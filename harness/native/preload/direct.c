@@ -18,7 +18,7 @@
 #include <sys/mman.h>
 
 #ifndef AUDIT_ARCH
-void watch_direct_calls(void) { disk->unwatched = 1; }
+void watch_direct_syscalls(void) { disk->unwatched = 1; }
 #else
 
 #pragma weak pthread_create  // a program may lack it with glibc before 2.34
@@ -27,21 +27,21 @@ void watch_direct_calls(void) { disk->unwatched = 1; }
 enum { IO_URING_SETUP = 425, IO_URING_ENTER = 426, CLOSE_RANGE = 436, OPENAT2 = 437 };
 
 // Declares `our_<name>`, a replacement for a C library function that another file defines.
-#define OURS(type, name, ...) type our_##name(__VA_ARGS__) __asm__(#name)
-OURS(int, renameat2, int, long, int, long, unsigned);
-OURS(int, linkat, int, long, int, long, int);
-OURS(int, unlinkat, int, long, int);
-OURS(int, truncate, long, off_t);
-OURS(int, ftruncate, int, off_t);
-OURS(int, fallocate, int, int, off_t, off_t);
-OURS(ssize_t, pwrite, int, long, size_t, off_t);
-OURS(ssize_t, pwritev, int, long, int, off_t);
-OURS(ssize_t, pwritev2, int, long, int, off_t, int);
-OURS(ssize_t, sendfile, int, int, long, size_t);
-OURS(ssize_t, copy_file_range, int, long, int, long, size_t, unsigned);
-OURS(ssize_t, splice, int, long, int, long, size_t, unsigned);
-OURS(int, syncfs, int);
-OURS(int, msync, long, size_t, int);
+#define DECLARE_INTERCEPTOR(type, name, ...) type our_##name(__VA_ARGS__) __asm__(#name)
+DECLARE_INTERCEPTOR(int, renameat2, int, long, int, long, unsigned);
+DECLARE_INTERCEPTOR(int, linkat, int, long, int, long, int);
+DECLARE_INTERCEPTOR(int, unlinkat, int, long, int);
+DECLARE_INTERCEPTOR(int, truncate, long, off_t);
+DECLARE_INTERCEPTOR(int, ftruncate, int, off_t);
+DECLARE_INTERCEPTOR(int, fallocate, int, int, off_t, off_t);
+DECLARE_INTERCEPTOR(ssize_t, pwrite, int, long, size_t, off_t);
+DECLARE_INTERCEPTOR(ssize_t, pwritev, int, long, int, off_t);
+DECLARE_INTERCEPTOR(ssize_t, pwritev2, int, long, int, off_t, int);
+DECLARE_INTERCEPTOR(ssize_t, sendfile, int, int, long, size_t);
+DECLARE_INTERCEPTOR(ssize_t, copy_file_range, int, long, int, long, size_t, unsigned);
+DECLARE_INTERCEPTOR(ssize_t, splice, int, long, int, long, size_t, unsigned);
+DECLARE_INTERCEPTOR(int, syncfs, int);
+DECLARE_INTERCEPTOR(int, msync, long, size_t, int);
 
 // libuv, and therefore Node.js and uvloop, creates an io_uring only to batch epoll_ctl. So a ring
 // created through `syscall` counts as a bypass only if it holds another kind of request.
@@ -62,8 +62,9 @@ static int after_ring_setup(int fd, const uint32_t* parameters) {
   int index = ring_count++;
   size_t stride = parameters[FLAGS] & DOUBLE_SIZE ? 2 * REQUEST_BYTES : REQUEST_BYTES;
   size_t bytes = stride * parameters[ENTRIES];
-  long at =
-      index < MAX_RINGS ? kernel6(SYS_mmap, 0, bytes, PROT_READ, MAP_SHARED, fd, AT_REQUESTS) : -1;
+  long at = index < MAX_RINGS
+                ? raw_syscall6(SYS_mmap, 0, bytes, PROT_READ, MAP_SHARED, fd, AT_REQUESTS)
+                : -1;
   if (at == -1) {
     record_bypass(ASYNCHRONOUS);
   } else {
@@ -84,14 +85,14 @@ static void inspect_rings(void) {
 }
 
 // Returns whether `fd` is a ring whose requests the library can inspect.
-static bool is_inspected(int fd) {
+static bool is_inspected_ring(int fd) {
   for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++)
     if (ring->requests && ring->fd == fd) return true;
   return false;
 }
 
 // Routes a call of `syscall` to the matching replacement, or straight to the kernel.
-static long dispatch(long call, long a, long b, long c, long d, long e, long f) {
+static long dispatch_syscall(long call, long a, long b, long c, long d, long e, long f) {
   // clang-format off
   switch (call) {
 #ifdef SYS_open
@@ -103,13 +104,13 @@ static long dispatch(long call, long a, long b, long c, long d, long e, long f) 
     case SYS_dup2:
 #endif
     case SYS_dup:
-    case SYS_dup3: return after_dup(a, kernel(call, a, b, c));
-    case SYS_fcntl: return after_fcntl(a, b, c, kernel(call, a, b, c));
+    case SYS_dup3: return after_dup(a, raw_syscall(call, a, b, c));
+    case SYS_fcntl: return after_fcntl(a, b, c, raw_syscall(call, a, b, c));
     case SYS_openat: return open_at(a, (const char*)b, c, d);
     case OPENAT2: {
       int flags = c ? *(const uint64_t*)c : 0;
       bool is_new = before_open(a, (const char*)b, flags);
-      return after_open(kernel(call, a, b, c, d), flags, is_new);
+      return after_open(raw_syscall(call, a, b, c, d), flags, is_new);
     }
     case SYS_renameat: return our_renameat2(a, b, c, d, 0);
     case SYS_renameat2: return our_renameat2(a, b, c, d, e);
@@ -118,55 +119,58 @@ static long dispatch(long call, long a, long b, long c, long d, long e, long f) 
     case SYS_truncate: return our_truncate(a, b);
     case SYS_ftruncate: return our_ftruncate(a, b);
     case SYS_fallocate: return our_fallocate(a, b, c, d);
-    case SYS_write: if (write_fails(a, -1, c)) return -1; break;
-    case SYS_writev: if (write_fails(a, -1, bytes_of((const void*)b, c))) return -1; break;
+    case SYS_write: if (should_fail_write(a, -1, c)) return -1; break;
+    case SYS_writev:
+      if (should_fail_write(a, -1, total_iovec_bytes((const void*)b, c))) return -1;
+      break;
     case SYS_pwrite64: return our_pwrite(a, b, c, d);
     case SYS_pwritev: return our_pwritev(a, b, c, d);
     case SYS_pwritev2: return our_pwritev2(a, b, c, d, f);
     case SYS_sendfile: return our_sendfile(a, b, c, d);
     case SYS_copy_file_range: return our_copy_file_range(a, b, c, d, e, f);
     case SYS_splice: return our_splice(a, b, c, d, e, f);
-    case SYS_read: if (read_fails(a, -1, c)) return -1; break;
-    case SYS_pread64: if (read_fails(a, d, c)) return -1; break;
+    case SYS_read: if (should_fail_read(a, -1, c)) return -1; break;
+    case SYS_pread64: if (should_fail_read(a, d, c)) return -1; break;
     case SYS_mmap: before_mmap(e, c, d); break;
     case SYS_fsync:
     case SYS_fdatasync: return sync_file(call, a);
-    case SYS_sync: record_all(); return kernel(call);
+    case SYS_sync: record_all_synced(); return raw_syscall(call);
     case SYS_syncfs: return our_syncfs(a);
     case SYS_msync: return our_msync(a, b, c);
-    case SYS_io_submit: record_bypass(ASYNCHRONOUS); return kernel(call, a, b, c);
-    case IO_URING_SETUP: return after_ring_setup(kernel(call, a, b), (const uint32_t*)b);
+    case SYS_io_submit: record_bypass(ASYNCHRONOUS); return raw_syscall(call, a, b, c);
+    case IO_URING_SETUP: return after_ring_setup(raw_syscall(call, a, b), (const uint32_t*)b);
     case IO_URING_ENTER: inspect_rings(); break;
   }
   // clang-format on
-  return kernel6(call, a, b, c, d, e, f);
+  return raw_syscall6(call, a, b, c, d, e, f);
 }
 
 // Memory allocators call `syscall` before the library is initialized, when `disk` is still NULL.
-REPLACES(long, syscall, long call, ...) {
+INTERCEPT(long, syscall, long call, ...) {
   long args[6];
   va_list more;
   va_start(more, call);
   for (int i = 0; i < 6; i++) args[i] = va_arg(more, long);
   va_end(more);
-  return (disk ? dispatch : kernel6)(call, args[0], args[1], args[2], args[3], args[4], args[5]);
+  return (disk ? dispatch_syscall : raw_syscall6)(call, args[0], args[1], args[2], args[3], args[4],
+                                                  args[5]);
 }
 
 // --- system call instructions
 
 // Copies of the kernel's struct sock_filter, seccomp_notif and seccomp_notif_resp, and of their
 // constants; see seccomp_unotify(2). A compiler for musl often lacks the kernel's headers.
-struct Instruction {
+struct BpfInstruction {
   uint16_t code;
   uint8_t if_true, if_false;
   uint32_t value;
 };
-struct Notification {
+struct SeccompNotification {
   uint64_t id;
   uint32_t thread, flags, call, arch;
   uint64_t address, args[6];
 };
-struct Response {
+struct SeccompResponse {
   uint64_t id, result;
   uint32_t error, flags;
 };
@@ -182,7 +186,7 @@ enum { FILTER_FLAGS = 1 | 4 | 8 | 16 };  // TSYNC, SPEC_ALLOW, NEW_LISTENER, TSY
 
 // The system calls that the filter reports. `write` is absent: the C library flushes streams with
 // it, and every reply to a client would be filtered.
-static const struct Watched {
+static const struct WatchedCall {
   int call;
   enum Bypass kind;
   bool has_descriptor;  // whether the first argument is a file descriptor
@@ -204,66 +208,66 @@ enum { WATCHED_COUNT = sizeof WATCHED / sizeof *WATCHED };
 // Installs the seccomp filter, and returns the descriptor on which notifications arrive, or -1. The
 // filter tests the call number before any argument, so the kernel can skip it for all other calls.
 static int install_filter(void) {
-  struct Instruction code[4 + 7 * WATCHED_COUNT + 1] = {{LOAD, 0, 0, AT_ARCH},
-                                                        {IF_EQUAL, 1, 0, AUDIT_ARCH},
-                                                        {RETURN, 0, 0, ALLOW},
-                                                        {LOAD, 0, 0, AT_CALL}};
-  struct Instruction* end = code + 4;
-  for (const struct Watched* each = WATCHED; each < WATCHED + WATCHED_COUNT; each++) {
-    *end++ = (struct Instruction){IF_EQUAL, 0, each->flags_argument ? 6 : 4, each->call};
+  struct BpfInstruction code[4 + 7 * WATCHED_COUNT + 1] = {{LOAD, 0, 0, AT_ARCH},
+                                                           {IF_EQUAL, 1, 0, AUDIT_ARCH},
+                                                           {RETURN, 0, 0, ALLOW},
+                                                           {LOAD, 0, 0, AT_CALL}};
+  struct BpfInstruction* end = code + 4;
+  for (const struct WatchedCall* each = WATCHED; each < WATCHED + WATCHED_COUNT; each++) {
+    *end++ = (struct BpfInstruction){IF_EQUAL, 0, each->flags_argument ? 6 : 4, each->call};
     if (each->flags_argument) {
-      *end++ = (struct Instruction){LOAD, 0, 0, AT_ARGS + 8 * each->flags_argument};
-      *end++ = (struct Instruction){IF_ANY_BIT, 0, 3, O_DSYNC};
+      *end++ = (struct BpfInstruction){LOAD, 0, 0, AT_ARGS + 8 * each->flags_argument};
+      *end++ = (struct BpfInstruction){IF_ANY_BIT, 0, 3, O_DSYNC};
     }
     // Allow the library's own calls, which carry a cookie in the sixth argument; see kernel.h.
-    *end++ = (struct Instruction){LOAD, 0, 0, AT_ARGS + 8 * 5 + 4};
-    *end++ = (struct Instruction){IF_EQUAL, 1, 0, COOKIE};
-    *end++ = (struct Instruction){RETURN, 0, 0, NOTIFY};
-    *end++ = (struct Instruction){RETURN, 0, 0, ALLOW};
+    *end++ = (struct BpfInstruction){LOAD, 0, 0, AT_ARGS + 8 * 5 + 4};
+    *end++ = (struct BpfInstruction){IF_EQUAL, 1, 0, COOKIE};
+    *end++ = (struct BpfInstruction){RETURN, 0, 0, NOTIFY};
+    *end++ = (struct BpfInstruction){RETURN, 0, 0, ALLOW};
   }
-  *end++ = (struct Instruction){RETURN, 0, 0, ALLOW};
+  *end++ = (struct BpfInstruction){RETURN, 0, 0, ALLOW};
   struct {
     uint16_t length;
-    struct Instruction* code;
+    struct BpfInstruction* code;
   } program = {end - code, code};
-  int listener = kernel(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
+  int listener = raw_syscall(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
   // Without CAP_SYS_ADMIN, the kernel accepts a filter only after no_new_privs is set.
-  if (listener < 0 && errno == EACCES && kernel(SYS_prctl, NO_NEW_PRIVS, 1) == 0)
-    listener = kernel(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
+  if (listener < 0 && errno == EACCES && raw_syscall(SYS_prctl, NO_NEW_PRIVS, 1) == 0)
+    listener = raw_syscall(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
   return listener;
 }
 
 // Records a bypass for a reported system call, unless its descriptor is not a data file.
-static void inspect(const struct Notification* seen) {
+static void inspect_direct_call(const struct SeccompNotification* seen) {
   char link[64], path[PATH_BYTES];
-  const struct Watched* watched = WATCHED;
+  const struct WatchedCall* watched = WATCHED;
   while (watched->call != (int)seen->call) watched++;
   if (watched->has_descriptor) {
     snprintf(link, sizeof link, "/proc/%u/fd/%d", seen->thread, (int)seen->args[0]);
     ssize_t length = readlink(link, path, sizeof path - 1);
     if (length >= 0) path[length] = 0;
-    if (length >= 0 ? !within_data(path) : errno == ENOENT) return;
+    if (length >= 0 ? !relative_data_path(path) : errno == ENOENT) return;
   }
   record_bypass(watched->kind);
 }
 
-// set once the thread has tried to install the filter
+// Set once the thread has tried to install the filter.
 static _Atomic bool is_ready;
 
 // The thread that installs the filter, and then inspects each reported call and lets it proceed. It
 // has a private descriptor table, so the server can neither close the listener nor pass it to a
 // child.
-static void* supervise(void* unused) {
-  int listener = kernel(CLOSE_RANGE, 0, ~0U, UNSHARE) == 0 ? install_filter() : -1;
+static void* run_supervisor_thread(void* unused) {
+  int listener = raw_syscall(CLOSE_RANGE, 0, ~0U, UNSHARE) == 0 ? install_filter() : -1;
   // EBUSY: the process has inherited a filter with a listener, normally that of its parent.
   if (listener < 0 && errno != EBUSY) disk->unwatched = 1;
   is_ready = true;
   while (listener >= 0) {
-    struct Notification seen = {0};
-    if (kernel(SYS_ioctl, listener, RECEIVE, &seen) == 0) {
-      inspect(&seen);
-      struct Response response = {.id = seen.id, .flags = CONTINUE};
-      kernel(SYS_ioctl, listener, SEND, &response);
+    struct SeccompNotification seen = {0};
+    if (raw_syscall(SYS_ioctl, listener, RECEIVE, &seen) == 0) {
+      inspect_direct_call(&seen);
+      struct SeccompResponse response = {.id = seen.id, .flags = CONTINUE};
+      raw_syscall(SYS_ioctl, listener, SEND, &response);
     } else if (errno != EINTR && errno != ENOENT) {
       disk->unwatched = 1;
       break;
@@ -275,32 +279,33 @@ static void* supervise(void* unused) {
 // Returns whether the process has an io_uring whose requests the library cannot inspect.
 static bool has_unknown_ring(void) {
   bool found = false;
-  DIR* folder = opendir("/proc/self/fd");
-  for (struct dirent* entry; folder && !found && (entry = readdir(folder));) {
+  DIR* dir = opendir("/proc/self/fd");
+  for (struct dirent* entry; dir && !found && (entry = readdir(dir));) {
     char target[32] = {0};
-    kernel(SYS_readlinkat, dirfd(folder), entry->d_name, target, sizeof target - 1);
-    found = !strcmp(target, "anon_inode:[io_uring]") && !is_inspected(parse_int(entry->d_name));
+    raw_syscall(SYS_readlinkat, dirfd(dir), entry->d_name, target, sizeof target - 1);
+    found =
+        !strcmp(target, "anon_inode:[io_uring]") && !is_inspected_ring(parse_int(entry->d_name));
   }
-  if (folder) closedir(folder);
+  if (dir) closedir(dir);
   return found;
 }
 
 // Starts watching this process and its future children for direct system calls. This runs only in a
 // process that calls `listen`. A filter survives exec but its thread does not, so a start script
 // must not install one.
-void watch_direct_calls(void) {
+void watch_direct_syscalls(void) {
   static _Atomic bool is_started;
   if (atomic_exchange(&is_started, true)) return;
-  int before = errno;
+  int saved_errno = errno;
   if (has_unknown_ring()) record_bypass(ASYNCHRONOUS);
   sigset_t all, blocked;
   pthread_t thread;
   sigfillset(&all);
   sigprocmask(SIG_SETMASK, &all, &blocked);  // the server's signals are not for the new thread
-  bool runs = pthread_create && pthread_create(&thread, NULL, supervise, NULL) == 0;
+  bool runs = pthread_create && pthread_create(&thread, NULL, run_supervisor_thread, NULL) == 0;
   sigprocmask(SIG_SETMASK, &blocked, NULL);
   if (!runs) disk->unwatched = 1;
   while (runs && !is_ready) sleep_ns(100000);
-  errno = before;
+  errno = saved_errno;
 }
 #endif

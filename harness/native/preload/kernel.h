@@ -16,7 +16,7 @@ enum { COOKIE = 0x68726e73 };
 //
 // The register of the sixth argument is cleared afterwards: a later direct call with fewer
 // arguments would otherwise inherit the cookie.
-static inline long kernel6(long call, long a, long b, long c, long d, long e, long f) {
+static inline long raw_syscall6(long call, long a, long b, long c, long d, long e, long f) {
 #if defined(__x86_64__)
 #define AUDIT_ARCH 0xc000003e
   register long r10 __asm__("r10") = d, r8 __asm__("r8") = e, r9 __asm__("r9") = f;
@@ -46,6 +46,6 @@ static inline long kernel6(long call, long a, long b, long c, long d, long e, lo
 
 // Makes a system call with up to five arguments, and the cookie as the sixth. Returns -1 and sets
 // errno on failure.
-#define kernel(...) KERNEL(__VA_ARGS__, 0, 0, 0, 0, 0, 0)
-#define KERNEL(call, a, b, c, d, e, ...) \
-  kernel6(call, (long)(a), (long)(b), (long)(c), (long)(d), (long)(e), COOKIE_BITS)
+#define raw_syscall(...) RAW_SYSCALL_PADDED(__VA_ARGS__, 0, 0, 0, 0, 0, 0)
+#define RAW_SYSCALL_PADDED(call, a, b, c, d, e, ...) \
+  raw_syscall6(call, (long)(a), (long)(b), (long)(c), (long)(d), (long)(e), COOKIE_BITS)

@@ -25,26 +25,27 @@
 #include "kernel.h"
 
 enum { PATH_BYTES = 4096, MILLION = 1000000, NANOS = 1000000000 };
-#define OWN ".harness"  // the library's subdirectory of the data directory
+#define PRIVATE_DIR ".harness"  // the library's subdirectory of the data directory
 
-// a value in a page that several processes map
-typedef _Atomic int64_t Shared;
+// A value in a page that several processes map.
+typedef _Atomic int64_t SharedInt;
 
 // The disk faults and counters of a machine, in a shared memory page.
-struct Disk {
+struct DiskState {
   // Faults set by the harness:
   // - `slow_ms`: the minimum delay of each sync.
   // - `failing_sync`: the next sync of a file fails with EIO.
   // - `full`: writes that extend a file fail with ENOSPC.
   // - `unreadable`: 0 for no fault, or 1 + the readable fraction of each file in millionths.
-  Shared slow_ms, failing_sync, full, unreadable;
+  SharedInt slow_ms, failing_sync, full, unreadable;
   // Counters. `unrecorded` counts the lines that are missing from the journal.
-  Shared syncs, failed_syncs, failed_writes, failed_reads, listens, unrecorded;
-  Shared numbered, saved;  // the last journal sequence number; the bytes in the file `before`
+  SharedInt syncs, failed_syncs, failed_writes, failed_reads, listens, unrecorded;
+  // The last journal sequence number; the bytes in the file `before`.
+  SharedInt last_sequence_number, saved_bytes;
   // - `bypassed`: a bit for each `Bypass` that occurred.
   // - `unwatched`: a server is running without the filter of direct.c.
   // - `synchronous`: a file was opened with O_DSYNC.
-  Shared bypassed, unwatched, synchronous;
+  SharedInt bypassed, unwatched, synchronous;
 };
 
 // Ways to change or sync a data file that the journal cannot track. The values must match
@@ -52,82 +53,83 @@ struct Disk {
 enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, BYPASS_KINDS };
 
 // The clock faults of a machine, in a shared memory page.
-struct Clocks {
-  Shared changes;  // a sequence lock: odd during an update
+struct ClockState {
+  SharedInt changes;  // a sequence lock: odd during an update
   // The monotonic and the wall clock were `skew_ns` ahead at true time `since_ns`, and run `ppm`
   // parts per million fast. The wall clock is a further `jumped_ns` ahead.
-  Shared since_ns, skew_ns, ppm, jumped_ns;
+  SharedInt since_ns, skew_ns, ppm, jumped_ns;
 };
 
-extern struct Disk* disk;  // `disk` and `clocks` are NULL until the library is initialized
-extern struct Clocks* clocks;
-extern char data[PATH_BYTES];  // the data directory, with symlinks resolved
+extern struct DiskState* disk;  // `disk` and `clocks` are NULL until the library is initialized
+extern struct ClockState* clocks;
+extern char data_directory[PATH_BYTES];  // the data directory, with symlinks resolved
 
 // Defines `our_<name>` and exports it as the C library function `name`. The separate C identifier
 // avoids conflicts with how the headers declare that name.
-#define REPLACES(type, name, ...)                                                     \
+#define INTERCEPT(type, name, ...)                                                    \
   __attribute__((visibility("default"))) type our_##name(__VA_ARGS__) __asm__(#name); \
   type our_##name(__VA_ARGS__)
 // Exports the replacement for `name` under the symbol `other` as well.
-#define ALSO(other, name)                                                                          \
+#define INTERCEPT_ALIAS(other, name)                                                               \
   __attribute__((visibility("default"), alias(#name))) __typeof__(our_##name) our_##other __asm__( \
       #other)
 
 // Inside a replacement, declares `real` as the C library's original function.
-#define REPLACED(name)                         \
+#define LOAD_ORIGINAL(name)                    \
   static __typeof__(our_##name)* _Atomic real; \
   if (!real) real = find_original(#name)
 
 // start.c
 int64_t parse_int(const char* text);
 void* find_original(const char* name);  // returns the C library's original function
-int open_own(const char* name, int flags);
+int open_private_file(const char* name, int flags);
 
 // clocks.c
-void start_clocks(void);
-int64_t true_ns(void);
+void init_clocks(void);
+int64_t true_monotonic_ns(void);
 int64_t skew_ns(int64_t at);
 void sleep_ns(int64_t ns);
 
 // files.c
-void start_files(void);
-bool is_data(int fd, struct stat* file);
-bool inject_error(Shared* count, int error);
-size_t bytes_of(const struct iovec* parts, int count);
-bool write_fails(int fd, int64_t offset, size_t length);
-bool read_fails(int fd, int64_t offset, size_t length);
+void init_files(void);
+bool is_data_file(int fd, struct stat* file);
+bool inject_error(SharedInt* count, int error);
+size_t total_iovec_bytes(const struct iovec* parts, int count);
+bool should_fail_write(int fd, int64_t offset, size_t length);
+bool should_fail_read(int fd, int64_t offset, size_t length);
 void before_mmap(int fd, int protection, int flags);
 int sync_file(long call, int fd);
 
 // descriptors.c
-void start_descriptors(void);
-void adopt_descriptors(void);
-bool announce(int fd);
+void init_descriptors(void);
+void track_inherited_descriptors(void);
+bool record_tracked_file(int fd);
 bool may_overwrite(int fd, int64_t offset);
-void mark_positioned(int fd);
-bool is_positioned(int fd);
-void record_truncation(int folder, const char* name, int64_t size);
-bool before_open(int folder, const char* name, int flags);
+void mark_stream_seeked(int fd);
+bool is_stream_seeked(int fd);
+void record_truncation(int dir, const char* name, int64_t size);
+bool before_open(int dir, const char* name, int flags);
 int after_open(int fd, int flags, bool is_new);
-int open_at(int folder, const char* name, int flags, mode_t mode);
+int open_at(int dir, const char* name, int flags, mode_t mode);
 int after_dup(int fd, int copy);
 int after_fcntl(int fd, int command, long argument, int result);
 
 // direct.c
-void watch_direct_calls(void);
+void watch_direct_syscalls(void);
 
 // journal.c
-const char* within_data(const char* path);
-const char* data_name(int fd, char* path);
-const char* data_name_at(int folder, const char* name, char* path);
-int64_t next_number(void);
-void record(char kind, int64_t number, const int64_t* values, int count, const char* name,
-            const char* other);
-void record_state(char kind, const struct stat* file, const char* name);
+const char* relative_data_path(const char* path);
+const char* data_path_of_fd(int fd, char* path);
+const char* data_path_at(int dir, const char* name, char* path);
+int64_t next_sequence_number(void);
+void append_journal_line(char kind, int64_t number, const int64_t* values, int count,
+                         const char* name, const char* other);
+void record_file_state(char kind, const struct stat* file, const char* name);
 void record_synchronous(const struct stat* file);
 void record_bypass(enum Bypass kind);
-void record_all(void);
-void begin_journal(bool anew);
-void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts);
-void preserve_file(int folder, const char* name, int64_t number);
-void remove_preserved(int64_t before);
+void record_all_synced(void);
+void begin_journal(bool restart);
+void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length,
+                      bool truncates);
+void preserve_file(int dir, const char* name, int64_t number);
+void remove_preserved_files(int64_t before);

@@ -6,90 +6,93 @@
 
 enum { NO_REPLACE = 1, EXCHANGE = 2 };  // flags of renameat2
 
-static bool exists_at(int folder, const char* name, struct stat* file) {
-  return kernel(SYS_newfstatat, folder, name, file, AT_SYMLINK_NOFOLLOW) == 0;
+static bool exists_at(int dir, const char* name, struct stat* file) {
+  return raw_syscall(SYS_newfstatat, dir, name, file, AT_SYMLINK_NOFOLLOW) == 0;
 }
 
-static bool is_file_at(int folder, const char* name, struct stat* file) {
-  return exists_at(folder, name, file) && S_ISREG(file->st_mode);
+static bool is_file_at(int dir, const char* name, struct stat* file) {
+  return exists_at(dir, name, file) && S_ISREG(file->st_mode);
 }
 
 // Preserves a regular data file that is about to lose its name, and records the removal.
-static void record_removal(int folder, const char* name) {
+static void record_removal(int dir, const char* name) {
   char path[PATH_BYTES];
   struct stat file;
-  const char* old = data_name_at(folder, name, path);
-  if (!old || !is_file_at(folder, name, &file)) return;
-  int64_t number = next_number(), inode = file.st_ino;
-  preserve_file(folder, name, number);
-  record('U', number, &inode, 1, old, NULL);
+  const char* old = data_path_at(dir, name, path);
+  if (!old || !is_file_at(dir, name, &file)) return;
+  int64_t number = next_sequence_number(), inode = file.st_ino;
+  preserve_file(dir, name, number);
+  append_journal_line('U', number, &inode, 1, old, NULL);
 }
 
-REPLACES(int, renameat2, int from_folder, const char* from, int to_folder, const char* to,
-         unsigned flags) {
+INTERCEPT(int, renameat2, int from_dir, const char* from, int to_dir, const char* to,
+          unsigned flags) {
   char one[PATH_BYTES], other[PATH_BYTES];
-  struct stat file, lost;
-  int before = errno;
-  const char *old = data_name_at(from_folder, from, one), *new = data_name_at(to_folder, to, other);
-  bool moves = old && exists_at(from_folder, from, &file);
-  bool replaces = moves && exists_at(to_folder, to, &lost);
+  struct stat file, replaced;
+  int saved_errno = errno;
+  const char *old = data_path_at(from_dir, from, one), *new = data_path_at(to_dir, to, other);
+  bool moves = old && exists_at(from_dir, from, &file);
+  bool replaces = moves && exists_at(to_dir, to, &replaced);
   // Record nothing if the call is going to fail, or if both names already refer to one file.
-  if (replaces ? flags & NO_REPLACE || file.st_ino == lost.st_ino : flags & EXCHANGE) moves = false;
+  if (replaces ? flags & NO_REPLACE || file.st_ino == replaced.st_ino : flags & EXCHANGE)
+    moves = false;
   bool moves_file = moves && S_ISREG(file.st_mode);
-  replaces = replaces && S_ISREG(lost.st_mode);
+  replaces = replaces && S_ISREG(replaced.st_mode);
   if (moves && flags & EXCHANGE) {
     if (new && moves_file && replaces)
-      record('X', next_number(), (int64_t[]){file.st_ino, lost.st_ino}, 2, old, new);
+      append_journal_line('X', next_sequence_number(), (int64_t[]){file.st_ino, replaced.st_ino}, 2,
+                          old, new);
   } else if (moves_file && new) {
-    int64_t number = next_number();
-    if (replaces) preserve_file(to_folder, to, number);
-    record('R', number, (int64_t[]){file.st_ino, replaces ? file.st_size : 0}, 2, old, new);
+    int64_t number = next_sequence_number();
+    if (replaces) preserve_file(to_dir, to, number);
+    append_journal_line('R', number, (int64_t[]){file.st_ino, replaces ? file.st_size : 0}, 2, old,
+                        new);
   } else if (moves_file) {
-    // the file leaves the data directory
-    record_removal(from_folder, from);
+    // A move out of the data directory counts as a removal.
+    record_removal(from_dir, from);
   }
-  errno = before;
-  if (kernel(SYS_renameat2, from_folder, from, to_folder, to, flags) != 0) return -1;
+  errno = saved_errno;
+  if (raw_syscall(SYS_renameat2, from_dir, from, to_dir, to, flags) != 0) return -1;
   if (moves && new && S_ISDIR(file.st_mode) && !(flags & EXCHANGE))
-    record('V', next_number(), NULL, 0, old, new);
+    append_journal_line('V', next_sequence_number(), NULL, 0, old, new);
   return 0;
 }
 
-REPLACES(int, renameat, int from_folder, const char* from, int to_folder, const char* to) {
-  return our_renameat2(from_folder, from, to_folder, to, 0);
+INTERCEPT(int, renameat, int from_dir, const char* from, int to_dir, const char* to) {
+  return our_renameat2(from_dir, from, to_dir, to, 0);
 }
 
-REPLACES(int, rename, const char* from, const char* to) {
+INTERCEPT(int, rename, const char* from, const char* to) {
   return our_renameat2(AT_FDCWD, from, AT_FDCWD, to, 0);
 }
 
-REPLACES(int, linkat, int from_folder, const char* from, int to_folder, const char* to, int flags) {
+INTERCEPT(int, linkat, int from_dir, const char* from, int to_dir, const char* to, int flags) {
   char path[PATH_BYTES];
   struct stat file;
-  int before = errno;
+  int saved_errno = errno;
   int how = (flags & AT_EMPTY_PATH) | (flags & AT_SYMLINK_FOLLOW ? 0 : AT_SYMLINK_NOFOLLOW);
-  const char* new = data_name_at(to_folder, to, path);
-  if (new && !exists_at(to_folder, to, &file) &&
-      kernel(SYS_newfstatat, from_folder, from, &file, how) == 0 && S_ISREG(file.st_mode))
-    record('L', next_number(), (int64_t[]){file.st_ino}, 1, new, NULL);
-  errno = before;
-  return kernel(SYS_linkat, from_folder, from, to_folder, to, flags);
+  const char* new = data_path_at(to_dir, to, path);
+  if (new && !exists_at(to_dir, to, &file) &&
+      raw_syscall(SYS_newfstatat, from_dir, from, &file, how) == 0 && S_ISREG(file.st_mode))
+    append_journal_line('L', next_sequence_number(), (int64_t[]){file.st_ino}, 1, new, NULL);
+  errno = saved_errno;
+  return raw_syscall(SYS_linkat, from_dir, from, to_dir, to, flags);
 }
 
-REPLACES(int, link, const char* from, const char* to) {
+INTERCEPT(int, link, const char* from, const char* to) {
   return our_linkat(AT_FDCWD, from, AT_FDCWD, to, 0);
 }
 
-REPLACES(int, unlinkat, int folder, const char* name, int flags) {
-  int before = errno;
-  if (!(flags & AT_REMOVEDIR)) record_removal(folder, name);
-  errno = before;
-  return kernel(SYS_unlinkat, folder, name, flags);
+INTERCEPT(int, unlinkat, int dir, const char* name, int flags) {
+  int saved_errno = errno;
+  if (!(flags & AT_REMOVEDIR)) record_removal(dir, name);
+  errno = saved_errno;
+  return raw_syscall(SYS_unlinkat, dir, name, flags);
 }
 
-REPLACES(int, unlink, const char* name) { return our_unlinkat(AT_FDCWD, name, 0); }
+INTERCEPT(int, unlink, const char* name) { return our_unlinkat(AT_FDCWD, name, 0); }
 
-REPLACES(int, remove, const char* name) {
+INTERCEPT(int, remove, const char* name) {
   int result = our_unlinkat(AT_FDCWD, name, 0);
   return result != 0 && errno == EISDIR ? our_unlinkat(AT_FDCWD, name, AT_REMOVEDIR) : result;
 }

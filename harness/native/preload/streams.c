@@ -8,121 +8,121 @@
 #include <string.h>
 
 // Converts a mode of fopen to the flags of open.
-static int flags_of(const char* mode) {
+static int mode_to_open_flags(const char* mode) {
   int flags = strchr(mode, '+') ? O_RDWR : *mode == 'r' ? O_RDONLY : O_WRONLY;
   if (*mode != 'r') flags |= O_CREAT | (*mode == 'a' ? O_APPEND : O_TRUNC);
   return flags | (strchr(mode, 'x') ? O_EXCL : 0);
 }
 
 static int descriptor_of(FILE* file) {
-  int before = errno, fd = disk && file ? fileno(file) : -1;  // a memory stream has none
-  errno = before;
+  int saved_errno = errno, fd = disk && file ? fileno(file) : -1;  // a memory stream has none
+  errno = saved_errno;
   return fd;
 }
 
 // Notes that a stream may be positioned before the end of its file. Returns `file`.
-static FILE* positioned(FILE* file) {
-  mark_positioned(descriptor_of(file));
+static FILE* note_stream_seek(FILE* file) {
+  mark_stream_seeked(descriptor_of(file));
   return file;
 }
 
 // Call with the result of fopen. Tracks the stream's descriptor, and returns `file`.
 static FILE* after_fopen(FILE* file, int flags, bool is_new) {
   after_open(descriptor_of(file), flags, is_new);
-  return flags & O_TRUNC ? file : positioned(file);
+  return flags & O_TRUNC ? file : note_stream_seek(file);
 }
 
-REPLACES(FILE*, fopen, const char* name, const char* mode) {
-  REPLACED(fopen);
-  bool is_new = before_open(AT_FDCWD, name, flags_of(mode));
-  return after_fopen(real(name, mode), flags_of(mode), is_new);
+INTERCEPT(FILE*, fopen, const char* name, const char* mode) {
+  LOAD_ORIGINAL(fopen);
+  bool is_new = before_open(AT_FDCWD, name, mode_to_open_flags(mode));
+  return after_fopen(real(name, mode), mode_to_open_flags(mode), is_new);
 }
-ALSO(fopen64, fopen);
+INTERCEPT_ALIAS(fopen64, fopen);
 
-REPLACES(FILE*, freopen, const char* name, const char* mode, FILE* file) {
-  REPLACED(freopen);
+INTERCEPT(FILE*, freopen, const char* name, const char* mode, FILE* file) {
+  LOAD_ORIGINAL(freopen);
   char link[32];
   snprintf(link, sizeof link, "/proc/self/fd/%d", descriptor_of(file));
-  bool is_new = before_open(AT_FDCWD, name ? name : link, flags_of(mode));
-  return after_fopen(real(name, mode, file), flags_of(mode), is_new);
+  bool is_new = before_open(AT_FDCWD, name ? name : link, mode_to_open_flags(mode));
+  return after_fopen(real(name, mode, file), mode_to_open_flags(mode), is_new);
 }
-ALSO(freopen64, freopen);
+INTERCEPT_ALIAS(freopen64, freopen);
 
-REPLACES(FILE*, fdopen, int fd, const char* mode) {
-  REPLACED(fdopen);
-  return positioned(real(fd, mode));
+INTERCEPT(FILE*, fdopen, int fd, const char* mode) {
+  LOAD_ORIGINAL(fdopen);
+  return note_stream_seek(real(fd, mode));
 }
 
-REPLACES(int, fseeko, FILE* file, off_t offset, int whence) {
-  REPLACED(fseeko);
-  return real(positioned(file), offset, whence);
+INTERCEPT(int, fseeko, FILE* file, off_t offset, int whence) {
+  LOAD_ORIGINAL(fseeko);
+  return real(note_stream_seek(file), offset, whence);
 }
-ALSO(fseeko64, fseeko);
-ALSO(fseek, fseeko);
+INTERCEPT_ALIAS(fseeko64, fseeko);
+INTERCEPT_ALIAS(fseek, fseeko);
 
-REPLACES(int, fsetpos, FILE* file, const void* position) {
-  REPLACED(fsetpos);
-  return real(positioned(file), position);
+INTERCEPT(int, fsetpos, FILE* file, const void* position) {
+  LOAD_ORIGINAL(fsetpos);
+  return real(note_stream_seek(file), position);
 }
-ALSO(fsetpos64, fsetpos);
+INTERCEPT_ALIAS(fsetpos64, fsetpos);
 
-REPLACES(void, rewind, FILE* file) {
-  REPLACED(rewind);
-  real(positioned(file));
+INTERCEPT(void, rewind, FILE* file) {
+  LOAD_ORIGINAL(rewind);
+  real(note_stream_seek(file));
 }
 
 // --- writing
 
 // Records the bytes that a buffered write is about to overwrite. Returns `file`.
-static FILE* writing(FILE* file, size_t length) {
+static FILE* before_stream_write(FILE* file, size_t length) {
   struct stat seen;
-  int fd = descriptor_of(file), before = errno;
-  if (!is_positioned(fd)) return file;
+  int fd = descriptor_of(file), saved_errno = errno;
+  if (!is_stream_seeked(fd)) return file;
   int64_t offset = ftello(file);
-  if (offset >= 0 && may_overwrite(fd, offset) && is_data(fd, &seen) &&
-      !(kernel(SYS_fcntl, fd, F_GETFL) & O_APPEND))
+  if (offset >= 0 && may_overwrite(fd, offset) && is_data_file(fd, &seen) &&
+      !(raw_syscall(SYS_fcntl, fd, F_GETFL) & O_APPEND))
     record_overwrite(fd, &seen, offset, length, false);
-  errno = before;
+  errno = saved_errno;
   return file;
 }
 
 // Sets the stream's error flag, and returns 0 as the number of items transferred. glibc and musl
 // both keep the flag in this bit of the first word of a FILE.
-static size_t failed(FILE* file) {
+static size_t set_stream_error(FILE* file) {
   *(int*)file |= 32;
   return 0;
 }
 
-#define FWRITE(name)                                                                  \
-  REPLACES(size_t, name, const void* bytes, size_t size, size_t count, FILE* file) {  \
-    REPLACED(name);                                                                   \
-    struct stat seen;                                                                 \
-    if (disk && disk->full && size && count && is_data(descriptor_of(file), &seen) && \
-        inject_error(&disk->failed_writes, ENOSPC))                                   \
-      return failed(file);                                                            \
-    return real(bytes, size, count, writing(file, size * count));                     \
+#define INTERCEPT_FWRITE(name)                                                             \
+  INTERCEPT(size_t, name, const void* bytes, size_t size, size_t count, FILE* file) {      \
+    LOAD_ORIGINAL(name);                                                                   \
+    struct stat seen;                                                                      \
+    if (disk && disk->full && size && count && is_data_file(descriptor_of(file), &seen) && \
+        inject_error(&disk->failed_writes, ENOSPC))                                        \
+      return set_stream_error(file);                                                       \
+    return real(bytes, size, count, before_stream_write(file, size * count));              \
   }
-FWRITE(fwrite)
-FWRITE(fwrite_unlocked)
+INTERCEPT_FWRITE(fwrite)
+INTERCEPT_FWRITE(fwrite_unlocked)
 
-#define FPUTS(name)                                   \
-  REPLACES(int, name, const char* text, FILE* file) { \
-    REPLACED(name);                                   \
-    return real(text, writing(file, strlen(text)));   \
+#define INTERCEPT_FPUTS(name)                                   \
+  INTERCEPT(int, name, const char* text, FILE* file) {          \
+    LOAD_ORIGINAL(name);                                        \
+    return real(text, before_stream_write(file, strlen(text))); \
   }
-FPUTS(fputs)
-FPUTS(fputs_unlocked)
+INTERCEPT_FPUTS(fputs)
+INTERCEPT_FPUTS(fputs_unlocked)
 
-#define FPUTC(name)                           \
-  REPLACES(int, name, int byte, FILE* file) { \
-    REPLACED(name);                           \
-    return real(byte, writing(file, 1));      \
+#define INTERCEPT_FPUTC(name)                        \
+  INTERCEPT(int, name, int byte, FILE* file) {       \
+    LOAD_ORIGINAL(name);                             \
+    return real(byte, before_stream_write(file, 1)); \
   }
-FPUTC(fputc)
-ALSO(putc, fputc);
-ALSO(_IO_putc, fputc);
-FPUTC(fputc_unlocked)
-ALSO(putc_unlocked, fputc_unlocked);
+INTERCEPT_FPUTC(fputc)
+INTERCEPT_ALIAS(putc, fputc);
+INTERCEPT_ALIAS(_IO_putc, fputc);
+INTERCEPT_FPUTC(fputc_unlocked)
+INTERCEPT_ALIAS(putc_unlocked, fputc_unlocked);
 
 static size_t formatted_length(const char* format, va_list values) {
   va_list copy;
@@ -133,76 +133,80 @@ static size_t formatted_length(const char* format, va_list values) {
 }
 
 // Records the bytes that formatted output to a stream is about to overwrite. Returns `file`.
-static FILE* printing(FILE* file, const char* format, va_list values) {
-  return is_positioned(descriptor_of(file)) ? writing(file, formatted_length(format, values))
-                                            : file;
+static FILE* before_stream_print(FILE* file, const char* format, va_list values) {
+  return is_stream_seeked(descriptor_of(file))
+             ? before_stream_write(file, formatted_length(format, values))
+             : file;
 }
 
-// Returns whether formatted output to a descriptor must fail; see `write_fails`.
-static bool print_fails(int fd, const char* format, va_list values) {
+// Returns whether formatted output to a descriptor must fail; see `should_fail_write`.
+static bool should_fail_print(int fd, const char* format, va_list values) {
   return disk && (disk->full || may_overwrite(fd, -1)) &&
-         write_fails(fd, -1, formatted_length(format, values));
+         should_fail_write(fd, -1, formatted_length(format, values));
 }
 
-REPLACES(int, vfprintf, FILE* file, const char* format, va_list values) {
-  REPLACED(vfprintf);
-  return real(printing(file, format, values), format, values);
+INTERCEPT(int, vfprintf, FILE* file, const char* format, va_list values) {
+  LOAD_ORIGINAL(vfprintf);
+  return real(before_stream_print(file, format, values), format, values);
 }
 
-REPLACES(int, __vfprintf_chk, FILE* file, int level, const char* format, va_list values) {
-  REPLACED(__vfprintf_chk);
-  return real(printing(file, format, values), level, format, values);
+INTERCEPT(int, __vfprintf_chk, FILE* file, int level, const char* format, va_list values) {
+  LOAD_ORIGINAL(__vfprintf_chk);
+  return real(before_stream_print(file, format, values), level, format, values);
 }
 
-REPLACES(int, vdprintf, int fd, const char* format, va_list values) {
-  REPLACED(vdprintf);
-  return print_fails(fd, format, values) ? -1 : real(fd, format, values);
+INTERCEPT(int, vdprintf, int fd, const char* format, va_list values) {
+  LOAD_ORIGINAL(vdprintf);
+  return should_fail_print(fd, format, values) ? -1 : real(fd, format, values);
 }
 
-REPLACES(int, __vdprintf_chk, int fd, int level, const char* format, va_list values) {
-  REPLACED(__vdprintf_chk);
-  return print_fails(fd, format, values) ? -1 : real(fd, level, format, values);
+INTERCEPT(int, __vdprintf_chk, int fd, int level, const char* format, va_list values) {
+  LOAD_ORIGINAL(__vdprintf_chk);
+  return should_fail_print(fd, format, values) ? -1 : real(fd, level, format, values);
 }
 
 // The body of a variadic function that forwards to `call`, with its arguments in `values`.
-#define WITH_VALUES(call)   \
-  va_list values;           \
-  va_start(values, format); \
-  int result = call;        \
-  va_end(values);           \
+#define FORWARD_VARARGS(call) \
+  va_list values;             \
+  va_start(values, format);   \
+  int result = call;          \
+  va_end(values);             \
   return result
 
-REPLACES(int, fprintf, FILE* file, const char* format, ...) {
-  WITH_VALUES(our_vfprintf(file, format, values));
+INTERCEPT(int, fprintf, FILE* file, const char* format, ...) {
+  FORWARD_VARARGS(our_vfprintf(file, format, values));
 }
 
-REPLACES(int, __fprintf_chk, FILE* file, int level, const char* format, ...) {
-  WITH_VALUES(our___vfprintf_chk(file, level, format, values));
+INTERCEPT(int, __fprintf_chk, FILE* file, int level, const char* format, ...) {
+  FORWARD_VARARGS(our___vfprintf_chk(file, level, format, values));
 }
 
-REPLACES(int, dprintf, int fd, const char* format, ...) {
-  WITH_VALUES(our_vdprintf(fd, format, values));
+INTERCEPT(int, dprintf, int fd, const char* format, ...) {
+  FORWARD_VARARGS(our_vdprintf(fd, format, values));
 }
 
-REPLACES(int, __dprintf_chk, int fd, int level, const char* format, ...) {
-  WITH_VALUES(our___vdprintf_chk(fd, level, format, values));
+INTERCEPT(int, __dprintf_chk, int fd, int level, const char* format, ...) {
+  FORWARD_VARARGS(our___vdprintf_chk(fd, level, format, values));
 }
 
 // --- reading
 
-static bool fread_fails(FILE* file, size_t length) {
-  return disk && disk->unreadable && read_fails(descriptor_of(file), ftello(file), length);
+static bool should_fail_fread(FILE* file, size_t length) {
+  return disk && disk->unreadable && should_fail_read(descriptor_of(file), ftello(file), length);
 }
 
-#define FREAD(name)                                                                         \
-  REPLACES(size_t, name, void* bytes, size_t size, size_t count, FILE* file) {              \
-    REPLACED(name);                                                                         \
-    return fread_fails(file, size * count) ? failed(file) : real(bytes, size, count, file); \
+#define INTERCEPT_FREAD(name)                                                      \
+  INTERCEPT(size_t, name, void* bytes, size_t size, size_t count, FILE* file) {    \
+    LOAD_ORIGINAL(name);                                                           \
+    return should_fail_fread(file, size * count) ? set_stream_error(file)          \
+                                                 : real(bytes, size, count, file); \
   }
-FREAD(fread)
-FREAD(fread_unlocked)
+INTERCEPT_FREAD(fread)
+INTERCEPT_FREAD(fread_unlocked)
 
-REPLACES(size_t, __fread_chk, void* bytes, size_t room, size_t size, size_t count, FILE* file) {
-  REPLACED(__fread_chk);
-  return fread_fails(file, size * count) ? failed(file) : real(bytes, room, size, count, file);
+INTERCEPT(size_t, __fread_chk, void* bytes, size_t capacity, size_t size, size_t count,
+          FILE* file) {
+  LOAD_ORIGINAL(__fread_chk);
+  return should_fail_fread(file, size * count) ? set_stream_error(file)
+                                               : real(bytes, capacity, size, count, file);
 }

@@ -28,10 +28,10 @@ auto without_gil(Result (Traffic::*method)(Args...)) {
 void bind_proxy(nb::module_& m) {
   nb::class_<Traffic>(m, "Traffic")
       .def(nb::init<uint64_t>(), nb::arg("seed"))
-      .def("flow", without_gil(&Traffic::flow))
+      .def("flow", without_gil(&Traffic::create_flow))
       .def("accept", without_gil(&Traffic::accept), nb::arg("fd"), nb::arg("there"),
            nb::arg("back"), nb::arg("node"))
-      .def("waits", without_gil(&Traffic::waits), nb::arg("connection"))
+      .def("waits", without_gil(&Traffic::is_client_connected), nb::arg("connection"))
       .def("connect", without_gil(&Traffic::connect), nb::arg("connection"), nb::arg("fd"))
       .def("reset", without_gil(&Traffic::reset), nb::arg("connection"))
       .def("reset_all", without_gil(&Traffic::reset_all), nb::arg("there"))
@@ -47,8 +47,8 @@ void bind_proxy(nb::module_& m) {
             // The proxy thread copies the function without the GIL. A shared_ptr lets it do so
             // without touching Python's reference count.
             auto shared = std::make_shared<nb::object>(rename);
-            RewriteAddresses callback = [shared](const std::string& process,
-                                                 const std::string& reply) {
+            AddressRewriteCallback callback = [shared](const std::string& process,
+                                                       const std::string& reply) {
               nb::gil_scoped_acquire gil;
               try {
                 auto rewritten = nb::cast<nb::bytes>(
@@ -60,12 +60,12 @@ void bind_proxy(nb::module_& m) {
               }
             };
             nb::gil_scoped_release released;
-            self.rename(callback);
+            self.set_address_rewriter(callback);
           },
           nb::arg("rename"))
       .def("end", without_gil(&Traffic::end))
       .def("record", without_gil(&Traffic::record), nb::arg("fd"), nb::arg("most_bytes"),
            nb::arg("most_commands"))
-      .def("heard", without_gil(&Traffic::heard))
+      .def("heard", without_gil(&Traffic::recording_totals))
       .def("end_recording", without_gil(&Traffic::end_recording));
 }

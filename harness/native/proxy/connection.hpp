@@ -42,7 +42,7 @@ struct ProxyContext {
 };
 
 // One of a connection's two sockets.
-struct End {
+struct Endpoint {
   // PENDING: not connected yet. GONE: closed by the proxy.
   enum State { PENDING, OPEN, GONE };
 
@@ -62,11 +62,11 @@ class Pipe {
   // With more queued bytes, the pipe stops reading its source, as with a full TCP window.
   static constexpr size_t MAX_HELD_BYTES = 16 << 20;
 
-  End &source, &sink;
+  Endpoint &source, &sink;
   bool ended = false;   // the source closed or was reset
   bool silent = false;  // blocked individually, independently of its flow
 
-  Pipe(Flow& flow, End& from, End& to, ProxyContext& context)
+  Pipe(Flow& flow, Endpoint& from, Endpoint& to, ProxyContext& context)
       : source(from), sink(to), flow_(flow), context_(context) {
     flow.pipes.push_back(this);
   }
@@ -77,10 +77,10 @@ class Pipe {
   }
 
   const Flow& flow() const { return flow_; }
-  // the number of queued bytes
-  size_t held() const { return held_; }
+  // The number of queued bytes.
+  size_t held_bytes() const { return held_; }
   // Returns whether nothing more can reach the sink.
-  bool done() const { return closed_ || sink.state == End::GONE; }
+  bool is_done() const { return closed_ || sink.state == Endpoint::GONE; }
   bool wants_read() const { return !ended && !full_ && !sink_full_; }
   bool wants_write() const { return sink_full_; }
 
@@ -91,39 +91,40 @@ class Pipe {
       return;
     }
     // Without faults, write directly, and queue only what the socket does not accept.
-    if (queue_.empty() && sink.state == End::OPEN && flow_.clear() && !silent) {
+    if (queue_.empty() && sink.state == Endpoint::OPEN && flow_.is_fault_free() && !silent) {
       data.remove_prefix(write(data));
-      if (data.empty() || sink.state != End::OPEN) return;
+      if (data.empty() || sink.state != Endpoint::OPEN) return;
     } else if (flow_.cut || silent) {
       flow_.held_total += static_cast<int64_t>(data.size());
-    } else if (!flow_.clear()) {
+    } else if (!flow_.is_fault_free()) {
       flow_.delayed += static_cast<int64_t>(data.size());
     }
     held_ += data.size();
     full_ = full_ || held_ > MAX_HELD_BYTES;
     // Coalesce small chunks, whose queue items would take far more memory than their data.
-    if (!flow_.shaped() && !queue_.empty() && queue_.back().termination == Termination::NONE &&
+    if (!flow_.is_shaped() && !queue_.empty() && queue_.back().termination == Termination::NONE &&
         queue_.back().data.size() < MAX_COALESCED_BYTES)
       queue_.back().data.append(data);
     else
-      put(std::string(data), Termination::NONE);
-    pump();
+      enqueue(std::string(data), Termination::NONE);
+    deliver_due();
   }
 
   // Queues the source's close or reset behind the held bytes.
   void end(Termination how) {
     if (ended) return;
     ended = true;
-    put({}, how);
-    pump();
+    enqueue({}, how);
+    deliver_due();
   }
 
   // Delivers the queued items that are due.
-  void pump() {
+  void deliver_due() {
     stop_timer();
-    while (!queue_.empty() && sink.state == End::OPEN && !flow_.cut && !silent && !sink_full_) {
-      Item& item = queue_.front();
-      if (!flow_.clear() && item.due > monotonic_ns() + TIMER_SLACK_NS) {
+    while (!queue_.empty() && sink.state == Endpoint::OPEN && !flow_.cut && !silent &&
+           !sink_full_) {
+      QueuedItem& item = queue_.front();
+      if (!flow_.is_fault_free() && item.due > monotonic_ns() + TIMER_SLACK_NS) {
         timer_ = item.due;
         context_.timers.emplace(timer_, this);
         break;
@@ -131,7 +132,7 @@ class Pipe {
       if (item.termination != Termination::NONE) {
         Termination how = item.termination;
         queue_.pop_front();
-        pass_end(how);
+        deliver_termination(how);
         break;
       }
       size_t written = write(std::string_view(item.data).substr(head_sent_));
@@ -148,13 +149,14 @@ class Pipe {
   // Called when the sink's socket becomes writable again.
   void continue_writing() {
     sink_full_ = false;
-    pump();
+    deliver_due();
   }
 
   // Drops the held bytes and all later ones, because the source was killed. A queued close or reset
   // is still delivered.
   void drop() {
-    std::erase_if(queue_, [](const Item& item) { return item.termination == Termination::NONE; });
+    std::erase_if(queue_,
+                  [](const QueuedItem& item) { return item.termination == Termination::NONE; });
     flow_.dropped += static_cast<int64_t>(held_);
     held_ = head_sent_ = 0;
     discards_ = true;
@@ -163,20 +165,20 @@ class Pipe {
 
  private:
   // A queued chunk of bytes, or a queued close or reset, with the time at which it is due.
-  struct Item {
+  struct QueuedItem {
     int64_t due;
     std::string data;
     Termination termination;
   };
-  // items due this soon are sent without a timer
+  // Items due this soon are sent without a timer.
   static constexpr int64_t TIMER_SLACK_NS = 500'000;
   static constexpr size_t MAX_COALESCED_BYTES = 1 << 16;
 
   Flow& flow_;
   ProxyContext& context_;
-  std::deque<Item> queue_;
+  std::deque<QueuedItem> queue_;
   size_t held_ = 0, head_sent_ = 0;  // bytes queued; bytes of the first item already sent
-  // the due time of the last item, and of the active timer or 0
+  // The due time of the last item, and of the active timer or 0.
   int64_t last_due_ = 0, timer_ = 0;
   bool full_ = false;       // too much is held, so the source is not being read
   bool sink_full_ = false;  // the sink's socket buffer is full
@@ -184,8 +186,8 @@ class Pipe {
   bool closed_ = false;     // the close or reset was delivered to the sink
 
   // Queues an item, with the due time that the flow's delay and bandwidth imply.
-  void put(std::string data, Termination termination) {
-    last_due_ = flow_.due(monotonic_ns(), last_due_, data.size(), context_.rng);
+  void enqueue(std::string data, Termination termination) {
+    last_due_ = flow_.arrival_time(monotonic_ns(), last_due_, data.size(), context_.rng);
     queue_.push_back({last_due_, std::move(data), termination});
   }
 
@@ -197,7 +199,7 @@ class Pipe {
   // Sends as much of `data` as the sink accepts, and returns the number of bytes sent.
   inline size_t write(std::string_view data);
   // Delivers the source's close or reset to the sink.
-  inline void pass_end(Termination how);
+  inline void deliver_termination(Termination how);
 };
 
 // A client's connection through the proxy to a server, optionally with recording and address
@@ -222,67 +224,67 @@ class Connection {
   }
   Connection(const Connection&) = delete;
   ~Connection() {
-    shut(client_, false);
-    shut(server_, false);
+    close_socket(client_, false);
+    close_socket(server_, false);
   }
 
   bool is_finished() const { return finished_; }
   // Returns whether the client is still connected.
-  bool waits() const { return !finished_ && !upstream_.ended; }
+  bool is_client_connected() const { return !finished_ && !upstream_.ended; }
   bool is_recorded() const { return recorder_ != nullptr; }
   const Flow& upstream() const { return upstream_.flow(); }
 
   // Takes ownership of the socket to the server, and forwards the bytes that the client has already
   // sent.
-  void connect(int dialled) {
-    if (recorder_) recorder_->connected(dialled);
-    open(server_, dialled);
-    upstream_.pump();
-    watch();
+  void connect(int server_fd) {
+    if (recorder_) recorder_->on_connected(server_fd);
+    open(server_, server_fd);
+    upstream_.deliver_due();
+    update_interest();
   }
 
   // Handles a poller event: the socket `end` is readable, writable or both.
-  void ready(End& end, bool reads, bool writes) {
+  void on_ready(Endpoint& end, bool reads, bool writes) {
     if (reads && end.reads) read(end);
-    if (writes && end.writes && end.state == End::OPEN) into(end).continue_writing();
-    watch();
+    if (writes && end.writes && end.state == Endpoint::OPEN) pipe_to(end).continue_writing();
+    update_interest();
   }
 
   // Delivers the due items of both directions, after a timer has fired or a fault has changed.
-  void pump() {
-    upstream_.pump();
-    downstream_.pump();
-    watch();
+  void deliver_due() {
+    upstream_.deliver_due();
+    downstream_.deliver_due();
+    update_interest();
   }
 
   // Blocks or unblocks both directions of this connection, independently of their flows.
   void silence(bool silent) {
     upstream_.silent = downstream_.silent = silent;
-    pump();
+    deliver_due();
   }
 
   // Drops the held bytes and all later bytes in the direction that belongs to `flow`.
   void drop(Flow& flow) {
     for (Pipe* pipe : {&upstream_, &downstream_})
       if (&pipe->flow() == &flow) pipe->drop();
-    watch();
+    update_interest();
   }
 
   // Called when a socket has accepted `bytes` bytes for sending.
-  void on_sent(const End& end, size_t bytes) {
-    if (recorder_ && &end == &client_) recorder_->delivered(bytes);
+  void on_sent(const Endpoint& end, size_t bytes) {
+    if (recorder_ && &end == &client_) recorder_->on_delivered(bytes);
   }
 
   // Handles a reset by the peer of `end`. The bytes that it sent earlier are still delivered.
-  void on_reset(End& end) {
-    if (end.state != End::OPEN) return;
+  void on_reset(Endpoint& end) {
+    if (end.state != Endpoint::OPEN) return;
     record_close(end);
-    shut(end, false);
-    out_of(end).end(Termination::RESET);
+    close_socket(end, false);
+    pipe_from(end).end(Termination::RESET);
   }
 
   // Closes one socket with a TCP reset.
-  void abort(End& end) { shut(end, true); }
+  void abort(Endpoint& end) { close_socket(end, true); }
 
   // Resets both sockets, and discards the held bytes.
   void reset() {
@@ -296,31 +298,32 @@ class Connection {
   ProxyContext& context_;
   std::unique_ptr<ConnectionRecorder> recorder_;
   std::unique_ptr<AddressRewriter> rewriter_;
-  End client_, server_;
+  Endpoint client_, server_;
   Pipe upstream_, downstream_;
   bool finished_ = false;
 
-  // `out_of` returns the pipe that reads from a socket, and `into` the pipe that writes to it.
-  Pipe& out_of(const End& end) { return &end == &client_ ? upstream_ : downstream_; }
-  Pipe& into(const End& end) { return &end == &client_ ? downstream_ : upstream_; }
+  // `pipe_from` returns the pipe that reads from a socket, and `pipe_to` the pipe that writes to
+  // it.
+  Pipe& pipe_from(const Endpoint& end) { return &end == &client_ ? upstream_ : downstream_; }
+  Pipe& pipe_to(const Endpoint& end) { return &end == &client_ ? downstream_ : upstream_; }
 
-  void open(End& end, int fd) {
+  void open(Endpoint& end, int fd) {
     int on = 1;
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);  // has no effect on a Unix socket
     end.fd = fd;
-    end.state = End::OPEN;
-    watch();
+    end.state = Endpoint::OPEN;
+    update_interest();
   }
 
   // Reads one chunk from a socket, and passes it through the rewriter and the recorder to its pipe.
-  void read(End& end) {
+  void read(Endpoint& end) {
     static thread_local char buffer[READ_BYTES];
     ssize_t got = recv(end.fd, buffer, sizeof buffer, 0);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
     if (got < 0) return on_reset(end);
     if (got == 0) {
       record_close(end);
-      out_of(end).end(Termination::CLOSED);
+      pipe_from(end).end(Termination::CLOSED);
       return;
     }
     std::string_view data(buffer, static_cast<size_t>(got));
@@ -332,30 +335,30 @@ class Connection {
     }
     if (recorder_) {
       if (&end == &client_)
-        recorder_->sent(data);
+        recorder_->on_request_bytes(data);
       else
-        recorder_->replied(data);
+        recorder_->on_reply_bytes(data);
     }
-    out_of(end).feed(data);
+    pipe_from(end).feed(data);
   }
 
   // Reports to the recorder which side closed: 'a' for the application, or 's' for the server.
-  void record_close(const End& end) {
-    if (recorder_) recorder_->closed(&end == &client_ ? 'a' : 's');
+  void record_close(const Endpoint& end) {
+    if (recorder_) recorder_->on_closed(&end == &client_ ? 'a' : 's');
   }
 
   // Updates the poller's interest in both sockets, or finishes the connection if both pipes are
   // done.
-  void watch() {
+  void update_interest() {
     if (finished_) return;
-    if (upstream_.done() && downstream_.done()) return finish(false);
-    for (End* end : {&client_, &server_}) {
-      if (end->state != End::OPEN) continue;
-      watch(*end, out_of(*end).wants_read(), into(*end).wants_write());
+    if (upstream_.is_done() && downstream_.is_done()) return finish(false);
+    for (Endpoint* end : {&client_, &server_}) {
+      if (end->state != Endpoint::OPEN) continue;
+      update_interest(*end, pipe_from(*end).wants_read(), pipe_to(*end).wants_write());
     }
   }
 
-  void watch(End& end, bool reads, bool writes) {
+  void update_interest(Endpoint& end, bool reads, bool writes) {
     if (reads == end.reads && writes == end.writes) return;
     context_.poller.watch(end.fd, &end, end.reads || end.writes, reads, writes);
     end.reads = reads;
@@ -363,15 +366,15 @@ class Connection {
   }
 
   // Closes one socket. With `with_reset`, a linger time of zero makes the kernel send a TCP reset.
-  void shut(End& end, bool with_reset) {
-    if (end.state == End::OPEN) {
-      watch(end, false, false);
+  void close_socket(Endpoint& end, bool with_reset) {
+    if (end.state == Endpoint::OPEN) {
+      update_interest(end, false, false);
       linger reset_on_close{1, 0};
       if (with_reset)
         setsockopt(end.fd, SOL_SOCKET, SO_LINGER, &reset_on_close, sizeof reset_on_close);
       close(end.fd);
     }
-    end.state = End::GONE;
+    end.state = Endpoint::GONE;
   }
 
   // Closes both sockets. Deletion is deferred, because the current batch of poller events may still
@@ -379,8 +382,8 @@ class Connection {
   void finish(bool with_reset) {
     if (finished_) return;
     finished_ = true;
-    shut(client_, with_reset);
-    shut(server_, with_reset);
+    close_socket(client_, with_reset);
+    close_socket(server_, with_reset);
     if (recorder_) recorder_->end();
     context_.finished.push_back(this);
   }
@@ -404,7 +407,7 @@ inline size_t Pipe::write(std::string_view data) {
   return written;
 }
 
-inline void Pipe::pass_end(Termination how) {
+inline void Pipe::deliver_termination(Termination how) {
   closed_ = true;
   if (how == Termination::RESET)
     sink.connection.abort(sink);

@@ -13,7 +13,7 @@ class Pipe;
 
 // The faults and byte counters of all traffic from one process to another.
 struct Flow {
-  // whether a partition blocks the flow
+  // Whether a partition blocks the flow.
   bool cut = false;
   // 0 disables the respective fault
   double delay_s = 0, jitter_s = 0, bytes_per_s = 0;
@@ -22,12 +22,12 @@ struct Flow {
   std::vector<Pipe*> pipes;
 
   // Returns whether no fault affects the flow.
-  bool clear() const { return !cut && !shaped(); }
-  bool shaped() const { return delay_s > 0 || jitter_s > 0 || bytes_per_s > 0; }
+  bool is_fault_free() const { return !cut && !is_shaped(); }
+  bool is_shaped() const { return delay_s > 0 || jitter_s > 0 || bytes_per_s > 0; }
 
   // Returns the arrival time of `size` bytes sent at `now`. It is never before `last`, the arrival
   // time of the previous bytes, so jitter does not reorder the stream.
-  int64_t due(int64_t now, int64_t last, size_t size, std::mt19937_64& rng) const {
+  int64_t arrival_time(int64_t now, int64_t last, size_t size, std::mt19937_64& rng) const {
     double latency_s = delay_s, transmit_s = 0;
     if (jitter_s > 0) latency_s += jitter_s * static_cast<double>(rng() >> 11) * 0x1p-53;
     if (bytes_per_s > 0) transmit_s = static_cast<double>(size) / bytes_per_s;

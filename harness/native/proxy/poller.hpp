@@ -20,7 +20,7 @@
 namespace harness {
 
 // A socket that is ready, identified by the `owner` pointer that was passed to `Poller::watch`.
-struct Ready {
+struct ReadySocket {
   void* owner;
   bool reads, writes;  // both are set if the connection has an error
 };
@@ -53,7 +53,7 @@ class Poller {
 
   // Waits up to `timeout_ms` (-1: indefinitely), and returns the ready sockets. The result is valid
   // until the next call.
-  const std::vector<Ready>& wait(int timeout_ms) {
+  const std::vector<ReadySocket>& wait(int timeout_ms) {
     epoll_event events[256];
     int count = epoll_wait(epoll_, events, 256, timeout_ms);
     ready_.clear();
@@ -68,7 +68,7 @@ class Poller {
 
  private:
   int epoll_;
-  std::vector<Ready> ready_;
+  std::vector<ReadySocket> ready_;
 };
 
 #else
@@ -84,7 +84,7 @@ class Poller {
       watched_[fd] = {owner, events};
   }
 
-  const std::vector<Ready>& wait(int timeout_ms) {
+  const std::vector<ReadySocket>& wait(int timeout_ms) {
     polled_.clear();
     for (const auto& [fd, watched] : watched_) polled_.push_back({fd, watched.events, 0});
     int count = poll(polled_.data(), static_cast<nfds_t>(polled_.size()), timeout_ms);
@@ -105,7 +105,7 @@ class Poller {
   };
   std::unordered_map<int, Watched> watched_;
   std::vector<pollfd> polled_;
-  std::vector<Ready> ready_;
+  std::vector<ReadySocket> ready_;
 };
 
 #endif

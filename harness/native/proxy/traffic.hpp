@@ -54,7 +54,7 @@ class Traffic {
   }
 
   // Creates a flow, and returns its id.
-  size_t flow() {
+  size_t create_flow() {
     return run_on_thread([this] {
       flows_.push_back(std::make_unique<Flow>());
       return flows_.size() - 1;
@@ -71,7 +71,8 @@ class Traffic {
       std::unique_ptr<AddressRewriter> rewriter;
       if (recorder_ && !node.empty())
         recorder = std::make_unique<ConnectionRecorder>(*recorder_, node);
-      if (rename_ && !node.empty()) rewriter = std::make_unique<AddressRewriter>(rename_, node);
+      if (rewrite_addresses_ && !node.empty())
+        rewriter = std::make_unique<AddressRewriter>(rewrite_addresses_, node);
       uint64_t number = ++accepted_;
       connections_.emplace(number, std::make_unique<Connection>(
                                        number, fd, *flows_.at(upstream), *flows_.at(downstream),
@@ -82,17 +83,17 @@ class Traffic {
   }
 
   // Returns whether the client of a connection is still connected.
-  bool waits(uint64_t number) {
+  bool is_client_connected(uint64_t number) {
     return run_on_thread([&] {
-      Connection* found = connection(number);
-      return found != nullptr && found->waits();
+      Connection* found = find_connection(number);
+      return found != nullptr && found->is_client_connected();
     });
   }
 
   // Passes ownership of the server's socket to a connection.
   void connect(uint64_t number, int fd) {
     run_on_thread([&] {
-      if (Connection* found = connection(number))
+      if (Connection* found = find_connection(number))
         found->connect(fd);
       else
         close(fd);
@@ -101,7 +102,7 @@ class Traffic {
 
   void reset(uint64_t number) {
     run_on_thread([&] {
-      if (Connection* found = connection(number)) found->reset();
+      if (Connection* found = find_connection(number)) found->reset();
     });
   }
 
@@ -132,7 +133,7 @@ class Traffic {
     run_on_thread([&] {
       for (auto& flow : flows_) flow->cut = false;
       for (size_t each : cut) flows_.at(each)->cut = true;
-      for (auto& [number, each] : connections_) each->pump();
+      for (auto& [number, each] : connections_) each->deliver_due();
     });
   }
 
@@ -143,7 +144,7 @@ class Traffic {
       shaped.delay_s = delay_s;
       shaped.jitter_s = jitter_s;
       shaped.bytes_per_s = bytes_per_s;
-      for (auto& [number, each] : connections_) each->pump();
+      for (auto& [number, each] : connections_) each->deliver_due();
     });
   }
 
@@ -159,15 +160,15 @@ class Traffic {
     return run_on_thread([&] {
       const Flow& counters = *flows_.at(flow);
       int64_t held = 0;
-      for (const Pipe* pipe : counters.pipes) held += static_cast<int64_t>(pipe->held());
+      for (const Pipe* pipe : counters.pipes) held += static_cast<int64_t>(pipe->held_bytes());
       return std::tuple(counters.passed, counters.held_total, counters.delayed, held,
                         counters.dropped);
     });
   }
 
   // Sets the callback that rewrites server addresses in replies. Call it once, before any `accept`.
-  void rename(const RewriteAddresses& rename) {
-    run_on_thread([&] { rename_ = rename; });
+  void set_address_rewriter(const AddressRewriteCallback& rename) {
+    run_on_thread([&] { rewrite_addresses_ = rename; });
   }
 
   // Starts recording new application connections to the open file `fd`, up to the given limits.
@@ -176,9 +177,9 @@ class Traffic {
   }
 
   // Returns the numbers of recorded connections, commands, and commands that may write.
-  std::tuple<uint64_t, uint64_t, uint64_t> heard() {
+  std::tuple<uint64_t, uint64_t, uint64_t> recording_totals() {
     return run_on_thread([&] {
-      Totals totals = recorder_ ? recorder_->totals : Totals{};
+      RecordingTotals totals = recorder_ ? recorder_->totals : RecordingTotals{};
       return std::tuple(totals.connections, totals.commands, totals.writes);
     });
   }
@@ -196,19 +197,19 @@ class Traffic {
  private:
   ProxyContext context_;
   std::unique_ptr<Recorder> recorder_;
-  RewriteAddresses rename_;
+  AddressRewriteCallback rewrite_addresses_;
   std::vector<std::unique_ptr<Flow>> flows_;
   std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
   uint64_t accepted_ = 0;
   bool stopping_ = false;
-  // a pipe that wakes the proxy thread when a task is queued
+  // A pipe that wakes the proxy thread when a task is queued.
   int wake_[2] = {-1, -1};
   std::mutex lock_;  // guards `tasks_`
   std::vector<std::function<void()>> tasks_;
   std::thread thread_;
 
   // Returns the connection with the given id, or nullptr if it has finished.
-  Connection* connection(uint64_t number) {
+  Connection* find_connection(uint64_t number) {
     auto found = connections_.find(number);
     return found == connections_.end() || found->second->is_finished() ? nullptr
                                                                        : found->second.get();
@@ -231,13 +232,13 @@ class Traffic {
   // The loop of the proxy thread.
   void run() {
     while (!stopping_) {
-      for (const Ready& ready : context_.poller.wait(poll_timeout_ms())) {
+      for (const ReadySocket& ready : context_.poller.wait(poll_timeout_ms())) {
         if (ready.owner == nullptr) {
           run_tasks();
           continue;
         }
-        End& end = *static_cast<End*>(ready.owner);
-        end.connection.ready(end, ready.reads, ready.writes);
+        Endpoint& end = *static_cast<Endpoint*>(ready.owner);
+        end.connection.on_ready(end, ready.reads, ready.writes);
       }
       fire_timers();
       for (Connection* each : context_.finished) connections_.erase(each->number);
@@ -267,7 +268,7 @@ class Traffic {
   // Pumps each connection whose timer is due. Pumping removes or postpones the timer.
   void fire_timers() {
     while (!context_.timers.empty() && context_.timers.begin()->first <= monotonic_ns())
-      context_.timers.begin()->second->source.connection.pump();
+      context_.timers.begin()->second->source.connection.deliver_due();
   }
 };
 

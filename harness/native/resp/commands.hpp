@@ -14,7 +14,7 @@
 
 namespace harness {
 
-inline std::string lower(std::string_view arg) {
+inline std::string to_lower(std::string_view arg) {
   std::string result(arg);
   for (char& c : result)
     if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 'a' - 'A');
@@ -22,7 +22,7 @@ inline std::string lower(std::string_view arg) {
 }
 
 // Splits an inline command into its arguments, which may be quoted.
-inline std::vector<std::string> inline_args(std::string_view line) {
+inline std::vector<std::string> split_inline_args(std::string_view line) {
   std::vector<std::string> args;
   char quote = 0;
   bool in_arg = false;
@@ -70,8 +70,8 @@ inline size_t args_offset(std::string_view request) {
 }
 
 // Returns the arguments of a complete request, starting with the command name.
-inline std::vector<std::string> args_of(std::string_view request) {
-  if (request.empty() || request[0] != '*') return inline_args(request);
+inline std::vector<std::string> split_args(std::string_view request) {
+  if (request.empty() || request[0] != '*') return split_inline_args(request);
   std::vector<std::string> args;
   for (size_t at = args_offset(request); at < request.size();)
     args.emplace_back(take_bulk_string(request, at));
@@ -81,12 +81,12 @@ inline std::vector<std::string> args_of(std::string_view request) {
 // Returns the command name of a complete request in lower case, or nullopt if the request is empty.
 inline std::optional<std::string> command_name(std::string_view request) {
   if (request.empty() || request[0] != '*') {
-    std::vector<std::string> args = inline_args(request);
-    return args.empty() ? std::nullopt : std::optional(lower(args[0]));
+    std::vector<std::string> args = split_inline_args(request);
+    return args.empty() ? std::nullopt : std::optional(to_lower(args[0]));
   }
   size_t at = args_offset(request);
   if (at == request.size()) return std::nullopt;
-  return lower(take_bulk_string(request, at));
+  return to_lower(take_bulk_string(request, at));
 }
 
 // Returns whether a command is known to leave the data unchanged. `name` must be in lower case.
@@ -122,7 +122,7 @@ inline bool is_read_only(const std::string& name) {
 }
 
 // Returns whether a command's arguments may include a password. `name` must be in lower case.
-inline bool may_have_secrets(const std::string& name) {
+inline bool may_contain_password(const std::string& name) {
   static const std::unordered_set<std::string> COMMANDS = {"auth", "hello",   "config",
                                                            "acl",  "migrate", "sentinel"};
   return COMMANDS.count(name) > 0;
@@ -131,7 +131,7 @@ inline bool may_have_secrets(const std::string& name) {
 // Returns how many leading arguments are safe to record: all, unless they may include a password.
 inline size_t count_safe_args(const std::vector<std::string>& args) {
   std::vector<std::string> lowered;
-  for (const std::string& arg : args) lowered.push_back(lower(arg));
+  for (const std::string& arg : args) lowered.push_back(to_lower(arg));
   auto has = [&](std::initializer_list<const char*> names) {
     return std::find_first_of(lowered.begin() + 1, lowered.end(), names.begin(), names.end()) !=
            lowered.end();
@@ -160,7 +160,7 @@ inline void append_bulk_string(std::string& to, std::string_view arg) {
 constexpr std::string_view REDACTED = "(redacted)";
 
 // Encodes a request with all arguments after the first `shown` redacted.
-inline std::string redacted(const std::vector<std::string>& args, size_t shown) {
+inline std::string encode_redacted(const std::vector<std::string>& args, size_t shown) {
   std::string result = "*";
   result.append(std::to_string(args.size())).append("\r\n");
   for (size_t i = 0; i < args.size(); i++)
@@ -169,7 +169,7 @@ inline std::string redacted(const std::vector<std::string>& args, size_t shown) 
 }
 
 // Redacts the passwords in a CONFIG GET reply.
-inline std::string without_passwords(std::string_view reply) {
+inline std::string redact_config_reply(std::string_view reply) {
   std::string result(reply);
   for (std::string_view name : {"\r\nrequirepass\r\n$", "\r\nmasterauth\r\n$",
                                 "\r\ntls-key-file-pass\r\n$", "\r\ntls-client-key-file-pass\r\n$"})

@@ -16,17 +16,17 @@ void bind_front([[maybe_unused]] nb::module_& m) {
       .def("fileno", &FastPath::fileno)
       .def("add", &FastPath::add)
       .def("remove", &FastPath::remove)
-      .def("read", &FastPath::read)
-      .def("rest", &FastPath::rest)
+      .def("read", &FastPath::set_reading)
+      .def("rest", &FastPath::set_idle)
       .def("write", &FastPath::write)
-      .def("unsent", &FastPath::unsent)
+      .def("unsent", &FastPath::count_unsent_bytes)
       .def("last_get_ns", &FastPath::last_get_ns)
-      .def("hold", &FastPath::hold)
-      .def("release", &FastPath::release)
-      .def("recall", &FastPath::recall)
-      .def("held", &FastPath::held)
+      .def("hold", &FastPath::hold_reply)
+      .def("release", &FastPath::release_replies)
+      .def("recall", &FastPath::withdraw_held_reply)
+      .def("held", &FastPath::count_held_replies)
       .def("held_bytes", &FastPath::held_bytes)
       .def("poll", &FastPath::poll)
-      .def("counts", &FastPath::counts);
+      .def("counts", &FastPath::take_statistics);
 #endif
 }

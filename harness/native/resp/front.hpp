@@ -46,7 +46,7 @@ class FastPath {
     Client& client = clients_[fd];
     client.fd = fd;
     client.owner = std::move(owner);
-    watch(client);
+    update_interest(client);
   }
 
   // Unregisters a socket without closing it, and discards its held reply and unsent output.
@@ -58,14 +58,14 @@ class FastPath {
   }
 
   // Pauses or resumes reading from a socket.
-  void read(int fd, bool wanted) {
+  void set_reading(int fd, bool wanted) {
     Client& client = clients_.at(fd);
     client.reads = wanted;
-    watch(client);
+    update_interest(client);
   }
 
   // Marks a connection as idle with RESP version `protocol` (2 or 3), or as busy with 0.
-  void rest(int fd, int protocol) { clients_.at(fd).protocol = protocol; }
+  void set_idle(int fd, int protocol) { clients_.at(fd).protocol = protocol; }
 
   // Sends as much as the socket accepts, and buffers the rest. Returns the number of buffered
   // bytes.
@@ -73,13 +73,13 @@ class FastPath {
     return send(clients_.at(fd), {data.c_str(), data.size()});
   }
 
-  size_t unsent(int fd) const { return clients_.at(fd).unsent_bytes(); }
+  size_t count_unsent_bytes(int fd) const { return clients_.at(fd).unsent_bytes(); }
 
   // Returns the monotonic time at which a GET was last served here, or 0 if none was.
   int64_t last_get_ns(int fd) const { return clients_.at(fd).last_get_ns; }
 
   // Holds the reply for an idle connection until the log position `position` is released.
-  void hold(int fd, nanobind::bytes reply, uint64_t position) {
+  void hold_reply(int fd, nanobind::bytes reply, uint64_t position) {
     Client& client = clients_.at(fd);
     if (position <= released_) return send_reply(client, {reply.c_str(), reply.size()});
     client.held = std::move(reply);
@@ -88,7 +88,7 @@ class FastPath {
   }
 
   // Sends all held replies that wait for log positions up to `position`.
-  void release(uint64_t position) {
+  void release_replies(uint64_t position) {
     released_ = position;
     std::erase_if(holding_, [&](Client* client) {
       if (client->position > position) return false;
@@ -99,7 +99,7 @@ class FastPath {
   }
 
   // Withdraws the held reply. Returns (reply, position), or None if no reply is held.
-  nanobind::object recall(int fd) {
+  nanobind::object withdraw_held_reply(int fd) {
     Client& client = clients_.at(fd);
     if (!client.held.is_valid()) return nanobind::none();
     std::erase(holding_, &client);
@@ -108,11 +108,11 @@ class FastPath {
   }
 
   // Returns the number of connections with a held reply.
-  size_t held() const { return holding_.size(); }
+  size_t count_held_replies() const { return holding_.size(); }
 
   size_t held_bytes(int fd) const {
     const Client& client = clients_.at(fd);
-    return client.held.is_valid() ? text(client.held.ptr()).size() : 0;
+    return client.held.is_valid() ? bytes_view(client.held.ptr()).size() : 0;
   }
 
   // Exposes the owners to Python's cycle collector, because they reference this object.
@@ -131,7 +131,7 @@ class FastPath {
   // - True if buffered output was sent, or False if the connection is broken.
   nanobind::list poll(const nanobind::callable& may_answer) {
     std::vector<std::pair<Client*, nanobind::object>> received;
-    for (const Ready& ready : poller_.wait(0)) {
+    for (const ReadySocket& ready : poller_.wait(0)) {
       Client& client = *static_cast<Client*>(ready.owner);
       if (ready.writes && client.unsent_bytes() > 0)
         received.emplace_back(&client, nanobind::bool_(flush(client)));
@@ -146,16 +146,16 @@ class FastPath {
     bool may_serve = !received.empty() && nanobind::cast<bool>(may_answer());
     for (auto& [client, event] : received) {
       bool eligible = may_serve && client->is_idle() && PyBytes_CheckExact(event.ptr());
-      if (!eligible || !serve_gets(*client, text(event.ptr()), events))
-        forward(events, *client, event);
+      if (!eligible || !serve_gets(*client, bytes_view(event.ptr()), events))
+        forward_to_python(events, *client, event);
     }
     return events;
   }
 
   // Returns and resets the statistics: (GETs served, misses, nanoseconds spent, request bytes,
   // reply bytes).
-  nanobind::tuple counts() {
-    Counts so_far = std::exchange(counts_, {});
+  nanobind::tuple take_statistics() {
+    Statistics so_far = std::exchange(statistics_, {});
     return nanobind::make_tuple(so_far.gets, so_far.misses, so_far.ns, so_far.in, so_far.out);
   }
 
@@ -165,14 +165,14 @@ class FastPath {
 
   // The state of one client socket.
   struct Client {
-    // `protocol` is the RESP version while idle, and 0 while busy
+    // `protocol` is the RESP version while idle, and 0 while busy.
     int fd = -1, protocol = 0;
     bool reads = true, watched = false;
-    // the Python transport; the reply that awaits a commit, if any
+    // `owner` is the Python transport, and `held` the reply that awaits a commit, if any.
     nanobind::object owner, held;
     uint64_t position = 0;  // the log position that the held reply waits for
     int64_t last_get_ns = 0;
-    // output that the socket has not accepted yet
+    // Output that the socket has not accepted yet.
     std::string backlog;
     size_t sent = 0;  // bytes of `backlog` already sent
 
@@ -180,8 +180,9 @@ class FastPath {
     bool is_idle() const { return protocol != 0 && !held.is_valid() && backlog.empty(); }
   };
 
-  // Statistics since the last call of `counts`. `in` and `out` are request and reply bytes.
-  struct Counts {
+  // Statistics since the last call of `take_statistics`. `in` and `out` are request and reply
+  // bytes.
+  struct Statistics {
     size_t gets = 0, misses = 0, in = 0, out = 0;
     int64_t ns = 0;
   };
@@ -189,20 +190,20 @@ class FastPath {
   nanobind::dict values_, expiring_, dirty_;
   Poller poller_;
   std::unordered_map<int, Client> clients_;
-  // the clients with a held reply
+  // The clients with a held reply.
   std::vector<Client*> holding_;
   std::vector<char> buffer_ = std::vector<char>(READ_BYTES);
   std::string replies_;
-  // the last log position passed to `release`
+  // The last log position passed to `release_replies`.
   uint64_t released_ = 0;
-  Counts counts_;
+  Statistics statistics_;
 
   static int64_t now_ns() {
     return std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count();
   }
 
   // Passes an event to Python, and marks the connection as busy so that replies stay in order.
-  static void forward(nanobind::list& events, Client& client, nanobind::handle event) {
+  static void forward_to_python(nanobind::list& events, Client& client, nanobind::handle event) {
     client.protocol = 0;
     events.append(nanobind::make_tuple(client.owner, event));
   }
@@ -211,56 +212,56 @@ class FastPath {
   // without doing anything, if `data` is too large or is not a sequence of complete commands.
   bool serve_gets(Client& client, std::string_view data, nanobind::list& events) {
     if (data.empty() || data.size() > MAX_BATCH_BYTES) return false;
-    nanobind::tuple parsed = RequestParser(data).commands();
+    nanobind::tuple parsed = RequestParser(data).parse_commands();
     if (nanobind::cast<size_t>(parsed[1]) != data.size()) return false;
     nanobind::list commands = nanobind::borrow<nanobind::list>(parsed[0]);
     size_t done = 0, count = commands.size();
     int64_t began = now_ns();
     replies_.clear();
     while (done < count && replies_.size() < MAX_BATCH_BYTES &&
-           get(commands[done], client.protocol))
+           try_serve_get(commands[done], client.protocol))
       done++;
-    counts_.in += data.size();
+    statistics_.in += data.size();
     if (done > 0) {
       client.last_get_ns = now_ns();
-      counts_.ns += client.last_get_ns - began;
-      counts_.gets += done;
+      statistics_.ns += client.last_get_ns - began;
+      statistics_.gets += done;
       send_reply(client, replies_);
     }
     if (count == 1 && done == 0)
       events.append(nanobind::make_tuple(client.owner, commands[0]));
     else if (done < count)
-      forward(events, client, nanobind::handle(commands)[nanobind::slice(done, count)]);
+      forward_to_python(events, client, nanobind::handle(commands)[nanobind::slice(done, count)]);
     return true;
   }
 
   // Appends the reply to a GET and returns true, if the key has no uncommitted change and is either
   // absent or a small string without a TTL. Returns false for any other command.
-  bool get(nanobind::handle command, int protocol) {
+  bool try_serve_get(nanobind::handle command, int protocol) {
     if (PyTuple_GET_SIZE(command.ptr()) != 2) return false;
-    std::string_view name = text(PyTuple_GET_ITEM(command.ptr(), 0));
+    std::string_view name = bytes_view(PyTuple_GET_ITEM(command.ptr(), 0));
     PyObject* key = PyTuple_GET_ITEM(command.ptr(), 1);
     if ((name != "GET" && name != "get") || PyDict_Contains(dirty_.ptr(), key) != 0) return false;
     PyObject* value = PyDict_GetItem(values_.ptr(), key);
     if (value == nullptr) {
       replies_ += protocol == 2 ? "$-1\r\n" : "_\r\n";
-      counts_.misses++;
+      statistics_.misses++;
       return true;
     }
-    if (!PyBytes_CheckExact(value) || text(value).size() > MAX_BATCH_BYTES ||
+    if (!PyBytes_CheckExact(value) || bytes_view(value).size() > MAX_BATCH_BYTES ||
         PyDict_Contains(expiring_.ptr(), key) != 0)
       return false;
-    replies_.append("$").append(std::to_string(text(value).size())).append("\r\n");
-    replies_.append(text(value)).append("\r\n");
+    replies_.append("$").append(std::to_string(bytes_view(value).size())).append("\r\n");
+    replies_.append(bytes_view(value)).append("\r\n");
     return true;
   }
 
-  static std::string_view text(PyObject* bytes) {
+  static std::string_view bytes_view(PyObject* bytes) {
     return {PyBytes_AS_STRING(bytes), static_cast<size_t>(PyBytes_GET_SIZE(bytes))};
   }
 
   void send_reply(Client& client, std::string_view reply) {
-    counts_.out += reply.size();
+    statistics_.out += reply.size();
     send(client, reply);
   }
 
@@ -272,7 +273,7 @@ class FastPath {
     } else if (ssize_t sent = ::send(client.fd, data.data(), data.size(), MSG_NOSIGNAL);
                sent != static_cast<ssize_t>(data.size())) {
       client.backlog = data.substr(sent < 0 ? 0 : static_cast<size_t>(sent));
-      watch(client);
+      update_interest(client);
     }
     return client.unsent_bytes();
   }
@@ -286,13 +287,13 @@ class FastPath {
     // Compact only once half of the buffer is sent, so that the copying is linear in total.
     if (2 * client.sent >= client.backlog.size()) {
       std::string(client.backlog, std::exchange(client.sent, 0)).swap(client.backlog);
-      watch(client);
+      update_interest(client);
     }
     return true;
   }
 
   // Updates the events that the poller waits for on a client's socket.
-  void watch(Client& client) {
+  void update_interest(Client& client) {
     bool writes = !client.backlog.empty();
     poller_.watch(client.fd, &client, client.watched, client.reads, writes);
     client.watched = client.reads || writes;

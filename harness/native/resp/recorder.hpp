@@ -8,13 +8,13 @@
 // Example: an application pipelines two commands, and the link is reset before the second reply is
 // delivered.
 //
-//   call                          frames written
-//   constructor                   OPENED <node>
-//   sent("SET x 1\r\nINC")        REQUEST SET x 1   (INC is buffered)
-//   sent("R x\r\n")               REQUEST INCR x
-//   replied("+OK\r\n:2\r\n")      REPLY +OK, REPLY :2
-//   delivered(5)                  HEARD 1           (the first reply was delivered in full)
-//   closed('s'), end()            CLOSED s
+//   call                                   frames written
+//   constructor                            OPENED <node>
+//   on_request_bytes("SET x 1\r\nINC")     REQUEST SET x 1   (INC is buffered)
+//   on_request_bytes("R x\r\n")            REQUEST INCR x
+//   on_reply_bytes("+OK\r\n:2\r\n")        REPLY +OK, REPLY :2
+//   on_delivered(5)                        DELIVERED 1       (the first reply, in full)
+//   on_closed('s'), end()                  CLOSED s
 //
 // The recording shows that the server executed INCR, but that the application never got the reply.
 #pragma once
@@ -50,10 +50,10 @@ inline int64_t monotonic_ns() {
 }
 
 // The kinds of frames in a recording. The values must match frames.py.
-enum class Frame : uint8_t { OPENED = 1, REQUEST, REPLY, HEARD, CLOSED, LOST, PORT };
+enum class FrameKind : uint8_t { OPENED = 1, REQUEST, REPLY, DELIVERED, CLOSED, LOST, PORT };
 
 // Running totals of a recording. `writes` counts the commands that may write.
-struct Totals {
+struct RecordingTotals {
   uint64_t connections = 0, commands = 0, writes = 0;
 };
 
@@ -61,7 +61,7 @@ struct Totals {
 // error.
 class Recorder {
  public:
-  Totals totals;
+  RecordingTotals totals;
 
   // Takes ownership of the open file `fd`. Exceeding either limit stops the recording with EFBIG.
   explicit Recorder(int fd, uint64_t max_bytes = UINT64_MAX, uint64_t max_commands = UINT64_MAX)
@@ -72,7 +72,7 @@ class Recorder {
   ~Recorder() { end(); }
 
   // Appends a frame: a 17-byte header (kind, connection, time, size), followed by `bytes`.
-  void write(Frame kind, uint32_t connection, int64_t time, std::string_view bytes) {
+  void write(FrameKind kind, uint32_t connection, int64_t time, std::string_view bytes) {
     char head[17];
     bool over_limit = totals.commands > max_commands_ || sizeof head + bytes.size() > bytes_left_;
     if (fd_ < 0 || error_ != 0) return;
@@ -137,35 +137,36 @@ class ConnectionRecorder {
  public:
   ConnectionRecorder(Recorder& recorder, std::string_view node)
       : recorder_(recorder), number_(static_cast<uint32_t>(++recorder.totals.connections)) {
-    recorder_.write(Frame::OPENED, number_, monotonic_ns(), node);
+    recorder_.write(FrameKind::OPENED, number_, monotonic_ns(), node);
   }
   ConnectionRecorder(const ConnectionRecorder&) = delete;
 
   // Records the local port of the socket that leads to the server. The server's MONITOR output
   // identifies the connection by it.
-  void connected(int fd) {
+  void on_connected(int fd) {
     sockaddr_in local{};
     socklen_t size = sizeof local;
     if (getsockname(fd, reinterpret_cast<sockaddr*>(&local), &size) != 0) return;
     if (local.sin_family != AF_INET) return;
     now_ = monotonic_ns();
-    write(Frame::PORT, std::to_string(ntohs(local.sin_port)));
+    write(FrameKind::PORT, std::to_string(ntohs(local.sin_port)));
   }
 
   // Takes bytes that the application sent, and records each request that they complete.
-  void sent(std::string_view chunk) {
+  void on_request_bytes(std::string_view chunk) {
     now_ = monotonic_ns();
-    split(requests_, chunk, [this](std::string_view request, size_t) { add_request(request); });
+    split_messages(requests_, chunk,
+                   [this](std::string_view request, size_t) { add_request(request); });
   }
 
   // Takes bytes that the server sent, and records each reply that they complete.
-  void replied(std::string_view chunk) {
+  void on_reply_bytes(std::string_view chunk) {
     now_ = monotonic_ns();
-    split(replies_, chunk, [this](std::string_view reply, size_t end) {
+    split_messages(replies_, chunk, [this](std::string_view reply, size_t end) {
       if (sent_config_)
-        write(Frame::REPLY, without_passwords(reply));
+        write(FrameKind::REPLY, redact_config_reply(reply));
       else
-        write(Frame::REPLY, reply);
+        write(FrameKind::REPLY, reply);
       reply_ends_.push_back(reply_bytes_ + end);
     });
     reply_bytes_ += chunk.size();
@@ -173,62 +174,65 @@ class ConnectionRecorder {
 
   // Notes that the application's socket accepted `bytes` more bytes of replies. If the application
   // has already closed it, the kernel may still accept them, but they are never read.
-  void delivered(size_t bytes) {
+  void on_delivered(size_t bytes) {
     if (closed_by_ == 'a') return;
     delivered_bytes_ += bytes;
     uint32_t before = delivered_replies_;
     for (; !reply_ends_.empty() && reply_ends_.front() <= delivered_bytes_; reply_ends_.pop_front())
       delivered_replies_++;
-    if (delivered_replies_ == before || abandoned_) return;
+    if (delivered_replies_ == before || recording_stopped_) return;
     char count[4];
     std::memcpy(count, &delivered_replies_, 4);
     now_ = monotonic_ns();
-    write(Frame::HEARD, {count, 4});
+    write(FrameKind::DELIVERED, {count, 4});
   }
 
   // Notes which side closed first: 'a' for the application, or 's' for the server or a reset link.
   // The other side may continue.
-  void closed(char by) {
+  void on_closed(char by) {
     if (closed_by_ == 0) closed_by_ = by;
   }
 
   // Records that both sides have closed.
   void end() {
     now_ = monotonic_ns();
-    write(Frame::CLOSED, closed_by_ == 'a' ? "a" : "s");
+    write(FrameKind::CLOSED, closed_by_ == 'a' ? "a" : "s");
   }
 
  private:
   // The parsing state of one direction of the connection.
-  struct Side {
-    Splitter splitter;
+  struct StreamState {
+    MessageSplitter splitter;
     std::string part;  // the start of an incomplete message, from earlier chunks
   };
   static constexpr size_t MAX_IDLE_BUFFER_BYTES = 1 << 16;
 
   Recorder& recorder_;  // outlives this object
   uint32_t number_;
-  Side requests_{Splitter(Sender::CLIENT), {}}, replies_{Splitter(Sender::SERVER), {}};
+  StreamState requests_{MessageSplitter(Sender::CLIENT), {}},
+      replies_{MessageSplitter(Sender::SERVER), {}};
   std::deque<uint64_t> reply_ends_;  // stream offsets at which undelivered replies end
   uint64_t reply_bytes_ = 0, delivered_bytes_ = 0;
   int64_t now_ = 0;  // the timestamp for the frames being written
   uint32_t delivered_replies_ = 0;
   char closed_by_ = 0;
   // After a CONFIG command, `sent_config_` causes all replies to be scanned for passwords.
-  bool sent_config_ = false, abandoned_ = false;
+  bool sent_config_ = false, recording_stopped_ = false;
 
-  void write(Frame kind, std::string_view bytes) { recorder_.write(kind, number_, now_, bytes); }
+  void write(FrameKind kind, std::string_view bytes) {
+    recorder_.write(kind, number_, now_, bytes);
+  }
 
   // Calls `on_message(bytes, end offset in the chunk)` for each message that ends in `chunk`.
   template <typename OnMessage>
-  void split(Side& side, std::string_view chunk, OnMessage on_message) {
-    for (size_t at = 0; !abandoned_;) {
+  void split_messages(StreamState& side, std::string_view chunk, OnMessage on_message) {
+    for (size_t at = 0; !recording_stopped_;) {
       size_t from = at;
-      auto found = side.splitter.take(chunk, at);
+      auto found = side.splitter.scan(chunk, at);
       std::string_view bytes = chunk.substr(from, at - from);
-      if (found == Splitter::Result::BROKEN)
-        return abandon("the traffic is not RESP, or is encrypted");
-      if (found == Splitter::Result::PART) {
+      if (found == MessageSplitter::Result::NOT_RESP)
+        return stop_recording("the traffic is not RESP, or is encrypted");
+      if (found == MessageSplitter::Result::INCOMPLETE) {
         side.part.append(bytes);
         return;
       }
@@ -249,21 +253,21 @@ class ConnectionRecorder {
     if (!name) return;  // an empty line, which gets no reply
     recorder_.totals.commands++;
     if (!is_read_only(*name)) recorder_.totals.writes++;
-    if (may_have_secrets(*name)) {
-      std::vector<std::string> args = args_of(request);
+    if (may_contain_password(*name)) {
+      std::vector<std::string> args = split_args(request);
       size_t shown = count_safe_args(args);
-      if (shown < args.size()) return write(Frame::REQUEST, redacted(args, shown));
+      if (shown < args.size()) return write(FrameKind::REQUEST, encode_redacted(args, shown));
       sent_config_ = sent_config_ || *name == "config";
     }
-    write(Frame::REQUEST, request);
+    write(FrameKind::REQUEST, request);
     // After SYNC or PSYNC the server sends a replication stream instead of replies.
-    if (*name == "sync" || *name == "psync") abandon("it follows the server as a replica");
+    if (*name == "sync" || *name == "psync") stop_recording("it follows the server as a replica");
   }
 
   // Stops recording this connection's requests and replies, and records why.
-  void abandon(std::string_view why) {
-    abandoned_ = true;
-    write(Frame::LOST, why);
+  void stop_recording(std::string_view why) {
+    recording_stopped_ = true;
+    write(FrameKind::LOST, why);
     requests_.part.clear();
     replies_.part.clear();
     reply_ends_.clear();

@@ -14,11 +14,11 @@ class RequestParser {
   explicit RequestParser(std::string_view data) : data_(data) {}
 
   // Returns (the complete commands at the start of the data as tuples of bytes, their end offset).
-  nanobind::tuple commands() {
+  nanobind::tuple parse_commands() {
     nanobind::list found;
     size_t end = 0;
     while (at_ < data_.size()) {
-      nanobind::object command = next();
+      nanobind::object command = parse_command();
       if (!command.is_valid()) break;
       found.append(std::move(command));
       end = at_;
@@ -33,15 +33,16 @@ class RequestParser {
   size_t at_ = 0;
 
   // Consumes one command. Returns an invalid object if it is incomplete or malformed.
-  nanobind::object next() {
+  nanobind::object parse_command() {
     size_t argc = 0;
     // Bounding the count by the remaining bytes prevents a huge allocation for a bogus header.
-    if (!header('*', argc) || argc == 0 || argc > (data_.size() - at_) / MIN_ARG_BYTES) return {};
+    if (!parse_header('*', argc) || argc == 0 || argc > (data_.size() - at_) / MIN_ARG_BYTES)
+      return {};
     auto command = nanobind::steal(PyTuple_New(static_cast<Py_ssize_t>(argc)));
     if (!command.is_valid()) throw nanobind::python_error();
     for (size_t i = 0; i < argc; i++) {
       size_t size = 0;
-      if (!header('$', size) || data_.size() - at_ < size + 2) return {};
+      if (!parse_header('$', size) || data_.size() - at_ < size + 2) return {};
       const char* arg = data_.data() + at_;
       if (arg[size] != '\r' || arg[size + 1] != '\n') return {};
       PyObject* bytes = PyBytes_FromStringAndSize(arg, static_cast<Py_ssize_t>(size));
@@ -53,7 +54,7 @@ class RequestParser {
   }
 
   // Parses a header line such as "*3". The number must have no sign and no leading zero.
-  bool header(char kind, size_t& number) {
+  bool parse_header(char kind, size_t& number) {
     if (at_ >= data_.size() || data_[at_] != kind) return false;
     size_t begin = ++at_;
     for (number = 0; at_ < data_.size() && data_[at_] >= '0' && data_[at_] <= '9'; at_++) {

@@ -19,19 +19,19 @@ namespace harness {
 enum class Sender { CLIENT, SERVER };
 
 // An incremental scanner for the message boundaries in one direction of a connection.
-class Splitter {
+class MessageSplitter {
  public:
-  enum class Result { PART, WHOLE, BROKEN };
+  enum class Result { INCOMPLETE, COMPLETE, NOT_RESP };
 
-  explicit Splitter(Sender sender) : sender_(sender) {}
+  explicit MessageSplitter(Sender sender) : sender_(sender) {}
 
-  // Advances `at` to the end of the current message (WHOLE) or of the chunk (PART). BROKEN means
-  // that the stream is not RESP, and no later boundary can be found.
-  Result take(std::string_view chunk, size_t& at) {
+  // Advances `at` to the end of the current message (COMPLETE) or of the chunk (INCOMPLETE).
+  // NOT_RESP means that the stream is not RESP, and no later boundary can be found.
+  Result scan(std::string_view chunk, size_t& at) {
     while (at < chunk.size() || ended_) {
       if (ended_) {
         ended_ = false;
-        return Result::WHOLE;
+        return Result::COMPLETE;
       }
       if (string_bytes_left_ > 0) {
         uint64_t skipped = std::min<uint64_t>(string_bytes_left_, chunk.size() - at);
@@ -39,10 +39,10 @@ class Splitter {
         string_bytes_left_ -= skipped;
         if (string_bytes_left_ == 0) end_element();
       } else if (kind_ == 0) {
-        if (!begin(chunk[at])) return Result::BROKEN;
-        if (sized_) at++;
-      } else if (sized_) {
-        if (!read_size(chunk[at++])) return Result::BROKEN;
+        if (!begin_line(chunk[at])) return Result::NOT_RESP;
+        if (in_length_header_) at++;
+      } else if (in_length_header_) {
+        if (!read_length_byte(chunk[at++])) return Result::NOT_RESP;
       } else {
         auto* line_end =
             static_cast<const char*>(std::memchr(chunk.data() + at, '\n', chunk.size() - at));
@@ -54,7 +54,7 @@ class Splitter {
         }
       }
     }
-    return Result::PART;
+    return Result::INCOMPLETE;
   }
 
  private:
@@ -65,45 +65,45 @@ class Splitter {
   std::vector<uint64_t> elements_left_;  // for each open aggregate
   uint64_t string_bytes_left_ = 0;       // including the trailing CRLF
   char kind_ = 0;                        // the type byte of the current line, or 0 between lines
-  bool sized_ = false;                   // whether that line is a length header
+  bool in_length_header_ = false;        // whether that line is a length header
   bool ended_ = false, negative_ = false;
   bool saw_cr_ = false;  // whether the length header's \r has been read
   int digits_ = 0;
   uint64_t size_ = 0;
 
   // Returns whether a line with this type byte is a length header.
-  static bool is_sized(char kind) {
+  static bool is_length_header(char kind) {
     return kind == '*' || kind == '$' || kind == '%' || kind == '~' || kind == '>' || kind == '|' ||
            kind == '=' || kind == '!';
   }
 
   // Returns whether a line with this type byte is a complete value, such as a simple string or an
   // integer.
-  static bool is_plain(char kind) {
+  static bool is_single_line_value(char kind) {
     return kind == '+' || kind == '-' || kind == ':' || kind == '_' || kind == '#' || kind == ',' ||
            kind == '(';
   }
 
   // Starts a line whose first byte is `first`. Returns false if the sender may not use that byte
   // here.
-  bool begin(char first) {
+  bool begin_line(char first) {
     kind_ = first;
     size_ = 0;
     digits_ = 0;
     negative_ = saw_cr_ = false;
-    sized_ = is_sized(first);
-    if (sender_ == Sender::SERVER) return sized_ || is_plain(first);
+    in_length_header_ = is_length_header(first);
+    if (sender_ == Sender::SERVER) return in_length_header_ || is_single_line_value(first);
     if (!elements_left_.empty()) return first == '$';
     if (first == '*') return true;
-    // an inline command
-    sized_ = false;
+    // Any other line from a client is an inline command.
+    in_length_header_ = false;
     return first >= ' ' || first == '\r' || first == '\n' || first == '\t';
   }
 
   // Reads one byte of a length header such as "*3". The header must end in exactly \r\n, which the
   // functions in commands.hpp rely on.
-  bool read_size(char next) {
-    if (saw_cr_) return next == '\n' && end_size();
+  bool read_length_byte(char next) {
+    if (saw_cr_) return next == '\n' && end_length_header();
     if (next >= '0' && next <= '9') {
       size_ = 10 * size_ + static_cast<uint64_t>(next - '0');
       return ++digits_ <= MAX_DIGITS;
@@ -115,7 +115,7 @@ class Splitter {
 
   // Handles a complete length header, by starting its string or aggregate. Returns false if it is
   // invalid.
-  bool end_size() {
+  bool end_length_header() {
     if (kind_ == '$' || kind_ == '=' || kind_ == '!') {
       if (negative_) {
         if (sender_ == Sender::CLIENT) return false;

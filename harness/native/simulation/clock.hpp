@@ -23,27 +23,28 @@ class Clock {
   explicit Clock(int64_t epoch_ns) : offset_ns(epoch_ns) {}
 
   // Returns the reading of the monotonic clock at the true time `at`.
-  int64_t count(int64_t at) const {
-    int64_t elapsed = at - true_;
-    return counted_ + elapsed + mul_div_floor(elapsed, drift_ppm, MILLION);
+  int64_t monotonic(int64_t at) const {
+    int64_t elapsed = at - anchor_true_ns_;
+    return anchor_monotonic_ns_ + elapsed + mul_div_floor(elapsed, drift_ppm, MILLION);
   }
 
   // Returns the reading of the wall clock at the true time `at`.
-  int64_t wall(int64_t at) const { return count(at) + offset_ns; }
+  int64_t wall(int64_t at) const { return monotonic(at) + offset_ns; }
 
   // Returns the first true time at which the monotonic clock reads at least `counted`.
   int64_t true_time(int64_t counted) const {
-    int64_t at = true_ + mul_div_floor(counted - counted_, MILLION, MILLION + drift_ppm);
-    while (count(at) < counted) at++;
+    int64_t at = anchor_true_ns_ +
+                 mul_div_floor(counted - anchor_monotonic_ns_, MILLION, MILLION + drift_ppm);
+    while (monotonic(at) < counted) at++;
     return at;
   }
 
   // Changes the drift from the true time `at` on. The clock's reading does not jump.
-  void drift(int64_t at, int64_t ppm) {
+  void set_drift(int64_t at, int64_t ppm) {
     if (ppm <= -MILLION)
       throw std::invalid_argument("a clock must advance: drift " + std::to_string(ppm) + " ppm");
-    counted_ = count(at);
-    true_ = at;
+    anchor_monotonic_ns_ = monotonic(at);
+    anchor_true_ns_ = at;
     drift_ppm = ppm;
   }
 
@@ -51,10 +52,10 @@ class Clock {
   void jump(int64_t ns) { offset_ns += ns; }
 
  private:
-  // the true time of the last change of drift
-  int64_t true_ = 0;
-  // the monotonic reading at that time
-  int64_t counted_ = 0;
+  // The true time of the last change of drift.
+  int64_t anchor_true_ns_ = 0;
+  // The reading of the monotonic clock at the last change of drift.
+  int64_t anchor_monotonic_ns_ = 0;
 
   // Returns a * b / divisor rounded down, without overflow in the product.
   static int64_t mul_div_floor(int64_t a, int64_t b, int64_t divisor) {

@@ -17,9 +17,10 @@ namespace harness {
 
 namespace nb = nanobind;
 
-constexpr double MAX_TIMER_S = 1e9;              // 31 years
-constexpr uint64_t GOLDEN = 0x9E3779B97F4A7C15;  // 2**64 divided by the golden ratio
-// how often Python's garbage is collected, in simulated time
+constexpr double MAX_TIMER_S = 1e9;  // 31 years
+// 2**64 divided by the golden ratio
+constexpr uint64_t GOLDEN_RATIO_MULTIPLIER = 0x9E3779B97F4A7C15;
+// How often Python's garbage is collected, in simulated time.
 constexpr int64_t GC_INTERVAL_NS = NANOS;
 // Limits that detect a livelock: the steps that may run without simulated time advancing, and the
 // simulated time that may pass without any callback of the harness.
@@ -40,21 +41,23 @@ struct Callback {
   }
 
   // Releases the Python references. That can run Python code that re-enters this object, so the
-  // fields are cleared first. The other `drop` methods do the same.
-  void drop() { nb::object released[] = {std::move(call), std::move(args), std::move(context)}; }
+  // fields are cleared first. The other `release_references` methods do the same.
+  void release_references() {
+    nb::object released[] = {std::move(call), std::move(args), std::move(context)};
+  }
 };
 
 // The CPU of a simulated process, which executes one callback at a time.
 struct Processor {
-  // keeps `clock` alive
+  // The Python object that owns `clock`, and keeps it alive.
   nb::object clock_object;
   Clock* clock;
-  // the name by which its events are ordered; see `Events`
+  // The name by which the events of this process are ordered; see `Events`.
   nb::str lane;
-  // the true time at which the CPU can run the next callback
+  // The true time at which the CPU can run the next callback.
   int64_t busy_until = 0;
   bool runs = true;  // false while the process is paused or dead
-  // whether a wake event is queued for it
+  // Whether a wake event is queued for this processor.
   bool waking = false;
   std::deque<nb::object> inbox;    // callbacks waiting for the CPU
   std::vector<nb::object> parked;  // callbacks that became ready while it was not running
@@ -69,7 +72,7 @@ struct Processor {
     return 0;
   }
 
-  void drop() {
+  void release_references() {
     auto waiting = std::exchange(inbox, {});
     auto stopped = std::exchange(parked, {});
   }
@@ -79,7 +82,7 @@ struct Processor {
 // the process or disk that they belong to. Within a lane they keep their insertion order.
 class Events {
  public:
-  // the true time, which no clock fault affects
+  // The true time, which no clock fault affects.
   int64_t now = START_NS;
 
   // `process` is the context variable that holds the running `Processor`, or None for the harness.
@@ -90,21 +93,22 @@ class Events {
   // --- called by asyncio
 
   // Returns the monotonic clock of the running process, in seconds.
-  double time() { return static_cast<double>(clock_of(running()).count(now)) / NANOS; }
+  double time() { return static_cast<double>(clock_of(running_process()).monotonic(now)) / NANOS; }
 
   nb::object call_soon(nb::object call, nb::args args, nb::object context) {
-    nb::object callback = make(call, args, context);
+    nb::object callback = make_callback(call, args, context);
     if (!ended_) ready_.push_back(callback);
     return callback;
   }
 
   nb::object call_later(double delay, nb::object call, nb::args args, nb::object context) {
-    nb::object process = running();
-    return timer(process, clock_of(process).count(now) + nanos(delay), call, args, context);
+    nb::object process = running_process();
+    return schedule_timer(process, clock_of(process).monotonic(now) + seconds_to_ns(delay), call,
+                          args, context);
   }
 
   nb::object call_at(double when, nb::object call, nb::args args, nb::object context) {
-    return timer(running(), nanos(when), call, args, context);
+    return schedule_timer(running_process(), seconds_to_ns(when), call, args, context);
   }
 
   // --- called by the simulator
@@ -128,10 +132,10 @@ class Events {
   void deliver(nb::handle process, nb::object callback) {
     if (ended_) return;
     if (!process.is_none()) {
-      Processor& processor = of(process);
+      Processor& processor = processor_of(process);
       if (processor.busy_until > now || !processor.inbox.empty()) {
         processor.inbox.push_back(std::move(callback));
-        if (!processor.waking) wake_later(processor, process);
+        if (!processor.waking) schedule_wake(processor, process);
         return;
       }
     }
@@ -140,16 +144,16 @@ class Events {
 
   // Delivers the callbacks that became ready while the process was paused.
   void resume(nb::handle process) {
-    std::vector<nb::object> parked = std::exchange(of(process).parked, {});
+    std::vector<nb::object> parked = std::exchange(processor_of(process).parked, {});
     for (nb::object& callback : parked) deliver(process, std::move(callback));
   }
 
   // Recomputes the true times of a clock's pending timers after its drift has changed.
   void reset_timers(const Clock& clock) {
     for (Event& event : heap_)
-      if (event.kind == Kind::timer && &clock_of(event.with) == &clock)
+      if (event.kind == Kind::timer && &clock_of(event.process_or_args) == &clock)
         event.at = std::max(now, clock.true_time(event.deadline));
-    std::make_heap(heap_.begin(), heap_.end(), later);
+    std::make_heap(heap_.begin(), heap_.end(), is_later);
   }
 
   // Processes events, each with all the callbacks that it makes ready, until `stop` is called.
@@ -170,20 +174,20 @@ class Events {
   // Discards all pending calls and timers, and ignores new ones.
   void end() {
     ended_ = true;
-    drop();
+    release_references();
   }
 
   int traverse(visitproc visit, void* arg) const {
     for (const nb::object* held : {&loop_, &process_, &clock_object_}) Py_VISIT(held->ptr());
     for (const Event& event : heap_) {
-      Py_VISIT(event.what.ptr());
-      Py_VISIT(event.with.ptr());
+      Py_VISIT(event.target.ptr());
+      Py_VISIT(event.process_or_args.ptr());
     }
     for (const nb::object& callback : ready_) Py_VISIT(callback.ptr());
     return 0;
   }
 
-  void drop() {
+  void release_references() {
     auto events = std::exchange(heap_, {});
     auto callbacks = std::exchange(ready_, {});
   }
@@ -199,88 +203,93 @@ class Events {
     int64_t at;
     uint64_t tiebreak, sequence;
     Kind kind;
-    int64_t deadline;  // for a timer, on its machine's monotonic clock
-    nb::object what;   // a Callback, a Processor to wake, or any callable
-    nb::object with;   // its process, or the call's arguments
+    int64_t deadline;            // for a timer, on its machine's monotonic clock
+    nb::object target;           // a Callback, a Processor to wake, or any callable
+    nb::object process_or_args;  // its process, or the call's arguments
   };
 
   nb::object loop_, process_, clock_object_;
   Clock* clock_;
   int64_t harness_ran_at_ = START_NS;  // when a callback of the harness last ran
-  // when garbage is collected next
+  // When garbage is collected next.
   int64_t collect_at_ = START_NS;
   int64_t steps_ = 0;  // the steps run since simulated time last advanced
   uint64_t sequence_ = 0;
   bool stopping_ = false, ended_ = false;
   std::vector<Event> heap_;
   std::deque<nb::object> ready_;
-  nb::dict orders_;  // by lane: the seeded number that breaks ties
+  nb::dict lane_tiebreaks_;  // by lane: the seeded number that breaks ties
 
   // The heap's comparison, which puts the earliest event on top.
-  static bool later(const Event& a, const Event& b) {
+  static bool is_later(const Event& a, const Event& b) {
     if (a.at != b.at) return a.at > b.at;
     return a.tiebreak != b.tiebreak ? a.tiebreak > b.tiebreak : a.sequence > b.sequence;
   }
 
   static Callback& callback_of(nb::handle object) { return *nb::inst_ptr<Callback>(object); }
-  static Processor& of(nb::handle process) { return *nb::inst_ptr<Processor>(process); }
+  static Processor& processor_of(nb::handle process) { return *nb::inst_ptr<Processor>(process); }
 
   const Clock& clock_of(nb::handle process) const {
-    return process.is_none() ? *clock_ : *of(process).clock;
+    return process.is_none() ? *clock_ : *processor_of(process).clock;
   }
 
   // Returns the process whose code is running.
-  nb::object running() const {
+  nb::object running_process() const {
     PyObject* found = nullptr;
     if (PyContextVar_Get(process_.ptr(), nullptr, &found) < 0) nb::raise_python_error();
     return found ? nb::steal(found) : nb::none();
   }
 
   // Converts seconds to nanoseconds, rounding up so that a timer never fires early.
-  static int64_t nanos(double seconds) {
+  static int64_t seconds_to_ns(double seconds) {
     return static_cast<int64_t>(std::ceil(std::min(seconds, MAX_TIMER_S) * NANOS));
   }
 
   // Creates a `Callback`. As in asyncio, its context defaults to a copy of the current context.
-  static nb::object make(nb::object& call, nb::args& args, nb::object& context) {
+  static nb::object make_callback(nb::object& call, nb::args& args, nb::object& context) {
     if (context.is_none()) context = nb::steal(PyContext_CopyCurrent());
     return nb::cast(Callback{std::move(call), std::move(args), std::move(context)});
   }
 
   // Schedules a callback for when the monotonic clock of `process` reaches `deadline`.
-  nb::object timer(nb::object process, int64_t deadline, nb::object& call, nb::args& args,
-                   nb::object& context) {
-    nb::object callback = make(call, args, context);
+  nb::object schedule_timer(nb::object process, int64_t deadline, nb::object& call, nb::args& args,
+                            nb::object& context) {
+    nb::object callback = make_callback(call, args, context);
     callback_of(callback).when = static_cast<double>(deadline) / NANOS;
     int64_t at = std::max(now, clock_of(process).true_time(deadline));
-    nb::handle lane = process.is_none() ? nb::handle(no_lane_) : nb::handle(of(process).lane);
+    nb::handle lane =
+        process.is_none() ? nb::handle(no_lane_) : nb::handle(processor_of(process).lane);
     push(at, lane, Kind::timer, callback, process, deadline);
     return callback;
   }
 
-  // the lane of the harness's own timers
+  // The lane of the harness's own timers.
   nb::str no_lane_{""};
 
   // Returns the seeded number of a lane, which is fetched from the Python loop once.
-  uint64_t order(nb::handle lane) {
-    if (PyObject* known = PyDict_GetItemWithError(orders_.ptr(), lane.ptr()))
+  uint64_t lane_tiebreak(nb::handle lane) {
+    if (PyObject* known = PyDict_GetItemWithError(lane_tiebreaks_.ptr(), lane.ptr()))
       return PyLong_AsUnsignedLongLong(known);
     nb::object lane_order = loop_.attr("_order_of")(lane);
-    orders_[lane] = lane_order;
+    lane_tiebreaks_[lane] = lane_order;
     return nb::cast<uint64_t>(lane_order);
   }
 
-  void push(int64_t at, nb::handle lane, Kind kind, nb::object what, nb::object with,
+  void push(int64_t at, nb::handle lane, Kind kind, nb::object target, nb::object process_or_args,
             int64_t deadline = 0) {
     if (ended_) return;
     // Hashing the time with the lane varies the order of lanes from one instant to the next.
-    uint64_t tiebreak = ((static_cast<uint64_t>(at) ^ order(lane)) * GOLDEN & (~0ULL >> 2)) >> 20;
-    heap_.push_back({at, tiebreak, ++sequence_, kind, deadline, std::move(what), std::move(with)});
-    std::push_heap(heap_.begin(), heap_.end(), later);
+    uint64_t tiebreak =
+        ((static_cast<uint64_t>(at) ^ lane_tiebreak(lane)) * GOLDEN_RATIO_MULTIPLIER &
+         (~0ULL >> 2)) >>
+        20;
+    heap_.push_back(
+        {at, tiebreak, ++sequence_, kind, deadline, std::move(target), std::move(process_or_args)});
+    std::push_heap(heap_.begin(), heap_.end(), is_later);
   }
 
   // Queues a wake event for the time at which the CPU becomes free.
-  void wake_later(Processor& processor, nb::handle process) {
+  void schedule_wake(Processor& processor, nb::handle process) {
     processor.waking = true;
     push(std::max(processor.busy_until, now), processor.lane, Kind::wake, nb::borrow(process),
          nb::object());
@@ -288,21 +297,21 @@ class Events {
 
   // Takes the next callback from the inbox if the CPU is free.
   void wake(nb::handle process) {
-    Processor& processor = of(process);
+    Processor& processor = processor_of(process);
     processor.waking = false;
     if (processor.busy_until <= now && !processor.inbox.empty()) {
       ready_.push_back(std::move(processor.inbox.front()));
       processor.inbox.pop_front();
     }
-    if (!processor.inbox.empty()) wake_later(processor, process);
+    if (!processor.inbox.empty()) schedule_wake(processor, process);
   }
 
   // Processes events until one of them makes a callback ready.
   void advance() {
     while (ready_.empty()) {
-      // raises Deadlock
+      // If no event is pending, the Python loop raises Deadlock.
       if (heap_.empty()) loop_.attr("_starve")();
-      std::pop_heap(heap_.begin(), heap_.end(), later);
+      std::pop_heap(heap_.begin(), heap_.end(), is_later);
       Event event = std::move(heap_.back());
       heap_.pop_back();
       if (event.at > now) {
@@ -320,10 +329,10 @@ class Events {
   }
 
   // Returns whether the harness itself has a pending timer.
-  bool harness_waits() const {
+  bool harness_has_timer() const {
     return std::any_of(heap_.begin(), heap_.end(), [](const Event& event) {
-      return event.kind == Kind::timer && event.with.is_none() &&
-             !callback_of(event.what).cancelled;
+      return event.kind == Kind::timer && event.process_or_args.is_none() &&
+             !callback_of(event.target).cancelled;
     });
   }
 
@@ -331,25 +340,26 @@ class Events {
   // sleeping.
   void check_livelock() {
     harness_ran_at_ = now;
-    if (!harness_waits()) loop_.attr("_fall_silent")();
+    if (!harness_has_timer()) loop_.attr("_fall_silent")();
   }
 
   void dispatch(Event& event) {
     switch (event.kind) {
       case Kind::timer:
-        if (!callback_of(event.what).cancelled) deliver(event.with, std::move(event.what));
+        if (!callback_of(event.target).cancelled)
+          deliver(event.process_or_args, std::move(event.target));
         break;
       case Kind::wake:
-        wake(event.what);
+        wake(event.target);
         break;
       case Kind::run:
-        ready_.push_back(std::move(event.what));
+        ready_.push_back(std::move(event.target));
         break;
       case Kind::deliver:
-        deliver(event.with, std::move(event.what));
+        deliver(event.process_or_args, std::move(event.target));
         break;
       case Kind::call:
-        event.what(*nb::borrow<nb::args>(event.with));
+        event.target(*nb::borrow<nb::args>(event.process_or_args));
     }
   }
 
@@ -364,12 +374,12 @@ class Events {
     if (callback.cancelled) return;
     nb::object context = callback.context;
     if (PyContext_Enter(context.ptr()) < 0) nb::raise_python_error();
-    nb::object process = running();
+    nb::object process = running_process();
     if (process.is_none()) {
       harness_ran_at_ = now;
-    } else if (!of(process).runs) {
+    } else if (!processor_of(process).runs) {
       PyContext_Exit(context.ptr());
-      of(process).parked.push_back(object);
+      processor_of(process).parked.push_back(object);
       return;
     }
     // Hold references of our own, because the callback may cancel itself and so drop its fields.
@@ -384,7 +394,7 @@ class Events {
       PyContext_Exit(context.ptr());
       loop_.attr("_raised")(process, error.value(), call);
     }
-    callback.drop();
+    callback.release_references();
     count_step();
   }
 };

@@ -14,7 +14,7 @@ namespace harness {
 
 namespace nb = nanobind;
 
-// the latency between two ends on the same host
+// The latency between two ends on the same host.
 constexpr int64_t LOOPBACK_NS = 20'000;
 // TCP's initial retransmission timeout
 constexpr int64_t RETRANSMIT_NS = 200'000'000;
@@ -23,9 +23,9 @@ constexpr int64_t RETRANSMIT_NS = 200'000'000;
 class Link {
  public:
   nb::str source, sink;  // the names of the two ends, such as processes or client hosts
-  // whether a partition blocks the link
+  // Whether a partition blocks the link.
   bool cut = false;
-  // the probability of losing a segment, in 1024ths
+  // The probability of losing a segment, in 1024ths.
   int64_t loss_per_1024 = 0;
   int64_t extra_ns = 0, jitter_ns = 0, bytes_per_s;
   // Counters. `lost` counts the lost transmissions of segments, and the others count bytes.
@@ -90,7 +90,7 @@ class Link {
  private:
   TraceText& trace_;  // outlives the link
   std::string line_;  // a scratch buffer, reused to avoid allocations
-  // whether the source is also the sink
+  // Whether the source is also the sink.
   bool local_;
   nb::object getrandbits_;
   int64_t low_ns_, high_ns_, slow_per_1024_, base_bytes_per_s_;

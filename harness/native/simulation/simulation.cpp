@@ -23,7 +23,7 @@ int traverse(PyObject* self, visitproc visit, void* arg) {
 
 template <typename T>
 int clear(PyObject* self) {
-  if (nb::inst_ready(self)) nb::inst_ptr<T>(self)->drop();
+  if (nb::inst_ready(self)) nb::inst_ptr<T>(self)->release_references();
   return 0;
 }
 
@@ -43,10 +43,10 @@ void harness::bind_simulation(nb::module_& m) {
       .def(nb::init<int64_t>(), "epoch_ns"_a)
       .def_ro("drift_ppm", &Clock::drift_ppm)
       .def_ro("offset_ns", &Clock::offset_ns)
-      .def("count", &Clock::count, "true"_a)
+      .def("count", &Clock::monotonic, "true"_a)
       .def("wall", &Clock::wall, "true"_a)
       .def("true", &Clock::true_time, "counted"_a)
-      .def("drift", &Clock::drift, "true"_a, "ppm"_a)
+      .def("drift", &Clock::set_drift, "true"_a, "ppm"_a)
       .def("jump", &Clock::jump, "ns"_a);
   nb::class_<Callback>(m, "Callback", nb::type_slots(gc_slots<Callback>))
       .def(
@@ -58,7 +58,7 @@ void harness::bind_simulation(nb::module_& m) {
       .def("cancel",
            [](Callback& self) {
              self.cancelled = true;
-             self.drop();
+             self.release_references();
            })
       .def("cancelled", [](const Callback& self) { return self.cancelled; })
       .def("when", [](const Callback& self) { return self.when; });

@@ -56,7 +56,7 @@ class TraceText {
     return 0;
   }
 
-  void drop() { write_.reset(); }
+  void release_references() { write_.reset(); }
 
  private:
   static constexpr size_t CHUNK_BYTES = 1 << 16;
