@@ -28,8 +28,7 @@ async def append_one_entry(logs: Logs, last: Id, payload: bytes = b"x") -> Id:
 
 
 def follow_from_start(logs: Logs) -> list[Batch]:
-    """Follow the log from its beginning as a new reader; return the list that its batches are added
-    to."""
+    """Start following the log from its beginning; return a list that collects the batches."""
     got: list[Batch] = []
     logs.clients["u2"].follow(0, got.append, fail_if_trimmed)
     return got
@@ -64,7 +63,11 @@ def test_appends_resume_after_any_az_is_lost(seed: int, how: str) -> None:
 
 @pytest.mark.parametrize("seed", seeds(3))
 def test_a_leader_is_elected_on_slow_disks(seed: int) -> None:
-    """Each election was overtaken by the next one: a new log had no leader for half a minute."""
+    """Elections must be able to finish when an fsync takes 60 to 120 ms.
+
+    Regression test: each election was superseded by the next, so a new log had no leader for half a
+    minute.
+    """
 
     async def scenario(logs: Logs) -> None:
         for az in AZS:
@@ -87,8 +90,10 @@ def test_a_leader_is_elected_on_slow_disks(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
-    """With a round trip of 40 ms a leader must not step down before answers can have arrived.
-    Found in the cell `register, all`, seed 1004."""
+    """With a round trip of 40 ms, a leader must not step down before replies can arrive.
+
+    Regression test for a failure of workload `register` with nemesis `all`, seed 1004.
+    """
     far = Delays(low_ns=19_000_000, high_ns=20_000_000, slow_per_1024=0)
 
     async def scenario(logs: Logs) -> None:
@@ -106,7 +111,11 @@ def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
 
 @pytest.mark.parametrize("size", [50_000, 200_000, 900_000])
 def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term(size: int) -> None:
-    """Else each new leader begins to send it, and is deposed before it has arrived."""
+    """Sending the record takes longer than a heartbeat interval.
+
+    If that caused an election, every new leader would start to send the record and be deposed
+    before the record arrived.
+    """
 
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
@@ -121,8 +130,11 @@ def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term
 
 
 def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
-    """Two AZs have the entry e; one of them is wiped and restarts empty, the other is cut off. The
-    wiped one and the third, which lacks e, must not form a quorum."""
+    """A quorum of a wiped AZ and a lagging AZ would lose a committed entry.
+
+    Two AZs store the entry `e`. One is wiped and restarts empty, and the other is partitioned. The
+    two AZs that can still communicate both lack `e`.
+    """
 
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
@@ -132,7 +144,7 @@ def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
         last = await append_one_entry(logs, last, b"e")
         logs.world.kill(logs.azs[wiped])
         logs.wipe(wiped)
-        logs.cut(leader)  # this heals the lagging AZ
+        logs.cut(leader)  # replaces the previous partition, so the lagging AZ is reachable again
         logs.start(wiped)
         await asyncio.sleep(3)
         assert logs.leader() == leader  # no other AZ was elected
@@ -170,8 +182,10 @@ def test_a_wiped_az_is_readmitted_and_counts_again(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", seeds(10))
 def test_a_second_loss_while_one_is_wiped_blocks(seed: int) -> None:
-    """While a second AZ is down, the wiped one is not readmitted, as the members record that would
-    do that can't be committed: it neither votes nor leads, and appends wait."""
+    """Readmitting the wiped AZ needs a membership record, which cannot commit without a quorum.
+
+    Until the second AZ returns, the wiped AZ neither votes nor leads.
+    """
 
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
@@ -220,8 +234,10 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
 @pytest.mark.parametrize("seed", seeds(1, 6))
 @pytest.mark.parametrize("size", [0, BUSY_BYTES])
 def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
-    """Two writers contend while AZs are killed, cut off, wiped or lose power: every acknowledged
-    entry is in the log exactly once, and no refused one is."""
+    """Two writers contend while AZs are killed, partitioned, wiped or powered off.
+
+    Every acknowledged entry must be in the log exactly once, and no refused entry may be in it.
+    """
     rng = random.Random(f"{seed}/faults")
     acknowledged: dict[bytes, None] = {}
     refused: dict[bytes, None] = {}
@@ -277,7 +293,7 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
 
 
 def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
-    """It has acknowledged that record, so the leader must go back behind what it knows it has."""
+    """The follower has already acknowledged the record, so the leader must rewind for it."""
 
     async def scenario(logs: Logs) -> None:
         last = await append_one_entry(logs, await lead(logs.clients["u1"]))
@@ -321,7 +337,7 @@ def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
 
 @pytest.mark.parametrize("free", range(440, 560, 15))
 def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> None:
-    """Also if the space that is left suffices for a vote, but not for a record."""
+    """Includes the case where the free space suffices for a vote, but not for a record."""
 
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
@@ -360,7 +376,7 @@ def test_a_failed_fsync_ends_the_process() -> None:
 
 
 def test_a_resumed_leader_reports_no_stale_tail() -> None:
-    """A leader confirms its leadership by a round of appends before it answers."""
+    """A leader confirms its leadership with a round of appends before it reports the tail."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients["u1"], logs.clients["u2"]
@@ -398,9 +414,12 @@ def test_garbage_closes_only_its_own_connection() -> None:
 
 @pytest.mark.parametrize("seed", seeds(3))
 def test_client_recovers_quickly_after_one_way_packet_loss(seed: int) -> None:
-    """Most segments from a client to the AZs are lost, and none in the other direction. After
-    healing the client is answered within a second, without waiting for TCP to retransmit. Found in
-    the cell `set, all`, seed 62083."""
+    """After the links heal, the client gets a reply within a second.
+
+    Most TCP segments from the client to the AZs are lost, and none in the other direction. The
+    client must not wait for TCP to retransmit. Regression test for a failure of workload `set` with
+    nemesis `all`, seed 62083.
+    """
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients["u1"], logs.clients["u2"]

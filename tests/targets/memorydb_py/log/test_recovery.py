@@ -1,4 +1,7 @@
-"""Damage never costs an acknowledged record, and a torn write never blocks the log."""
+"""Tests the recovery of the log from damaged records and torn writes.
+
+Damage must never lose an acknowledged record, and a torn write must never block the log.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ from tests.targets.memorydb_py.snapshots.test_trimming import copy_of
 
 Files = Mapping[str, bytes]
 
-# --- one store
+# --- Recovery of a single store
 
 # Payloads that could mislead a recovery: trailing zeros, and an embedded record.
 PAYLOADS = [b"", b"value\0\0\0", encode(Record(9, 5, ENTRIES, 1, 8, 8, b"x")) + b"y"]
@@ -68,7 +71,7 @@ async def open_test_store(host: Any, files: Files | None = None) -> Store:
 
 
 async def seven_records(host: Any) -> Callable[[bytes], Files]:
-    """Return a function that returns the files of a store with 7 records and some more bytes."""
+    """Return a function that builds the files of a store: 7 records, then the given bytes."""
     await open_test_store(host, {"meta": meta(), FIRST_SEGMENT: segment(7)})
     saved, records = host.disk.read("meta"), host.disk.read(FIRST_SEGMENT)
     return lambda more: {"meta": saved, FIRST_SEGMENT: records + more}
@@ -76,7 +79,10 @@ async def seven_records(host: Any) -> Callable[[bytes], Files]:
 
 @pytest.mark.parametrize("payload", PAYLOADS, ids=["empty", "zeros", "embedded"])
 def test_any_flipped_bit_of_the_last_record_is_damage(payload: bytes) -> None:
-    """Also if a torn record follows. Only a damaged trailer is repaired without another AZ."""
+    """The damage must be detected even if a torn record follows.
+
+    Only a damaged trailer can be repaired without a copy from another AZ.
+    """
 
     async def scenario(host: Any) -> None:
         files, last = await seven_records(host), encode(record_with_index(8, payload))
@@ -92,7 +98,7 @@ def test_any_flipped_bit_of_the_last_record_is_damage(payload: bytes) -> None:
 
 @pytest.mark.parametrize("payload", PAYLOADS, ids=["empty", "zeros", "embedded"])
 def test_a_torn_write_is_never_damage(payload: bytes) -> None:
-    """It may end at any byte, with or without zeros, in an old or a new segment."""
+    """The write may stop at any byte, with or without zero padding, in an old or new segment."""
 
     async def scenario(host: Any) -> None:
         files, last = await seven_records(host), encode(record_with_index(8, payload))
@@ -129,7 +135,7 @@ def test_a_record_without_an_intact_header_or_trailer_sets_the_store_aside() -> 
 
 
 def test_flipped_bits_in_several_records_and_segments() -> None:
-    """The last segment may be empty or torn, so that the last record is in the one before."""
+    """The last segment may be empty or torn; the last record is then in the previous segment."""
 
     async def scenario(host: Any) -> None:
         files, rng = await seven_records(host), random.Random(1)
@@ -215,7 +221,7 @@ def test_a_migration_on_a_full_disk_changes_nothing() -> None:
     on_a_host(scenario)
 
 
-# --- three AZs
+# --- Recovery of a log of three AZs
 
 
 def flip_last_record(logs: Logs, az: str, back: int = TRAILER_BYTES + 1) -> None:
@@ -231,7 +237,7 @@ def kill(logs: Logs, *azs: str) -> None:
 
 
 async def acknowledged_without(logs: Logs, behind: str) -> Id:
-    """Commit the entry `paid` while one AZ is down, then cut the power of the others."""
+    """Commit the entry `paid` while the AZ `behind` is down, then power off all AZs."""
     last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"before")
     await asyncio.sleep(0.1)
     kill(logs, behind)
@@ -242,7 +248,7 @@ async def acknowledged_without(logs: Logs, behind: str) -> Id:
 
 
 async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
-    """Check that the log accepts a write, and that every AZ is repaired and has these entries."""
+    """Check that the log accepts a write, and that every AZ is repaired and stores `payloads`."""
     await asyncio.wait_for(append_one_entry(logs, last, b"after"), 2)
     await asyncio.sleep(0.5)
     for az in AZS:
@@ -258,7 +264,10 @@ async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
 def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
     monkeypatch: pytest.MonkeyPatch, damaged: str, intact: str, segment_bytes: int
 ) -> None:
-    """The damaged AZ and the one that is behind are a majority, also after another restart."""
+    """The damaged AZ and the lagging AZ form a majority, but must not elect a leader.
+
+    The same holds after the damaged AZ restarts a second time.
+    """
     monkeypatch.setattr(stores, "SEGMENT_BYTES", segment_bytes)
     (behind,) = (az for az in AZS if az not in (damaged, intact))
 
@@ -282,7 +291,7 @@ def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
 @pytest.mark.parametrize("intact", AZS)
 @pytest.mark.parametrize("where", ["last", "first"])
 def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None:
-    """The first record is the one that names the members."""
+    """The first record is a special case, because it lists the members of the log."""
 
     async def scenario(logs: Logs) -> None:
         last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
@@ -314,7 +323,11 @@ def test_the_log_waits_if_every_copy_of_a_record_is_damaged() -> None:
 
 
 async def add_unreplicated_record(logs: Logs, az: str, kept: int | None = None) -> None:
-    """Add a record that no other AZ has to the log of a dead AZ, or only `kept` bytes of it."""
+    """Append a record that no other AZ has to the segment file of a stopped AZ.
+
+    Args:
+        written_bytes: If set, the write is torn: zeros replace the rest of the record.
+    """
     disk, name = logs.world.disk(az), f"s1-{FIRST_SEGMENT}"
     data, offset = disk.read(name), 0
     while offset < len(data):
@@ -344,7 +357,7 @@ def test_a_damaged_record_that_both_others_lack_is_discarded(damaged: str) -> No
 
 @pytest.mark.parametrize("away", AZS)
 def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
-    """Any two AZs suffice."""
+    """One AZ stays down at first, to show that any two AZs can resume the log."""
 
     async def scenario(logs: Logs) -> None:
         last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")

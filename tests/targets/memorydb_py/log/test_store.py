@@ -1,4 +1,4 @@
-"""The store of an AZ: its state in memory equals the one on disk, whichever operations overlap."""
+"""Tests that an AZ's store keeps memory and disk consistent when its operations overlap."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def with_a_store(
 
 
 async def append_up_to(store: Store, last: int, term: int = 1) -> None:
-    """Append records up to an index, each durable before the next."""
+    """Append records up to the index `last`, waiting for each to become durable."""
     while store.last < last:
         store.append([record(store.last + 1, term)])
         while store.durable < store.last:
@@ -60,8 +60,11 @@ async def append_up_to(store: Store, last: int, term: int = 1) -> None:
 
 
 async def check(store: Store, terms: dict[int, int]) -> None:
-    """Check that the store has exactly these records {index: term}: in memory, on disk, and when
-    opened again."""
+    """Check that the store has exactly the expected records: in memory, on disk and reopened.
+
+    Args:
+        terms: The expected term of each record, by index.
+    """
     while store.durable < store.last:
         await asyncio.sleep(0.001)
     assert store.last == max(terms)
@@ -69,7 +72,7 @@ async def check(store: Store, terms: dict[int, int]) -> None:
     await again.open(create=False)
     assert (again.base, again.last) == (store.base, store.last)
     assert again.index.members == store.index.members
-    store.index._latest = RecordCache()  # so that records are read
+    store.index._latest = RecordCache()  # empty the cache to force reads from disk
     for each in (store, again):
         for index in range(each.base.index + 1, each.last + 1):
             found = each.record(index)
@@ -117,8 +120,10 @@ def test_a_base_that_is_installed_right_after_an_append(monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize("which", range(5))
 def test_a_segment_that_is_gone_is_damage(monkeypatch: pytest.MonkeyPatch, which: int) -> None:
-    """A missing segment is damage, also the last but one if the last has a single record: that must
-    not be taken for a torn write."""
+    """A missing second-to-last segment must not be mistaken for a torn write.
+
+    That mistake is possible if the last segment has a single record.
+    """
 
     async def scenario(logs: Logs, store: Store) -> None:
         await append_up_to(store, 11)
@@ -128,7 +133,7 @@ def test_a_segment_that_is_gone_is_damage(monkeypatch: pytest.MonkeyPatch, which
         store._disk.remove(segments[missing])
         again = Store(store._host, AZS, lambda: None)
         await again.open(create=False)
-        assert again.meta.incarnation != 0, "it counts as wiped"
+        assert again.meta.incarnation != 0, "the store must count as wiped"
         assert any("missing" in line and "set aside" in line for line in logs.lines)
 
     with_a_store(0, scenario, monkeypatch)
@@ -137,7 +142,10 @@ def test_a_segment_that_is_gone_is_damage(monkeypatch: pytest.MonkeyPatch, which
 def test_a_segment_that_the_disk_did_not_accept_is_begun_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It was listed twice, so a trim removed its file, and the next one ended the AZ."""
+    """Regression test: the segment was listed twice.
+
+    One trim then removed its file, and the next trim crashed the AZ.
+    """
 
     async def scenario(logs: Logs, store: Store) -> None:
         disk = logs.world.disk("az1")

@@ -21,7 +21,7 @@ BUSY = b"x" * BUSY_BYTES
 
 
 async def measure_appends(logs, last, count, payload=BUSY):
-    """Append a record every few milliseconds; return the last id, and the ms that each took."""
+    """Append `count` records, 2 ms apart; return the last id and each append's latency in ms."""
     took = []
     for _ in range(count):
         began = logs.now_ms()
@@ -66,7 +66,8 @@ def test_an_az_that_fails_or_is_slow_delays_one_commit_a_little(how):
         last, usual = await measure_appends(logs, last, 50)
         for az, other in (followers(logs), followers(logs)[::-1]):
             behind = logs.world.network.link(logs.leader(), other)
-            behind.shape(0.003, 0, 0)  # for one record, so that it is not the quickest
+            # Delay `other` for one record, so that it is not the fastest follower.
+            behind.shape(0.003, 0, 0)
             last = await append_one_entry(logs, last)
             behind.shape(0, 0, 0)
             await asyncio.sleep(0.006)

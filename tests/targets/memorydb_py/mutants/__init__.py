@@ -1,4 +1,4 @@
-"""Mutants of the reference: one deliberate defect each, with the test that must fail."""
+"""Mutants of the reference: source changes that each add a defect for a named test to detect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a mutant is."""
+"""The definition of a mutant, for mutation testing of the MemoryDB reference."""
 
 from __future__ import annotations
 
@@ -6,12 +6,16 @@ from typing import NamedTuple
 
 
 class Mutant(NamedTuple):
-    """One change of the sources.
+    """A source change that introduces a defect, and the test that must detect the defect.
 
-    `place`: a function, as `Class.method` or `module.function`, or a constant, as
-    `module.CONSTANT`; exactly one in the sources must match. `old`: an expression or statements
-    that occur once in it; `new` replaces them. Both are compared as syntax trees, so layout and
-    comments do not matter. `test`: a file and, after `::`, a test's name or the start of it.
+    `old` and `new` are parsed as syntax trees, so layout and comments do not matter.
+
+    Attributes:
+        place: The function (`Class.method` or `module.function`) or constant (`module.CONSTANT`) to
+            change. Exactly one definition in the sources must match.
+        old: An expression or statements that occur exactly once in that definition.
+        new: The code that replaces `old`.
+        test: A test file and, after `::`, a test's name or a prefix of the name.
     """
 
     place: str

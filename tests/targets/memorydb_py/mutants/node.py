@@ -1,4 +1,4 @@
-"""Mutants of nodes."""
+"""Mutants of the reference's node: reply tracking, leases, elections, replicas and scripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutants of what nodes are made of: connections, the engine, clocks."""
+"""Mutants of the components that a node builds on: client sessions, the engine and clocks."""
 
 from __future__ import annotations
 

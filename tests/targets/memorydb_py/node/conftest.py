@@ -9,8 +9,11 @@ import pytest
 
 @pytest.fixture(autouse=True)
 def _no_error_is_dropped(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
-    """A real process would print a traceback for each error that nobody took, which a run counts as
-    an alarm."""
+    """Fail the test if asyncio logged an exception that was never retrieved.
+
+    A real node would print a traceback for such an exception, and a run treats a traceback in a log
+    as a crash.
+    """
     yield
     left = [r.getMessage() for r in caplog.get_records("call") if "never retrieved" in r.message]
     assert not left, left[0]

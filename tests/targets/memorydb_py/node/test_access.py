@@ -90,7 +90,7 @@ def test_random_rules_allow_what_they_allow_in_redis(port):
             assert f"ERR {e}" == str(theirs), rules  # noqa: PT017
             continue
         assert ours == theirs, rules
-        # What ACL LIST says of a user makes the same one.
+        # Round trip: parsing the user's ACL LIST line must yield the same permissions.
         user = Users(TABLE, file=user.line())[b"u"]
         for spec, command in commands(rng, 20):
             may = query_redis(redis, "ACL", "DRYRUN", "u", *command) == b"OK"
