@@ -46,7 +46,11 @@ HARMS = {**{kind: ["disks", "memory"] for kind in DID}, "kill": ["memory"], "slo
 
 
 def run_with(*events: tuple[int, EventPayload], **under: Promise) -> Recorded:
-    """Return a run with events, each at a time in seconds."""
+    """Return a recorded run with the given events, each as (time in seconds, event).
+
+    Args:
+        **promises: The target's guarantee under each kind of fault, with `_` for `-` in the kind.
+    """
     ops = [
         op
         for i, (time, what) in enumerate([*events, (60, Ended())])
@@ -58,7 +62,7 @@ def run_with(*events: tuple[int, EventPayload], **under: Promise) -> Recorded:
 
 
 def fault(kind: str, **effect: Any) -> list[tuple[int, EventPayload]]:
-    """Return a fault from 10 s to 20 s."""
+    """Return the events of a fault that lasts from 10 s to 20 s."""
     began = FaultBegan(fault=kind, did=DID.get(kind, {}))
     return [(10, began), (20, FaultEnded(fault=kind, effective=True, effect=effect))]
 
@@ -148,9 +152,12 @@ def test_runs_of_earlier_releases(code: int | None, line: str, alarm: str, id: s
 
 
 class Failing(RedisModel):
-    """n3 fails at its first start, after `after_s`; which of two assertions depends on the seed."""
+    """A target whose node n3 fails an assertion `after_s` seconds into its first start.
 
-    after_s = 3.0  # the clients have begun by then
+    The seed selects one of two assertions, so that a hunt finds two different causes.
+    """
+
+    after_s = 3.0  # the clients have started by then
 
     def spec(self, node: str) -> ProcessSpec:
         made = super().spec(node)
@@ -177,7 +184,7 @@ class FailingAtOnce(Failing):
 
 
 class Refusing(RedisModel):
-    """n3 exits at its first start, after 3 s, and refuses its data at the second."""
+    """A target whose node n3 exits after 3 s, and then fails to load its data on restart."""
 
     def spec(self, node: str) -> ProcessSpec:
         made = super().spec(node)

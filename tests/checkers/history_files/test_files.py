@@ -1,4 +1,4 @@
-"""How the values of a history file are told apart."""
+"""Detecting whether the values in a history file are transactions."""
 
 from __future__ import annotations
 

@@ -23,7 +23,12 @@ LISTED = '{"1": 10, "b": 20}'
 
 
 def operations(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[str]]:
-    """Return a history of single steps in one of three forms, and the options to read it."""
+    """Return a history with one step per operation, and the options to read it.
+
+    Args:
+        form: `transactions`, `groups` (transactions under an independent key) or `keys` (plain
+            reads and writes).
+    """
     if form == "transactions":
         return jsonl(*(txn(0, list(step)) for step in steps)), ["--initial-per-key", LISTED]
     if form == "groups":

@@ -1,4 +1,4 @@
-"""`harness check --model all`: what it says where models were not decided."""
+"""The verdict of `harness check --model all` when some models could not be decided."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ WRONG = jsonl((0, "ok", "enqueue", 1), (1, "ok", "dequeue", None, 2))
 
 
 def judged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str) -> Verdict:
-    """Judge a queue that returns what nobody enqueued; some models use up their time."""
+    """Check an invalid queue history against all models. The `undecided` models time out."""
     path, check = tmp_path / "a.jsonl", model_matching.check_model
     path.write_text(WRONG)
 

@@ -1,4 +1,7 @@
-"""The order that explains a small valid history: legal, and in the order of time or of clients."""
+"""The example order shown for a small valid history.
+
+The order must be legal for the model, and must respect real-time order or each client's order.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +23,11 @@ Event = tuple[float, str, int, str, Any]
 
 
 def recorded(path: Path, seed: int, processes: int, count: int, *, stale: bool = False) -> None:
-    """Write a history of a register, whose operations took effect at a random moment between call
-    and return. `stale`: and those of a process lag behind the others."""
+    """Write a register history whose operations take effect between call and return.
+
+    With `stale`, each process lags by a different amount, so the history is sequentially consistent
+    but usually not linearizable.
+    """
     chance = random.Random(seed)
     free = dict.fromkeys(range(processes), 0.0)
     ops = []
@@ -52,7 +58,7 @@ def checked(path: Path, model: str) -> FileCheckResult:
 @pytest.mark.parametrize("seed", seeds(6))
 @pytest.mark.parametrize("model", ["register", "sequential"])
 def test_an_order_explains_all_replies(tmp_path: Path, seed: int, model: str) -> None:
-    """It is replayed on a variable, and compared with the order of time, or of each client."""
+    """Replays the order on a variable, and compares it with real-time or per-client order."""
     path = tmp_path / "a.jsonl"
     recorded(path, seed, 5, 40, stale=model == "sequential")
     found = checked(path, model)
@@ -102,7 +108,7 @@ def test_only_small_valid_histories_have_an_order(tmp_path: Path) -> None:
 
 
 def transactions(path: Path, *steps: list[list[Any]]) -> None:
-    """Write transactions that are all under way at once."""
+    """Write a history in which all transactions are concurrent."""
     path.write_text("".join(
         json.dumps({"type": kind, "process": i, "f": "txn", "value": its}) + "\n"
         for kind in ("invoke", "ok") for i, its in enumerate(steps)
@@ -110,7 +116,7 @@ def transactions(path: Path, *steps: list[list[Any]]) -> None:
 
 
 def test_a_write_skew_is_explained_by_snapshots(tmp_path: Path) -> None:
-    """Both read before either writes, as no serial order does."""
+    """Both transactions read before either commits, which no serial order allows."""
     path = tmp_path / "a.jsonl"
     transactions(path, [["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 2]])
     (witness,) = orders(checked(path, "snapshot-isolation"))

@@ -1,6 +1,9 @@
-"""Checks what is said of a contradiction against the history, clause by clause.
+"""Verifies the explanation of an isolation violation against the history, clause by clause.
 
-It shares nothing with the checker: it reads the words again, and looks up who did what.
+This module shares no code with the checker. It parses the English text, and looks up each statement
+in the history. For example, the clause "client 0 (event 0) wrote 1 to x, which client 1 (event 2)
+read" matches the template "T wrote V to K, which T read". It is true if the transaction invoked at
+event 0 wrote 1 to x, and the transaction invoked at event 2 read that value.
 """
 
 from __future__ import annotations
@@ -21,7 +24,13 @@ Step = Sequence[Any]
 
 
 class Did(NamedTuple):
-    """A transaction. `type`: ok, fail or info."""
+    """A transaction as the history records it.
+
+    Attributes:
+        began: The index of the invocation.
+        ended: The index of the completion, or infinity unless the transaction succeeded.
+        type: The outcome: `ok`, `fail` or `info`.
+    """
 
     process: Any
     began: int
@@ -33,7 +42,7 @@ class Did(NamedTuple):
         return [value for what, k, value in self.steps if what != "r" and k == key]
 
     def read(self, key: str) -> list[Any]:
-        """Return what it read, nothing if that is not known."""
+        """Return the values read from `key`, or an empty list unless the transaction succeeded."""
         return [value for what, k, value in self.steps if what == "r" and k == key and self.ok]
 
     @property
@@ -42,8 +51,10 @@ class Did(NamedTuple):
 
 
 def transactions(history: Iterable[Op]) -> dict[int, Did]:
-    """Return the transactions of a history, by the index of their invocation. A delete is a write
-    of nil, and a select a read of each key that it asked for."""
+    """Return the transactions of a history, by the index of their invocation.
+
+    A delete becomes a write of nil, and a select becomes a read of each key in its range.
+    """
     history = list(history)
     keys = {step[1] for op in history for step in op.value if step[0] != "select"}
     found: dict[int, Did] = {}
@@ -70,17 +81,17 @@ def _plain(step: Step, keys: Iterable[Any]) -> Iterator[Step]:
 
 
 def _sees(seen: Any, value: Any) -> bool:
-    """Whether a read returned a value, or a list with it."""
+    """Return whether a read's result is `value`, or a list that contains `value`."""
     return seen == value or (isinstance(seen, list) and value in seen)
 
 
 def _has_order(seen: Any, one: Any, other: Any) -> bool:
-    """Whether a list has one element, and the other one only behind it."""
+    """Return whether the list `seen` contains `one`, with no `other` before it."""
     return _sees(seen, one) and (other not in seen or seen.index(one) < seen.index(other))
 
 
 class Clauses:
-    """Looks up clauses in a history."""
+    """Asserts that the clauses of an explanation are true of a history."""
 
     def __init__(self, history: Iterable[Op]) -> None:
         self._all = transactions(history)
@@ -115,7 +126,7 @@ class Clauses:
         assert FORMS[form](self, *map(self._meant, kinds, words)), clause
 
     def _is_reason(self, one: Did, other: Did, reason: str) -> bool:
-        """Whether the reason for an edge of a long causal cycle between two operations holds."""
+        """Return whether the stated reason for an edge of a long causal cycle is true."""
         ((_, key, first),), ((_, other_key, second),) = one.steps, other.steps
         if reason == "the same client executed them in that order":
             return _precedes(one, other, in_process=True)
@@ -133,6 +144,7 @@ class Clauses:
         return self.anybody(lambda seen: _has_order(seen, first, second), key)
 
     def _meant(self, kind: str, word: str) -> Any:
+        """Convert the text of a template field to a transaction (T), value (V) or key (K)."""
         if kind == "K":
             return word
         value = {"nothing": None, "[]": []}[word] if word in ("nothing", "[]") else int(word)
@@ -145,19 +157,19 @@ class Clauses:
         return any(value in t.wrote(key) for t in self._all.values())
 
     def anybody(self, holds: Callable[[Any], bool], key: str) -> bool:
-        """Whether somebody read something of a key."""
+        """Return whether the result of any read of `key` satisfies `holds`."""
         return any(holds(seen) for t in self._all.values() for seen in t.read(key))
 
 
 @cache
 def _form(text: str) -> re.Pattern[str]:
-    """Return the pattern of a form: T is a transaction, V a value, K a key."""
+    """Compile a clause template, in which T is a transaction, V a value and K a key."""
     for letter, pattern in (("T", NAME), ("V", r"(nothing|\[\]|\d+)"), ("K", r"(?:key )?(\w+)")):
         text = text.replace(letter, pattern)
     return re.compile(text)
 
 
-# --- what each form says
+# --- The meaning of each clause template
 
 
 def _wrote_in_turn(t: Did, key: str, one: Any, other: Any) -> bool:
@@ -182,7 +194,11 @@ def _lacked(t: Did, key: str, value: Any) -> bool:
 
 
 def _missed(read: bool, t: Did, key: str, other: Did, value: Any) -> bool:
-    """Whether a transaction did not see what another one wrote. `read`: what else it did see."""
+    """Return whether `other` wrote `value` to `key`, and `t` read the key without seeing it.
+
+    Args:
+        read: An additional condition on the read, which must also be true.
+    """
     return read and value in other.wrote(key) and _lacked(t, key, value)
 
 
@@ -202,6 +218,8 @@ def _aborted(t: Did, key: str, value: Any) -> bool:
     return t.type == "fail" and value in t.wrote(key)
 
 
+# Maps each clause template to a predicate that tells whether the clause is true. The predicate
+# takes the verifier, followed by the template's fields in order.
 FORMS: Mapping[str, Callable[..., bool]] = {
     "T had ended before T began": lambda _, a, b: _precedes(a, b, in_process=False),
     "T had ended before T began, and both used K": lambda _, a, b, k: (
@@ -268,7 +286,7 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     "T read K without V, which T appended, but also read that transaction's V from K": (
         lambda _, a, k, w, b, x, j: _list(a, k, w, b) and x in b.wrote(j) and _read(a, j, x)
     ),
-    # what is no cycle
+    # Anomalies that are not cycles
     "T read V from K, which was never written": lambda c, a, v, k: (
         _read(a, k, v) and not c.anybody_wrote(k, v)
     ),
@@ -343,7 +361,7 @@ FORMS: Mapping[str, Callable[..., bool]] = {
             v in a.wrote(k) and w in b.wrote(k) and _lacked(a, k, w) and _lacked(b, k, v)
         )
     ),
-    # what no order explains
+    # Reads that are listed after "no transaction order explains that"
     "T read V from K": lambda _, a, v, k: _read(a, k, v),
     "T read a list ending in V from K": lambda _, a, v, k: _read(a, k, v),
 }

@@ -1,4 +1,4 @@
-"""The levels of isolation by their definitions: every order of a few transactions is tried."""
+"""A brute-force oracle for isolation levels, which tries every order of a few transactions."""
 
 from __future__ import annotations
 
@@ -16,14 +16,22 @@ READ, WRITE, APPEND = "r", "w", "append"
 
 @dataclass
 class Txn:
-    """`kind`: ok, info or fail. `began`, `ended`: positions in the history."""
+    """A generated transaction.
+
+    Attributes:
+        kind: The outcome: `ok`, `info` or `fail`.
+        began: The position of the invocation in the history.
+        ended: The position of the completion.
+        final: The last value that the transaction wrote to each register.
+        appends: The elements that the transaction appended to each list.
+    """
 
     process: int
     kind: str
     steps: list[Step]
     began: int = 0
     ended: int = 0
-    final: dict[str, Any] = field(default_factory=dict)  # writes to registers
+    final: dict[str, Any] = field(default_factory=dict)
     appends: dict[str, tuple[Any, ...]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -37,7 +45,7 @@ class Txn:
         return {*self.final, *self.appends}
 
     def used(self) -> set[str]:
-        """Return the keys that it wrote, or is known to have read."""
+        """Return the keys that the transaction wrote, or is known to have read."""
         return self.written() | {key for _, key, _ in self.steps if self.kind == "ok"}
 
 
@@ -53,7 +61,7 @@ def history(transactions: Sequence[Txn]) -> History:
 
 
 def drawn(rng: random.Random) -> list[Txn]:
-    """Draw transactions on a register and a list that return what some database might."""
+    """Generate a few transactions on registers and lists, some of which read old versions."""
     made: list[Txn] = []
     lists: dict[str, list[tuple[Any, ...]]] = {"l": [()], "m": [()]}
     registers: dict[str, list[Any]] = {"x": [None], "y": [None]}
@@ -108,11 +116,14 @@ def _steps(
     return steps, wrote
 
 
-# --- definitions
+# --- Definitions of the isolation levels
 
 
 def holds(level: str, transactions: Sequence[Txn]) -> bool:
-    """Return whether a level holds: some of the transactions of unknown outcome took effect."""
+    """Return whether the transactions satisfy an isolation level.
+
+    Every subset of the transactions with an unknown outcome is tried as having committed.
+    """
     sure = [t for t in transactions if t.kind == "ok"]
     unsure = [t for t in transactions if t.kind == "info"]
     return any(
@@ -154,7 +165,7 @@ def _orders(count: int, before: set[tuple[int, int]]) -> Iterator[tuple[int, ...
 
 
 def _begins_and_commits(count: int) -> Iterator[list[tuple[int, bool]]]:
-    """Yield orders of (transaction, whether it commits)."""
+    """Yield every interleaving of begins and commits, as (transaction, is_commit) events."""
 
     def more(order: list[tuple[int, bool]]) -> Iterator[list[tuple[int, bool]]]:
         if len(order) == 2 * count:
@@ -175,7 +186,10 @@ State = dict[str, Any]
 
 
 def _agrees(t: Txn, state: State) -> bool:
-    """Return whether a transaction of known outcome saw a state, and its own writes."""
+    """Return whether a transaction's reads match `state` plus its own earlier writes.
+
+    The reads of a transaction with an unknown outcome always match.
+    """
     own = dict(state)
     for what, key, value in t.steps:
         if what == WRITE:
@@ -205,8 +219,10 @@ def _is_serial(order: Sequence[int], its: Sequence[Txn]) -> bool:
 
 
 def _keeps_keys(order: Sequence[int], its: Sequence[Txn]) -> bool:
-    """Return whether, of two transactions that use a key, the one that had ended before the other
-    began comes first in a serial order; or after it, where both only read the same version."""
+    """Return whether a serial order respects real time among transactions that share a key.
+
+    Two transactions may be swapped only if both just read the same version of that key.
+    """
     for i, b in enumerate(order):
         for j, a in enumerate(order[i + 1 :], i + 1):
             if its[a].kind != "ok" or its[a].ended > its[b].began:
@@ -223,6 +239,7 @@ def _is_snapshot(
     place = {event: i for i, event in enumerate(order)}
     if any(place[a, True] > place[b, False] for a, b in before):
         return False
+    # Snapshot isolation forbids concurrent transactions that write the same key.
     for a, b in combinations(range(len(its)), 2):
         apart = place[a, True] < place[b, False] or place[b, True] < place[a, False]
         if not apart and its[a].written() & its[b].written():
@@ -239,15 +256,20 @@ def _is_snapshot(
 def _follows(
     level: str, order: Sequence[int], its: Sequence[Txn], sessions: set[tuple[int, int]]
 ) -> bool:
-    """Return whether this commit order satisfies the axioms of Biswas and Enea (On the Complexity
-    of Checking Transactional Consistency, OOPSLA 2019); -1 is the writer of the initial state."""
+    """Return whether a commit order satisfies the axioms of a weak isolation level.
+
+    The axioms are those of Biswas and Enea (On the Complexity of Checking Transactional
+    Consistency, OOPSLA 2019). Transaction -1 stands for the writer of the initial state.
+    """
     place = {-1: -1, **{t: i for i, t in enumerate(order)}}
-    contents: dict[str, list[tuple[tuple[Any, ...], int]]] = {}  # versions of lists, and writers
+    # For each list, its versions and their writers.
+    contents: dict[str, list[tuple[tuple[Any, ...], int]]] = {}
     for i in order:
         for key, added in its[i].appends.items():
             versions = contents.setdefault(key, [((), -1)])
             versions.append(((*versions[-1][0], *added), i))
-    reads: dict[int, list[tuple[str, int, set[int]]]] = {}  # key, writer, all that is seen
+    # For each transaction, its reads as (key, writer, all transactions that the read observed).
+    reads: dict[int, list[tuple[str, int, set[int]]]] = {}
     for i, t in enumerate(its):
         found = _sources(t, i, its, contents, level)
         if found is None:
@@ -278,7 +300,10 @@ def _follows(
 def _sources(
     t: Txn, number: int, its: Sequence[Txn], contents: dict[str, Any], level: str
 ) -> list[tuple[str, int, set[int]]] | None:
-    """Return what a transaction read from others, or None if no committed version has it."""
+    """Return (key, writer, observed transactions) for each read of other transactions' data.
+
+    Return None if no committed version explains one of the reads.
+    """
     found: list[tuple[str, int, set[int]]] = []
     own: dict[str, tuple[Any, ...]] = {}
     first: dict[str, Any] = {}

@@ -1,9 +1,8 @@
-"""Checks that the edges of a cycle, as evidence has them, hold in the history and contradict a
-level.
+"""Verifies that a reported dependency cycle holds in the history and violates the level.
 
-A transaction is two moments here: it begins, then it commits. Under snapshot isolation who misses a
-write began before that was committed, and everything else that precedes a transaction was committed
-before it began. Where transactions are executed one after the other, both moments are one.
+A transaction has two moments: its begin (0) and its commit (1). Under snapshot isolation, an rw
+edge means that the reader began before the writer committed. Every other edge means that the first
+transaction committed before the second began. At the other levels, both moments are the same.
 """
 
 from __future__ import annotations
@@ -18,7 +17,8 @@ Edge = Mapping[str, Any]
 DATA = {"ww", "wr", "rw"}
 SESSIONS = DATA | {"process"}
 TIME = SESSIONS | {"realtime"}
-BY_STEPS = ("monotonic-atomic-view", "strong-session-read-committed")  # later reads see more
+# At these levels, a read must see the transactions that earlier reads of its transaction saw.
+BY_STEPS = ("monotonic-atomic-view", "strong-session-read-committed")
 WEAK = (*BY_STEPS, "read-atomic", "causal")
 KINDS = {
     "read-uncommitted": {"ww"},
@@ -34,7 +34,7 @@ KINDS = {
 
 
 class Proof:
-    """Checks the edges of one verdict."""
+    """Verifies the cycles in the evidence of one verdict."""
 
     def __init__(self, level: str, transactions: Mapping[int, Did]) -> None:
         self.level = level
@@ -53,15 +53,18 @@ class Proof:
             self._is_fractured([edge for edge in cycle if edge["kind"] != "rw"], cycle)
 
     def _leaves(self, edge: Edge) -> int:
-        """Return at which moment of its transaction an edge begins: 0 or 1."""
+        """Return the moment at which an edge leaves its source: 0 for begin, 1 for commit."""
         return int(self._snapshots and edge["kind"] != "rw")
 
     def _arrives(self, edge: Edge) -> int:
         return int(self._snapshots and edge["kind"] == "rw")
 
     def _goes(self, way: Sequence[Edge], begin: int) -> bool:
-        """Whether each edge begins where the one before it ended, or later. `begin`: the moment
-        from which the first one may begin."""
+        """Return whether the edges form a path that never goes back from a commit to a begin.
+
+        Args:
+            begin: The earliest moment at which the first edge may leave its transaction.
+        """
         before = [begin if self._snapshots else 0, *map(self._arrives, way[:-1])]
         ends = pairwise(way)
         return all(a["operations"][1] == b["operations"][0] for a, b in ends) and all(
@@ -97,7 +100,8 @@ class Proof:
         else:
             assert value in one.wrote(key)
             assert later in other.wrote(key)
-            if way and way[-1]["operations"][0] == other.began:  # who came later read `later`
+            # a successor of `one` read the value `later`
+            if way and way[-1]["operations"][0] == other.began:
                 reader = way[-1]["operations"][1]
                 assert (way[-1]["value"], way[-1]["key"]) == (later, edge["key"])
                 assert (way[0]["operations"][0], way[-2]["operations"][1]) == (one.began, reader)
@@ -106,7 +110,7 @@ class Proof:
                 missed = {**edge, "operations": (reader, one.began), "kind": "rw", "later": value}
                 if self.level in WEAK:
                     self._is_fractured(way[:-1], [missed, *way[:-1]])
-            elif way:  # two transactions that write a key do not run at once
+            elif way:  # two transactions that write the same key cannot be concurrent
                 assert self._snapshots
                 assert (way[0]["operations"][0], way[-1]["operations"][1]) == (
                     one.began,
@@ -118,7 +122,7 @@ class Proof:
                 assert any(not _has(its[: its.index(value)], later) for its in lists)
 
     def _is_fractured(self, others: Sequence[Edge], cycle: Sequence[Edge]) -> None:
-        """Check that what a transaction misses was visible to it, if it misses something."""
+        """If the cycle has an rw edge, assert that the missed write was visible to the reader."""
         if len(others) == len(cycle):
             return
         (stale,) = [edge for edge in cycle if edge["kind"] == "rw"]
@@ -140,7 +144,10 @@ def _has(seen: Any, value: Any) -> bool:
 
 
 def _ends(seen: Any, value: Any, own: Sequence[Any]) -> bool:
-    """Whether a list ends with a value, or nothing, before a reader's own appends."""
+    """Return whether a list without the reader's own appends ends with `value`.
+
+    If `value` is None, that list must be empty.
+    """
     if not isinstance(seen, list):
         return False
     others = [each for each in seen if each not in own]

@@ -1,9 +1,9 @@
-"""Transactions that delete keys and select them by ranges: histories, and the levels of isolation
-by their definitions.
+"""A history generator and a brute-force oracle for transactions with deletes and range selects.
 
-As in `runs`, the strong levels are what a store can do, found by trying all its runs, and the weak
-ones are axioms, tried on all commit orders. Who finds nothing may have seen any version without a
-value. A store with snapshots does not write where it deletes nothing.
+As in the oracle for plain transactions, a strong level holds if some execution of a multi-version
+store produces the history, and a weak level holds if some commit order satisfies its axioms. A read
+that finds nothing may have seen any version without a value. In a store with snapshots, deleting an
+absent key is not a write.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ def transactions(history: Iterable[Op]) -> list[Txn]:
 
 
 def holds(txns: Sequence[Txn], level: str) -> bool:
-    """Whether transactions satisfy a level."""
-    if level == "repeatable-read":  # differs from serializable by what a select did not find
+    """Return whether the transactions satisfy an isolation level."""
+    # Repeatable read allows phantoms, so only the rows that a select returned count as reads.
+    if level == "repeatable-read":
         if not holds(txns, "monotonic-atomic-view"):
             return False
         txns = [t._replace(steps=[s for step in t.steps for s in _items(step)]) for t in txns]
@@ -54,7 +55,7 @@ def _found(state: Mapping[Any, Any], where: Mapping[str, Any]) -> list[list[Any]
 
 
 def _fits(txn: Txn, snapshot: State) -> bool:
-    """Whether a transaction can have read what it did from a snapshot and its own writes."""
+    """Return whether a transaction's reads match a snapshot plus its own earlier writes."""
     now = {key: value for key, (value, _) in snapshot.items()}
     for f, key, value in txn.steps:
         if f == "select":
@@ -72,7 +73,7 @@ def _writes(txn: Txn) -> dict[Any, Any]:
 
 
 def _runs(txns: Sequence[Txn], order: str | None, serial: bool) -> bool:
-    """Whether a store with many versions can have run the transactions."""
+    """Return whether a multi-version store could have executed the transactions."""
     states: list[Any] = [(frozenset(), frozenset(), frozenset())]
     tried = set()
     while states:
@@ -87,6 +88,7 @@ def _runs(txns: Sequence[Txn], order: str | None, serial: bool) -> bool:
             before = dict(snapshot)
             writes = {k: (v, i) for k, v in _writes(txns[i]).items()
                       if v is not None or before.get(k, (None,))[0] is not None}  # fmt: skip
+            # First committer wins: no written key may have changed since the snapshot.
             if all(now.get(key) == before.get(key) for key in writes):
                 committed = frozenset((now | writes).items())
                 states.append((done | {i}, running - {(i, snapshot)}, committed))
@@ -101,8 +103,10 @@ def _runs(txns: Sequence[Txn], order: str | None, serial: bool) -> bool:
 
 
 def _ordered(txns: Sequence[Txn], level: str, placed: Mapping[int, set[int]]) -> bool:
-    """Whether some commit order that begins with `placed`, each with the transactions that it sees,
-    satisfies the axioms."""
+    """Return whether `placed` can be extended to a commit order that satisfies the axioms.
+
+    `placed` maps each transaction that is already ordered to the transactions that it sees.
+    """
     if all(i in placed for i, t in enumerate(txns) if t.known):
         return True
     before = [txns[i] for i in placed]
@@ -117,13 +121,14 @@ def _ordered(txns: Sequence[Txn], level: str, placed: Mapping[int, set[int]]) ->
 def _sees(
     txns: Sequence[Txn], number: int, level: str, placed: Mapping[int, set[int]]
 ) -> Iterator[set[int]]:
-    """Yield which transactions one may see that comes next in the commit order."""
+    """Yield each set of transactions that transaction `number` may see if it commits next."""
     txn = txns[number]
     versions: dict[Any, list[tuple[Any, int]]] = {}
     for other in placed:
         for key, value in _writes(txns[other]).items():
             versions.setdefault(key, []).append((value, other))
-    reads: list[list[tuple[set[int], set[int]]]] = []  # from whom, and who wrote newer versions
+    # For each read, the versions that it may have seen, as (writer, writers of newer versions).
+    reads: list[list[tuple[set[int], set[int]]]] = []
     steps = []
     for step, key, fits in _reads(txn, {key for t in txns for key in _writes(t)}):
         steps.append(step)
@@ -150,8 +155,11 @@ def _earlier(choice: Iterable[tuple[set[int], set[int]]]) -> set[int]:
 
 
 def _reads(txn: Txn, keys: Iterable[Any]) -> Iterator[tuple[int, Any, Any]]:
-    """Yield each key that a transaction read before its own write, by step, and which values it may
-    have had. A select sees all keys together."""
+    """Yield (step, key, predicate) for each key that a transaction read before writing it.
+
+    The predicate accepts the values that the key may have had. A select reads all of its keys in
+    the same step.
+    """
     own: set[Any] = set()
     for step, (f, key, value) in enumerate(txn.steps if txn.known else ()):
         if f == "select":
@@ -168,7 +176,6 @@ def _reads(txn: Txn, keys: Iterable[Any]) -> Iterator[tuple[int, Any, Any]]:
 
 
 def _agrees(txn: Txn) -> bool:
-    """Whether a transaction read its own writes."""
     own: dict[Any, Any] = {}
     for f, key, value in txn.steps if txn.known else ():
         if f == "select":
@@ -184,7 +191,7 @@ def _agrees(txn: Txn) -> bool:
 
 
 def generate(rng: random.Random, *, selects: bool) -> list[Op]:
-    """Return a history of a few transactions that delete and miss keys on a store that may lie."""
+    """Generate a few transactions with deletes, on a store that may read from any past state."""
     states: list[dict[Any, Any]] = [{}]
     values = count(1)
     clients, lies = rng.randint(1, 4), rng.choice((0.0, 0.3, 0.8, 1.0))
