@@ -1,4 +1,4 @@
-"""The streaming check changes the cost of a verdict, never the verdict."""
+"""Tests that the streaming check only makes checking cheaper, and never changes a verdict."""
 
 from __future__ import annotations
 
@@ -48,6 +48,8 @@ class Server:
             self.tape.add(frames.PORT, number, b"%d" % number)
 
     def round(self, pipelines):
+        """Execute one pipeline per connection, and send the replies in an independent random
+        order."""
         for number, commands in pipelines.items():
             for command in commands:
                 self.tape.ask(command, number)
@@ -76,7 +78,11 @@ class Server:
             self.round({1: [read.format(k=k) for read in FINAL_READS]})
 
     def streamed(self, output=None):
-        """Return the arguments of `operations` for a streaming check."""
+        """Return the keyword arguments that make `Tape.recording` use the streaming check.
+
+        Args:
+            output: MONITOR output to use instead of this server's own.
+        """
         files = {"n1": self.output if output is None else output}
         check = StreamingVerifier(RecordedCommands(), 0)
         return {"monitor": lambda: Monitor(files, 0), "check": check, "commands": 10**6}
@@ -170,7 +176,8 @@ r.eval("redis.call('SET', 'at', redis.call('TIME')[2])", 0)
 @pytest.mark.real
 @pytest.mark.parametrize("target", ["redis", "memorydb"])
 def test_a_real_server_is_observed(tmp_path, monkeypatch, target):
-    """Without a trace of the script, nothing could be verified while streaming."""
+    """The program ends with a script. Streaming can verify the writes only if the script is
+    traced."""
     monkeypatch.setattr(traffic, "MIN_STREAMED_COMMANDS", 100)
     spec = Spec(
         target=target, nodes=1, nemesis="none",

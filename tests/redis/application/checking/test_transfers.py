@@ -1,4 +1,7 @@
-"""Values are followed through MOVE, COPY with DB and SWAPDB, and prove nothing against a server."""
+"""Tests that the checker tracks values through MOVE, COPY with DB and SWAPDB.
+
+An unexpected value in the destination leaves the write unchecked. It is not a violation.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,10 @@ def command(rng):
 
 
 def record(path, server, steps):
-    """Return a tape with commands and transactions, followed by a read of all keys."""
+    """Return a recording of the steps, followed by a read of all keys in all databases.
+
+    A step is a command, a list of commands to run as a transaction, or a function to call.
+    """
     (path / "traffic.bin").unlink(missing_ok=True)
     tape = Tape(path / "traffic.bin")
     tape.open()
@@ -80,8 +86,11 @@ def record(path, server, steps):
 
 
 def is_followed(steps):
-    """The recording cannot tell apart two transfers of one request to the same key, and of
-    consecutive commands on whole databases it keeps only the first and the last."""
+    """Return whether the recording has enough information to track every transfer.
+
+    It cannot distinguish two transfers to the same key within one request. Of consecutive commands
+    on whole databases, it keeps only the first and the last.
+    """
     texts = [str(step) for step in steps]
     sweeps = sum(text.count("SWAPDB") + text.count("FLUSHDB") for text in texts)
     return sweeps <= 2 and all(text.count("MOVE") + text.count("COPY") <= 1 for text in texts)

@@ -1,4 +1,4 @@
-"""A lost write is reported as lost or as unchecked, whatever a script does with its key."""
+"""Tests that a lost write is reported as lost or unchecked, whatever scripts do with its key."""
 
 from __future__ import annotations
 
@@ -33,8 +33,18 @@ def run(
     folder, setup, at_risk, later, *, lost, observed=True, only_values=False, empty=True,
     version="redis 7.0.15",
 ):  # fmt: skip
-    """Check commands around a failover from n1 to n2, which may lose the commands `at_risk`.
-    A function in place of a command is called with the server."""
+    """Run commands around a failover from n1 to n2, and return the verdict of each property.
+
+    Args:
+        setup: Commands that run long before the failover, and are never lost.
+        at_risk: Commands that run just before the failover. A function in place of a command is
+            called with the server.
+        later: Commands or functions that run after the failover, before the final reads.
+        lost: Whether the failover loses the effects of `at_risk`.
+        observed: Whether MONITOR traces the commands that scripts execute.
+        only_values: Whether the final reads omit TTLs and consumer groups.
+        empty: Whether the database is known to have been empty at the start.
+    """
     folder.mkdir(exist_ok=True)
     server = Server(folder, observed=observed)
     for command in [*[("INCR", "filler")] * 12, *setup]:
@@ -86,15 +96,21 @@ def verdict(found):
 
 
 def script(body):
-    """Return a call in which `$` stands for `redis.call`, and `T` for reading the time."""
+    """Return an EVAL of a Lua body on the keys `k` and `j`.
+
+    In the body, `$` stands for `redis.call`. `T;` stands for a call of TIME, whose result the model
+    cannot predict.
+    """
     code = body.replace("T;", "local now = $('TIME')[1]").replace("$", "redis.call")
     return "EVAL", code.replace("'k'", "KEYS[1]").replace("'j'", "KEYS[2]"), 2, "k", "j"
 
 
+# Each of these pairs is (setup commands, write at risk).
 STRING = [("SET", "k", 1)], [("INCR", "k")]
 LIST = [("RPUSH", "k", "a")], [("RPUSH", "k", "b")]
 HASH = [("HSET", "k", "f", 1, "g", 1)], [("HINCRBY", "k", "f", 1)]
 GROUP = [("XADD", "k", "1-1", "f", "v"), ("XGROUP", "CREATE", "k", "g", 0)]
+# In each case, the later commands read the key and then destroy the evidence of a loss.
 HIDING = [
     (STRING, [script("T; $('SET', 'k', $('GET', 'k') + 1)")]),
     (STRING, [script("local v = $('GET', 'k') T; $('SET', 'k', v + 1)")]),
@@ -153,7 +169,7 @@ def test_a_script_that_can_be_reproduced_without_the_loss_hides_nothing(tmp_path
     assert verdict(run(tmp_path / "lost", *writes, later, lost=True)) == UNKNOWN
 
 
-# The model can neither follow nor reproduce this script, so its key becomes unknown.
+# The model can neither predict nor reproduce this script's effect, so its key becomes unknown.
 OBSCURE = "return redis.call('SPOP', KEYS[1]) .. math.random(1e9)"
 UNKNOWN_J = [("SADD", "j", 1, 2), ("EVAL", OBSCURE, 1, "j")]
 
@@ -164,7 +180,7 @@ UNKNOWN_J = [("SADD", "j", 1, 2), ("EVAL", OBSCURE, 1, "j")]
         ("return r[1]", (True, True)),
         ("return r[2]", (True, UNKNOWN)),
         ("return r[3]", (True, True)),
-        # With the loss, this returns what it would without the loss if `j` were absent.
+        # With the loss, this sum equals the sum without the loss if `j` were absent.
         ("return r[2] + r[3]", (UNKNOWN, UNKNOWN)),
     ],
 )

@@ -1,4 +1,7 @@
-"""A run is valid only if the loss of any write that a fault put at risk would have been noticed."""
+"""Tests that a run is valid only if the loss of any write at risk would have been detected.
+
+A write is at risk if a fault, such as a failover soon after the write, could have lost it.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,18 @@ FAILOVER_MS = 10_000
 FAILOVER = (0, Primaries(changes=[(0, "s1", "n1"), (FAILOVER_MS * MS, "s1", "n2")]))
 NO_FAILOVER = (0, Primaries(changes=[(0, "s1", "n1")]))
 READS = {"GET", "HGET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER", "TTL"}
-Sent = tuple[int, str, Any]  # a time in ms, a command, and its reply; ... if it has none
-# Enough checked writes for a verdict.
+Sent = tuple[int, str, Any]  # time in ms, command, reply (`...` for no reply)
+# Checkable writes that the tests add, so that enough writes are checked for a verdict.
 FILLER: list[Sent] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
 
 
 def checked(sent: Sequence[Sent], *noted: tuple[int, Any]) -> dict[str, Verdict]:
-    """Check commands that n1 answers before `FAILOVER_MS`, and n2 later if there is a failover.
-    The model does not know the commands of modules, which have a dot in their names."""
+    """Check commands together with events given as (ms, event). Return each property's verdict.
+
+    n1 replies to all commands, except to those after `FAILOVER_MS` if the events include
+    `FAILOVER`. Commands with a dot in their name stand for module commands, which the model does
+    not support.
+    """
     history = History()
     for process, (ms, command, reply) in enumerate(sorted(sent, key=lambda each: each[0])):
         words = command.split()
@@ -95,15 +102,16 @@ HIDDEN = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
     ("sent", "expected"),
     [
         ([PUSH, OPAQUE], HIDDEN),
-        ([PUSH, (12_000, "LLEN q", 1), OPAQUE], HIDDEN),  # not the whole value
-        ([PUSH, (9600, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN),  # before the failover
+        ([PUSH, (12_000, "LLEN q", 1), OPAQUE], HIDDEN),  # LLEN does not read the whole value
+        ([PUSH, (9600, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN),  # the read precedes the failover
         ([PUSH, (12_000, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN[:1]),
         ([PUSH, (12_000, "DEL q", 1), OPAQUE], [("DEL", "M.TRIM", False, 1), HIDDEN[0]]),
         ([PUSH, OPAQUE, (16_000, "DEL q", 1)], []),
         ([PUSH, OPAQUE, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)], []),
         ([PUSH, OPAQUE, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
-        ([PUSH, OPAQUE, (16_000, "LLEN q", 0)], HIDDEN),  # known again, but not overwritten
-        ([PUSH, (9900, "M.TRIM q", ...)], HIDDEN[1:]),  # unanswered, and it explains the loss
+        # the key is known again, but not overwritten
+        ([PUSH, OPAQUE, (16_000, "LLEN q", 0)], HIDDEN),
+        ([PUSH, (9900, "M.TRIM q", ...)], HIDDEN[1:]),  # it gets no reply, but explains the loss
     ],
 )
 def test_a_later_unknown_command_hides_earlier_writes(sent: list[Sent], expected: Any) -> None:
@@ -176,7 +184,7 @@ def test_writes_that_were_verified_while_streaming_count_as_checked() -> None:
 
 @pytest.mark.parametrize("seed", seeds(10))
 def test_every_key_that_a_failover_changed_is_reported_as_lost_or_unchecked(seed: int) -> None:
-    """The server appends for M.PUSH as for RPUSH, but the model does not know that."""
+    """The simulated server treats M.PUSH as RPUSH, but the model does not support M.PUSH."""
     rng, sent = random.Random(seed), list(FILLER)
     served: dict[str, list[str]] = {key: [] for key in "abcdef"}
     lossless: dict[str, list[str]] = {key: [] for key in served}

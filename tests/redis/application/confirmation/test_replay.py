@@ -1,4 +1,4 @@
-"""Counterexamples are replayed on a fault-free server, and the replies are stored."""
+"""Tests that counterexamples are confirmed by replaying them on a fault-free server."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def stored_outcomes(folder: Path) -> set[str]:
 
 @pytest.fixture
 def wrong_model(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A model that expects STRLEN to return one more than the length."""
+    """Patch the model so that it disagrees with the server about STRLEN by one."""
     shown = Keyspace.shown
 
     def off_by_one(self: Keyspace, words: Any, reply: Any) -> Any:

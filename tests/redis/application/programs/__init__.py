@@ -1,1 +1,1 @@
-"""Random applications, generated from a server's COMMAND DOCS, that must never be invalid."""
+"""Generates random applications from a server's COMMAND DOCS, to find false positives."""

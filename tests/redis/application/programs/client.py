@@ -1,4 +1,4 @@
-"""The application: generates the program of a seed and sends it to REDIS_HOST and REDIS_PORT.
+"""The application under test: sends the generated program of a seed to REDIS_HOST:REDIS_PORT.
 
     python -m tests.redis.application.programs.client SEED SECONDS
 
@@ -55,7 +55,7 @@ class Client:
         self._stream: Any = None
 
     def send(self, pipeline: Pipeline) -> list[Any]:
-        """Return the replies to a pipeline; none if the connection failed."""
+        """Send a pipeline and return its replies, or an empty list if the connection failed."""
         try:
             if self._stream is None:
                 with socket.create_connection(self._address, TIMEOUT_S) as connection:
@@ -71,7 +71,7 @@ class Client:
                 Client.dump = reply
             elif isinstance(reply, Error) and reply.startswith(("MOVED", "READONLY")):
                 self.close()
-                if reply.startswith("MOVED"):  # to another node of the run, on the same host
+                if reply.startswith("MOVED"):  # all nodes run on one host, so only the port changes
                     self._address = self._address[0], int(reply.rpartition(":")[2])
         return replies
 
@@ -80,7 +80,7 @@ class Client:
         if stream is not None:
             try:
                 stream.close()
-            except OSError:  # unsent commands of a connection that has failed
+            except OSError:  # closing flushes buffered commands, which fails on a broken connection
                 return
 
     def _exchange(self, pipeline: Pipeline) -> list[Any]:
@@ -93,6 +93,7 @@ class Client:
 
 
 def _filled(word: str) -> str:
+    """Replace a time or `<dump>` placeholder with its current value. Other arguments are kept."""
     if match := _TIME.fullmatch(word):
         ms = time.time_ns() // 1_000_000 + int(match[2])
         return str(ms if match[1] == "ms" else ms // 1000)

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-Command = list[str]  # in Latin-1
+Command = list[str]  # arguments, as Latin-1 text
 Doc = Mapping[str, Any]
 
 TYPES: Final = (
@@ -82,7 +82,8 @@ def key_name(kind: str, number: int) -> str:
 
 
 def usable(docs: Mapping[str, Doc]) -> dict[str, Doc]:
-    """Return the commands and subcommands that programs may send, by name in capitals."""
+    """Return the docs of the commands and subcommands that programs may send, by upper-case
+    name."""
     found = {}
     for parent, parent_doc in docs.items():
         for full_name, doc in (parent_doc.get("subcommands") or {parent: parent_doc}).items():
@@ -104,10 +105,11 @@ def _argument_names(doc: Doc) -> Iterator[str]:
 
 
 class Commands:
-    """Generates commands on the keys of some types.
+    """Generates random commands on the keys of the given data types.
 
     Attributes:
-        pools: Values by argument name that replace the usual ones, such as the program's scripts.
+        pools: Values by argument name that override the default pools, such as the program's
+            scripts.
     """
 
     def __init__(self, docs: Mapping[str, Doc], types: Sequence[str], rng: random.Random) -> None:
@@ -120,14 +122,18 @@ class Commands:
     def generate(self, name: str) -> Command:
         doc, rng = self._docs[name], self._rng
         self._name, self._group = name, doc["group"]
-        # One length for all lists makes them agree: numkeys, keys and weights, or streams and ids.
+        # All repeated arguments of a command get the same length, so that numkeys matches the keys,
+        # and weights or IDs match their keys or streams.
         self._repeats = rng.choice((1, 1, 2, 3))
         if name in ("VADD", "VSIM"):  # their documented syntax cannot express a vector
             return [name, self._key(), *self._with_vector(doc["arguments"][1:])]
         return [*name.split(), *self._sequence(doc.get("arguments", ()))]
 
     def _with_vector(self, arguments: Sequence[Doc]) -> Iterator[str]:
-        """Yield the arguments of VADD or VSIM, whose first two required ones are the vector."""
+        """Yield the arguments of VADD or VSIM.
+
+        The first two required arguments describe the vector.
+        """
         first = next(i for i, each in enumerate(arguments) if each["type"] == "oneof")
         if first and self._rng.random() < 0.1:
             yield from self._argument(arguments[0])
@@ -145,6 +151,7 @@ class Commands:
         optional = sum("optional" in each.get("flags", ()) for each in arguments)
         for argument in arguments:
             is_optional = "optional" in argument.get("flags", ())
+            # Include about 1.5 optional arguments on average, however many the command has.
             if not is_optional or self._rng.random() < min(0.5, 1.5 / optional):
                 yield from self._argument(argument)
 
@@ -164,6 +171,7 @@ class Commands:
 
     def _key(self) -> str:
         rng = self._rng
+        # Occasionally use a key of another type, or key 0, which the setup does not create.
         typed = self._group in TYPES and rng.random() < 0.97
         kind = self._group if typed else rng.choice(self._types)
         return key_name(kind, rng.randint(1, KEYS_PER_TYPE) if rng.random() < 0.93 else 0)

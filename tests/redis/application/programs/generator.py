@@ -1,7 +1,7 @@
 """Generates a program: connections that send commands, pipelines, transactions and scripts.
 
-Each program uses a few data types, so that its commands meet on the same keys. A program depends
-only on the seed and on the server's COMMAND DOCS.
+Each program uses only a few data types, so that its commands often use the same keys. A program
+depends only on the seed and on the server's COMMAND DOCS.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from tests.redis.application.programs.commands import (
 )
 
 Pipeline = list[Command]
-STEPS: Final = 120  # pipelines in a program, across all connections
+STEPS: Final = 120  # across all connections
+# The commands that create a key of each type. `@` stands for the key.
 _INITIAL: Final = {
     "string": ("SET @ 10",),
     "bitmap": ("SET @ foobar",),
@@ -68,7 +69,7 @@ class Connection(NamedTuple):
 
 
 class Program(NamedTuple):
-    """`setup` runs first; then the connections run concurrently."""
+    """A generated application: `setup` runs first, and then the connections run concurrently."""
 
     setup: Pipeline
     connections: list[Connection]
@@ -130,7 +131,7 @@ class _Generator:
     def _pipeline(self) -> Pipeline:
         rng = self._rng
         shape = rng.choices(("single", "pipeline", "transaction", "refill"), (55, 25, 15, 5))[0]
-        if shape == "refill":  # replaces what pops and deletions have removed
+        if shape == "refill":  # recreate a key, because pops and deletions drain the data
             kind, number = rng.choice(self._types), rng.randint(1, KEYS_PER_TYPE)
             return [["DEL", key_name(kind, number)], *self._initial(kind, number)]
         commands = [self._command() for _ in range(1 if shape == "single" else rng.randint(2, 5))]
@@ -150,7 +151,8 @@ class _Generator:
         calls = [name for name in self._scripting if " " not in name]
         names = {"call": calls, "scripting": self._scripting, "other": self._others}[kind[0]]
         command = self._commands.generate(rng.choice(names))
-        if command[0] in calls:  # the documented keys are optional, whatever numkeys says
+        # COMMAND DOCS marks the keys as optional, so generate exactly as many as numkeys says.
+        if command[0] in calls:
             keys = [key_name(rng.choice(self._types), n + 1) for n in range(int(command[2]))]
             command[3:] = [*keys, str(rng.randint(0, 9))]
         return command

@@ -14,7 +14,7 @@ from harness.spec import Spec
 
 ROOT: Final = Path(__file__).parents[4]
 FAILOVER_AT_S: Final = 0.3
-WITH_FAILOVER_S: Final = 1.5  # over which such a program is spread
+WITH_FAILOVER_S: Final = 1.5  # a program with a failover is spread over this time
 
 
 def has_failover(seed: int) -> bool:
@@ -36,7 +36,8 @@ def check_program(target: str, binary: str | None, seed: int, folder: Path) -> R
         time_limit_s=120,
         keep_values=True,
     )
-    # Both wait for the replica to catch up: FAILOVER, and the reference's planned failover.
+    # Both Redis' FAILOVER and the reference's planned failover wait for the replica to catch up, so
+    # no write is lost.
     fault = "failover" if target == "memorydb" else "server-failover"
     planned = PlannedFault(at_s=FAILOVER_AT_S, fault=fault, until_s=FAILOVER_AT_S + 0.1)
     return pipeline.run(spec, Run(folder), plan=Plan(faults=(planned,)) if failover else None)

@@ -70,7 +70,7 @@ def test_a_program_on_a_correct_server_is_valid(target: str, seed: int, tmp_path
 @pytest.mark.soak
 @pytest.mark.parametrize("target", ["redis", "memorydb"])
 def test_a_lossless_failover_is_not_invalid(target: str, tmp_path: Path) -> None:
-    """It is unknown if the failover happens to follow a write that the model cannot follow."""
+    """The verdict may be unknown, if the failover follows a write that the model cannot check."""
     for seed in seeds(3):
         results = check_program(target, None, 3 * seed, tmp_path / str(seed))
         assert results.valid is not False, results.why
