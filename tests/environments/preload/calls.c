@@ -15,7 +15,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-// Make a system call with the machine instruction, which bypasses libc and the preload library.
+// Make a system call with the machine instruction, which bypasses the wrappers of libc.
 static long instruction(long call, long a, long b, long c, long d) {
 #ifdef __x86_64__
   register long r10 __asm__("r10") = d;
@@ -51,8 +51,8 @@ static int finished(struct aiocb* request) {
   return aio_return(request);
 }
 
-// Put a request into a new io_uring and enter the ring. If the kernel has no io_uring, print that
-// and succeed.
+// Put a request into a new io_uring and enter the ring. If the kernel refuses to create a ring,
+// print that and succeed.
 static int enter_ring(int opcode) {
   int parameters[30] = {0}, ring = syscall(425, 1, parameters);
   if (ring < 0) return puts("no io_uring");
