@@ -109,6 +109,7 @@ def test_user_removed_by_own_acl_load_gets_exec_reply(file):
 
 
 def first_word(connection, *command):
+    """Send a command; return the first word of its raw reply, or CLOSED."""
     try:
         return connection.call(*command).split()[0]
     except (OSError, ValueError):
@@ -116,7 +117,7 @@ def first_word(connection, *command):
 
 
 def observe_acl_load(port, path):
-    """Return how a server treats busy connections when its ACL file is loaded."""
+    """Load several ACL files, and return the replies that already authenticated clients get."""
     with contextlib.ExitStack() as stack:
         names = ("default", "same", "less", "gone")
         users = {n: stack.enter_context(contextlib.closing(Redis(port))) for n in names}
@@ -150,7 +151,7 @@ def test_acl_load_matches_live_server(tmp_path, answers_as, version):
     path.write_text(USERS)
     with servers.running([servers.REFERENCE], tmp_path) as (server,):
         with server.processes.pop() as first:
-            first.terminate()  # it gives up its lease
+            first.terminate()  # a graceful stop releases the node's lease
         options = (f"answers-as={answers_as}", "lease-ms=600", "backoff-ms=1000")
         more = ["--acl-file", str(path), *(word for o in options for word in ("--option", o))]
         server.processes.append(server.run("n1", [*server.commands["n1"], *more]))

@@ -37,7 +37,7 @@ def test_config_set_changes_mutable_options() -> None:
         )
         assert "whole number" in str(await talk.ask("CONFIG SET max-waiting -1"))
         assert await config(talk, "max-record-bytes") == {"max-record-bytes": "100"}
-        # An immutable option may be set to its present value.
+        # An immutable option may be set to its current value.
         assert await talk.ask("CONFIG SET save", 1) is not None
         assert await talk.ask(("CONFIG", "SET", "save", "", "appendonly", "no")) == b"OK"
 
@@ -48,7 +48,7 @@ def test_config_set_requirepass() -> None:
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
         assert await talk.ask(("CONFIG", "SET", "requirepass", b"s\xffcret")) == b"OK"
-        assert await talk.ask("SET {t}a 1") == b"OK", "authenticated clients stay so"
+        assert await talk.ask("SET {t}a 1") == b"OK", "existing clients must stay authenticated"
         other = await shards.to_primary()
         assert str(await other.ask("GET {t}a")).startswith("NOAUTH")
         assert str(await other.ask("AUTH secret")).startswith("WRONGPASS")

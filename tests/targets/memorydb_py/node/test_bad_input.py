@@ -123,8 +123,11 @@ def test_invalid_commands_get_the_errors_of_redis() -> None:
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_a_node_survives_arbitrary_input(seed: int) -> None:
-    """Random bytes, incomplete frames, disconnections, random commands: other clients are served
-    throughout."""
+    """One client sends random bytes and incomplete frames, and disconnects abruptly.
+
+    Another client must be served throughout, and the node must retain no state of closed
+    connections.
+    """
     rng = random.Random(seed)
     pieces = [b"*1\r\n", b"$3\r\n", b"GET\r\n", b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$5\r\nab", b"\r\n",
               b"EVAL 'return {' 0\r\n", b"MULTI\r\n", b"WATCH a\r\n", b"BLPOP q 0\r\n", b"*-1\r\n",
@@ -185,7 +188,7 @@ def test_commands_pipelined_after_a_blocking_one_are_executed() -> None:
 
 
 def test_a_blocked_client_that_goes_away_takes_no_element() -> None:
-    """Also if it had sent more than is parsed at once: its end is still read."""
+    """The node must notice the disconnect even behind more input than it parses at once."""
 
     async def scenario(shards: Shards) -> None:
         gone = await shards.to_primary()
@@ -216,7 +219,7 @@ def test_invalid_client_ids_and_authentication_after_reset() -> None:
 
 
 def test_the_commands_of_a_client_that_reads_no_replies_wait() -> None:
-    """So that its replies need little memory; it gets all of them when it reads again."""
+    """Backpressure bounds the memory for replies. All replies arrive once the client reads."""
 
     async def scenario(shards: Shards) -> None:
         talk, greedy = await shards.to_primary(), await shards.to_primary()
@@ -253,12 +256,12 @@ def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
             await talk.ask(("PUBLISH", "c", b"x" * 1_000_000))
         await asyncio.sleep(0.5)
         node = shards.nodes[await shards.primary()]
-        assert len(node.sessions) == 3, "the hard limit was exceeded"
+        assert len(node.sessions) == 3, "exceeding the hard limit must disconnect a client"
         await asyncio.sleep(3)
-        assert len(node.sessions) == 2, "the soft limit was exceeded for two seconds"
+        assert len(node.sessions) == 2, "two seconds over the soft limit must disconnect a client"
         for _ in range(30):
             await talk.ask(("PUBLISH", "c", b"x" * 1_000_000))
-        assert len(node.sessions) == 1, "messages that nobody reads count"
+        assert len(node.sessions) == 1, "unread pub/sub messages must count towards the limit"
         wrong = await talk.ask(("CONFIG", "SET", limit, "normal 3mb"))
         assert "expected four values for each client class" in str(wrong)
 
@@ -266,7 +269,7 @@ def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
 
 
 def test_limits_of_one_class_leave_those_of_the_others() -> None:
-    """Also where a node was started with limits for one class alone."""
+    """The node starts with limits for only one class, and CONFIG SET changes another class."""
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
@@ -280,7 +283,7 @@ def test_limits_of_one_class_leave_those_of_the_others() -> None:
 
 
 def test_a_log_whose_disk_is_full_waits_and_loses_nothing() -> None:
-    """With the disk of one AZ full, writes go on; with two full, they wait until there is space."""
+    """With one AZ's disk full, writes continue; with two full, they wait until there is space."""
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
@@ -310,8 +313,10 @@ def test_a_log_whose_disk_is_full_waits_and_loses_nothing() -> None:
 def test_a_bulk_load_that_is_faster_than_the_log_is_slowed_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The node read on while the commands waited for the log, and closed the connection when it had
-    REQUEST_BYTES_MAX."""
+    """Regression test: the node kept reading while commands waited for the log.
+
+    It then closed the connection when the buffered requests reached their size limit.
+    """
     monkeypatch.setattr(session, "BEHIND_BYTES_MAX", 1 << 20)
     monkeypatch.setattr(session, "REQUEST_BYTES_MAX", 4 << 20)
 

@@ -1,4 +1,4 @@
-"""What becomes of blocked clients when their keys change, compared with a live Redis 7.0."""
+"""Compares the replies to blocked clients whose keys change with those of a live Redis 7.0."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from tests.targets.memorydb_py.shards import QUIET, Shards
 
 GROUP = "XGROUP CREATE {t}x g $ MKSTREAM"
 READ_GROUP = "XREADGROUP GROUP g c BLOCK 0 STREAMS {t}x >"
-# The setup, the command that blocks, and the commands after it.
+# Each case: the setup commands, the blocking command, and the commands that another client then
+# sends.
 CASES = {
     "destination, BRPOPLPUSH": ("SET {t}d x", "BRPOPLPUSH {t}s {t}d 0", "RPUSH {t}s foo"),
     "destination, BLMOVE": ("SET {t}d x", "BLMOVE {t}s {t}d LEFT RIGHT 0", "RPUSH {t}s foo"),
@@ -74,7 +75,11 @@ def parsed(raw: bytes) -> Any:
 
 
 def replies_from_redis(port: int, setup: str, blocking: str, then: str) -> list[Any]:
-    """Return the replies of Redis: to the commands after the one that blocks, then to that."""
+    """Run a case on Redis and return the replies.
+
+    The list has the replies to the commands in `then`, the reply to the blocking command, and the
+    final type of each of KEYS.
+    """
     blocked, other = Redis(port), Redis(port)
     other.call("FLUSHALL")
     for words in commands(setup):
@@ -119,5 +124,5 @@ def test_blocked_clients_get_what_redis_gives(port: int, name: str) -> None:
 
 
 def _comparable_reply(reply: Any) -> Any:
-    """Return a reply so that errors can be compared."""
+    """Convert an error reply to a string, because exceptions do not compare by value."""
     return f"error {reply}" if isinstance(reply, hiredis.ReplyError) else reply

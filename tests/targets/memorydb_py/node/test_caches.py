@@ -91,7 +91,10 @@ def test_what_a_transaction_reads_after_its_own_write_is_tracked_with_noloop():
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_invalidations_for_earlier_writes_precede_each_reply(seed):
-    """Reads and writes of each way overlap. Values grow, so a smaller one is an older one."""
+    """Plain and scripted reads overlap with plain and scripted writes.
+
+    Values only grow, so a cached value below an acknowledged value is stale.
+    """
     rng, keys = random.Random(seed), ["{t}a", "{t}b", "{t}c"]
     acknowledged = dict.fromkeys(keys, 0)
     writes = [("INCR",), ("EVAL", "return redis.call('INCR', KEYS[1])", 1)]

@@ -96,7 +96,7 @@ def test_uncommitted_messages_are_not_delivered() -> None:
 
 
 def test_subscriber_gets_each_message_once_across_node_rebuild() -> None:
-    """A deposed primary takes what it had delivered from the log again, and what it had not."""
+    """A deposed primary replays the log, which has both delivered and undelivered messages."""
 
     async def scenario(shards: Shards) -> None:
         old = await shards.primary()
@@ -118,7 +118,10 @@ def test_subscriber_gets_each_message_once_across_node_rebuild() -> None:
 
 
 def test_subscriber_on_starting_node_misses_no_message_silently() -> None:
-    """A node delivers nothing that the log had when it first reached it."""
+    """A node does not deliver messages that predate its first contact with the log.
+
+    It therefore disconnects a subscriber that may have missed such a message.
+    """
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()

@@ -1,5 +1,8 @@
-"""The server's own commands compared with a live Redis 7.0 in cluster mode: the same command table,
-and the same replies unless they depend on the server's current state."""
+"""Compares the node's server commands with a live Redis 7.0 in cluster mode.
+
+The command tables must match, and so must every reply that does not depend on the server's current
+state.
+"""
 
 from __future__ import annotations
 
@@ -133,7 +136,8 @@ SAME = """
 @pytest.fixture(scope="module")
 def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     folder: Path = tmp_path_factory.mktemp("cluster")
-    bus = socket.socket()  # the default, port + 10,000, may exceed 65,535
+    # Find a free cluster bus port. The default, port + 10,000, may exceed 65,535.
+    bus = socket.socket()
     bus.bind(("127.0.0.1", 0))
     own = str(bus.getsockname()[1])
     bus.close()
@@ -158,7 +162,7 @@ def test_the_servers_command_table_matches_redis(port: int) -> None:
         at = lines.index(name.lower())
         arity, count = int(lines[at + 1][1:]), int(lines[at + 2][1:])
         flags = {w[1:].decode() for w in lines[at + 3 : at + 3 + count]} - {"no_multi"}
-        ours = set(entry.flags) - {"no_multi"}  # which Redis reports for few commands only
+        ours = set(entry.flags) - {"no_multi"}  # Redis reports this flag for only a few commands
         if (arity, flags) != (entry.arity, ours):
             wrong.append((name, (arity, sorted(flags)), (entry.arity, sorted(ours))))
     redis.close()
@@ -189,8 +193,10 @@ def test_the_servers_replies_match_redis(port: int) -> None:
 
 
 def _plain(reply: Any) -> Any:
-    """Return a reply as the node encoded it: hiredis does not distinguish simple from bulk
-    strings."""
+    """Restore the simple-string and error types of a parsed reply, so that it can be re-encoded.
+
+    hiredis does not distinguish simple strings from bulk strings.
+    """
     from harness.redis.resp import Error, Simple
 
     if isinstance(reply, Exception):

@@ -15,6 +15,7 @@ from tests.targets.memorydb_py.shards import SHORT, Shards
 
 
 def commits_late(tracker: Tracker) -> Any:
+    """Return a faulty `Tracker.commit` that marks the key `a` as uncommitted after each commit."""
     commit = tracker.commit
 
     def late(position: int) -> None:

@@ -1,8 +1,8 @@
-"""A node whose engine answers later: nothing is lost, doubled or torn meanwhile.
+"""Tests a node with an asynchronous engine: no write is lost, duplicated or partly applied.
 
-The engine is the Python engine behind awaitables. All but the first of these tests failed before
-the node and its shard asked it one thing at a time, and checked after each answer that the node's
-role had not changed.
+The engine is the Python engine wrapped in awaitables. The tests depend on two rules: the node and
+its shard make one engine call at a time, and they check after each call that the node's role has
+not changed.
 """
 
 from __future__ import annotations
@@ -20,8 +20,13 @@ from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards
 
 
 class DelayedEngine:
-    """An engine that replies after `delay_s`, or fails once with `error`. `most` records the peak
-    number of concurrent calls.
+    """An engine whose calls complete after a delay.
+
+    Attributes:
+        delay_s: The duration of each call.
+        error: If set, calls raise this exception.
+        calls: The number of calls in flight.
+        peak_calls: The highest value that `calls` has reached.
     """
 
     def __init__(self) -> None:
@@ -30,7 +35,7 @@ class DelayedEngine:
         self.delay_s = 0.0
         self.error: Exception | None = None
         self.calls = self.most = 0
-        self._lock = asyncio.Lock()  # answers come in the order of the calls
+        self._lock = asyncio.Lock()  # makes calls complete in the order in which they were made
 
     def execute(self, command: Command, context: Context) -> Awaitable[Outcome]:
         return self._later(lambda: self.inner.execute(command, context))
@@ -72,7 +77,7 @@ def engine(shards: Shards, name: str) -> DelayedEngine:
 
 
 async def assert_nodes_converge(shards: Shards) -> None:
-    """All nodes have the same data in the end."""
+    """Wait for the replicas to catch up, and assert that all nodes have the same data."""
     await shards.settled()
     assert len({engine(shards, name).digest() for name in shards.names}) == 1
 
