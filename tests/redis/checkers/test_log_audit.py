@@ -1,4 +1,4 @@
-"""The audit of the log: each kind of violation, next to valid histories."""
+"""The transaction log audit: each type of violation, and similar valid histories."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from harness.violations import format_violation_count
 
 
 class Strings:
-    """`set` and `get` of a value at one key."""
+    """A stub workload whose operations `set` and `get` the value of key `k`."""
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         return [("SET", "k", str(op.value))] if op.f == "set" else []
@@ -37,6 +37,13 @@ SAME = {"nodes": {"n1": "d", "n2": "d"}, "replay": "d", "copies": {"az1": 3, "az
 
 
 def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME) -> Any:
+    """Run the log audit on sequential operations and return its verdict.
+
+    Args:
+        rows: (f, type, value) of each operation.
+        log: The value that each log entry writes to key `k`.
+        digests: The fields of the `Digests` event, or None to omit the event.
+    """
     ops: list[Op] = []
     for process, (f, type, value) in enumerate(rows):
         ops.append(Op(len(ops), len(ops), "invoke", process, f, None if f == "get" else value))
@@ -54,7 +61,7 @@ def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME)
     [(10, 70, 65, 0), (10, 30, 65, 1), (10, 70, 30, 1), (90, 101, 102, 0), (110, 111, 112, 0)],
 )
 def test_no_write_shows_before_a_sync(sent: int, written: int, read: int, early: int) -> None:
-    """Syncs take 50 ms until 100 ms."""
+    """Each fsync takes 50 ms during the first 100 ms of the run."""
     ms = 10**6
     ops = [
         *operations(FaultBegan(fault="slow-disk", did={"fsync_ms": 50}), None, 0, 0),
@@ -98,7 +105,7 @@ def test_each_way_to_contradict_the_log_is_found(rows: Any, log: list[str], what
     assert verdict.why == format_violation_count(1, what)
     (finding,) = verdict.evidence["findings"]
     assert finding["kind"] == what
-    assert [row["index"] for row in finding["rows"]] == [0], "the operation is named"
+    assert [row["index"] for row in finding["rows"]] == [0], "the finding names the operation"
     assert "the transaction log" in finding["sentence"]
 
 
@@ -149,7 +156,7 @@ def test_a_log_that_was_not_read_proves_nothing() -> None:
 
 
 class Pairs:
-    """`set` of a value at two keys."""
+    """A stub workload whose `set` writes the same value to keys `a` and `b`."""
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         return [("SET", "a", str(op.value)), ("SET", "b", str(op.value))]
@@ -159,7 +166,7 @@ class Pairs:
 
 
 class Counted(Strings):
-    """`set` of a value, and of how many there are."""
+    """A stub workload whose `set` also increments the counter `n`."""
 
     def beside(self, op: Op) -> list[tuple[str, ...]]:
         return [("INCR", "n")]

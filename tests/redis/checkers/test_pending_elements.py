@@ -1,4 +1,4 @@
-"""Elements held for consumers: each type of violation, next to valid histories."""
+"""Elements held for consumers after a pop: each type of violation, and valid histories."""
 
 from __future__ import annotations
 
@@ -41,7 +41,12 @@ def judge(
 def recorded(
     *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
 ) -> Recorded:
-    """`left`: what is read of the queue before."""
+    """Return a run of sequential operations that ends with the final reads.
+
+    Args:
+        kept: The elements that each holder has at the end, or None if they were not read.
+        left: The elements that remain in the queue at the end.
+    """
     asked = [("read", "ok", [0, None], [0, left or []])]
     if kept is not None:
         asked.append(("kept", "ok", [0, None], [0, [[who, its] for who, its in kept.items()]]))
@@ -121,8 +126,10 @@ def test_a_server_that_can_not_move_elements_is_not_judged_by_that() -> None:
 def test_one_pop_explains_what_is_kept_and_that_another_found_nothing(
     first: str, then: str, valid: bool
 ) -> None:
-    """Only the first pop of unknown outcome can have emptied the queue before the one that found
-    nothing, and only one that moves elements leaves them where they are kept."""
+    """Only the first indeterminate pop can have emptied the queue before the empty pop.
+
+    That pop must therefore be a `move`, because only a `move` leaves the element with a holder.
+    """
     rows = [push(1), pop(first, None, "info"), pop("take", None), pop(then, None, "info")]
     run = recorded(*rows, kept={"list": [1]})
     assert HeldElements(HOLDERS.get).check(run).valid is True

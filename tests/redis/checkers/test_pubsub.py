@@ -20,15 +20,21 @@ BOTH = "PUBLISH SPUBLISH"
 
 def published(number: int, at: int, *, f: str = "publish-exec", type: str = "ok",
               node: str = "n1") -> Row:  # fmt: skip
-    """A message that was published within a millisecond."""
+    """Return an operation that publishes message `number`, starting at `at` and taking 1 ms."""
     return Row(f, type, [0, number], [0, number], at, at + 1, node=node)
 
 
 def listened(
     begin: int, end: int, *, node: str = "n1", by: str = "PSUBSCRIBE *", **heard: Any
 ) -> Row:
-    """A subscription that was confirmed a millisecond after it was asked for, and whose end was
-    asked for a millisecond before it was confirmed."""
+    """Return an operation that subscribes at `begin` and finishes unsubscribing at `end`.
+
+    The server confirms both the subscription and the unsubscription after 1 ms.
+
+    Args:
+        by: The subscribe command.
+        **heard: Fields of the result, such as `heard`, the numbers of the received messages.
+    """
     what = {"since": (end - begin - 1) * 1000, "until": (end - begin - 1) * 1000, **heard}
     return Row("listen", "ok", [0, end - begin], [0, {by: what}], begin, end, node=node)
 
@@ -77,13 +83,13 @@ def test_a_replica_may_deliver_much_later() -> None:
         ([published(4, 30, type="fail"), listened(0, 50, heard=[0, 2, 4])], claim.UNCOMMITTED),
         ([published(4, 30, f=claim.ABORTED_PUBLISH), listened(0, 50, heard=[0, 2, 4])],
          claim.UNCOMMITTED),
-        # Its element is not in the list in the end: the transaction was lost.
+        # The message's element is missing from the final list, so its transaction was lost.
         ([published(4, 30, type="info"), listened(0, 50, heard=[0, 2, 4])], claim.UNCOMMITTED),
-        # The node that published it has delivered it by then.
+        # The publishing node must deliver message 2 before it confirms the unsubscription.
         ([listened(0, 50, heard=[0])], claim.MISSED),
         ([listened(0, 50, node="n2", heard=[0, 2]), listened(0, 70, node="n2", heard=[0])],
          claim.MISSED),
-        # A replica was restarted, and delivers what it had delivered before.
+        # A restarted replica delivers the same messages again.
         ([listened(0, 50, node="n2", heard=[0, 2]), listened(60, 90, node="n2", heard=[0, 2])],
          claim.REDELIVERED),
     ],
@@ -95,7 +101,7 @@ def test_each_kind_of_violation_is_found(rows: list[Row], kind: str) -> None:
 
 
 def test_a_gap_between_two_messages_is_found_without_any_time() -> None:
-    """Nobody knows until when the subscription stood, nor how late the replica was."""
+    """The end of the subscription and the lag of the replica are both unknown."""
     rows = published(0, 10), published(2, 20), published(4, 30)
     lost = listened(0, 50, node="n2", heard=[0, 4], until=None)
     assert judge(*rows, lost, final=[0, 2, 4]).evidence["violations"] == {claim.MISSED: 1}

@@ -60,7 +60,7 @@ def of_itself(right: Callable[..., str | None], node: Any, shard: str) -> str | 
 
 
 def nothing_elsewhere(right: Callable[..., Any], self: Admission, session: Any, *of: Any) -> Any:
-    """Let a client that may read at replicas find nothing in slots of other shards."""
+    """Serve READONLY clients locally, even for slots that belong to other shards."""
     return None if session.readonly else right(self, session, *of)
 
 
@@ -99,8 +99,12 @@ def test_without_an_answer_nothing_is_known(answered: list[str]) -> None:
 
 
 class Node:
-    """A connection to a node of a right cluster, of which n1 is the primary and n2 its replica.
-    `said`: its answers in place of the usual ones, by command."""
+    """A fake connection to a node of a correct cluster with primary n1 and replica n2.
+
+    Args:
+        said: Replies that override the correct ones, by command. The entry `silent` names a node to
+            which connecting fails.
+    """
 
     def __init__(self, name: str, said: dict[str, Any]) -> None:
         self._name, self._said, self._readonly = name, said, True
@@ -131,7 +135,7 @@ class Node:
 
 
 def asked(said: dict[str, Any]) -> RoutesSeen | None:
-    """Return what one look finds: the time is over after it."""
+    """Return the result of one topology poll. The fake clock then passes the time limit."""
     clock = itertools.count(0, 10**12)
     open_to: Any = partial(Node, said=said)
     return asyncio.run(check_reported_topology(["n1", "n2"], ["k"], open_to, clock.__next__))
@@ -179,7 +183,7 @@ ONLINE = ["id", "n1", "role", "master", "health", "online"]
     ids=lambda said: "-".join(said) or "all",
 )
 def test_a_correct_cluster_causes_no_false_positive(said: dict[str, Any]) -> None:
-    """Not for what a user may not ask, a slot that is left moving, or a primary that has failed."""
+    """The cases cover commands denied by ACLs, a migrating slot and a failed primary."""
     seen = asked(said)
     assert seen is not None
     assert (seen.wrong, seen.silent) == ([], [])

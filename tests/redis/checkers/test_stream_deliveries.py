@@ -1,4 +1,4 @@
-"""The check `deliveries`: each type of violation, next to a valid history."""
+"""The `deliveries` check of stream entries: each type of violation, and valid histories."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def judge(*rows: tuple) -> Verdict:
 
 
 def named(made: Recorded) -> Recorded:
-    """Return a history in which the second word of an operation is its way."""
+    """Return the run with each operation name such as "pop c0" split into `f` and `how`."""
     ops = []
     for op in made.history:
         f, _, how = op.f.partition(" ")
@@ -36,6 +36,7 @@ def claimed(consumer: str, *, found: bool = True, type: str = "ok") -> tuple:
 
 
 def look(consumer: str | None, times: int | None) -> tuple:
+    """Return a query that reports the owner and the delivery count of entry 7."""
     return "look", "ok", [0, [7, None, None]], [0, [7, consumer, times]]
 
 

@@ -1,4 +1,4 @@
-"""Keys that expire: each kind of violation, next to valid histories."""
+"""Key expiry checks: each type of violation, and similar valid histories."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ def read(present: bool, call: int, ret: int | None = None, value: int | None = N
 
 
 def left(ms: int | None, call: int) -> tuple:
-    """The answer to a question for the time that is left."""
+    """Return an operation that queries the remaining TTL and receives `ms`."""
     return "left", "ok", None, ms, call, call + 1
 
 
 def history(*rows: tuple, keys: int = MIN_EXPIRED_KEYS, clock_error_ms: int = 0) -> Recorded:
-    """Return these operations on each of some keys, at the same times."""
+    """Return a run that performs the same operations, at the same times, on `keys` keys."""
     made = []
     for key in range(1, keys + 1):
         for f, type, ttl, value, call, ret in rows:
@@ -44,7 +44,8 @@ def history(*rows: tuple, keys: int = MIN_EXPIRED_KEYS, clock_error_ms: int = 0)
     [
         ([put(), read(True, 20), read(False, 150), read(False, 200)], None),
         ([read(False, 0), put(5), read(True, 20), read(False, 150)], None),
-        ([put(), read(True, 20), read(False, 95, 101), read(False, 150)], None),  # may be over
+        # The key may expire during the second read.
+        ([put(), read(True, 20), read(False, 95, 101), read(False, 150)], None),
         ([put(), read(False, 20)], claim.EARLY),
         ([put(), read(True, 20), read(False, 98)], claim.EARLY),
         ([put(type="info", ret=None), read(True, 20), read(False, 30)], claim.EARLY),
@@ -71,7 +72,7 @@ def test_each_violation_of_a_time_to_live_is_found(rows: Any, kind: str | None) 
 
 def test_a_set_of_unknown_outcome_may_take_effect_after_an_absent_read() -> None:
     rows = [put(type="info", ret=None), read(False, 20), read(True, 200), read(False, 250)]
-    assert ExpiryTimes().check(history(*rows)).valid == "unknown", "nothing to find"
+    assert ExpiryTimes().check(history(*rows)).valid == "unknown", "there is no violation"
     assert LinearizableExpiry().check(history(*rows)).valid is True
 
 
@@ -85,7 +86,7 @@ def test_clocks_may_err_as_far_as_the_target_declares() -> None:
 
 
 def with_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
-    """Add a clock fault of 30 ms from `at` to `healed`, in ms; None: it had no end."""
+    """Add a 30 ms clock jump that lasts from `at` to `healed` (in ms; None if never healed)."""
     ops = recorded.history
     began = FaultBegan(fault="clock-jump", number=1, did={"node": "n1", "clock_ms": 30})
     ended = FaultEnded(fault="clock-jump", number=1, effective=True,
@@ -103,16 +104,19 @@ def with_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
     ("at", "healed", "early"),
     [
         (150, 155, True),
-        (20, 25, False),  # before the time to live began
-        (195, 230, True),  # the key was found absent before, but its deadline is later than that
-        (205, 230, False),  # after the deadline: absent before it was due
+        (20, 25, False),  # the fault ends before the key is set
+        (195, 230, True),  # the fault begins after the read, but before the expiry time
+        (205, 230, False),  # the fault begins after the expiry time
         (20, None, True),
     ],
 )
 def test_clocks_may_err_by_what_a_fault_measured_of_them(
     at: int, healed: int | None, early: bool
 ) -> None:
-    """A key that was set at 100 ms for 100 ms is absent at 185 ms; it is also read at 500 ms."""
+    """A key set at 100 ms with a TTL of 100 ms is already absent at 185 ms.
+
+    The key is read again at 500 ms.
+    """
     made = history(put(100, 110), read(True, 120), read(False, 185), read(False, 500))
     verdict = ExpiryTimes().check(with_jump(made, at, healed))
     assert (verdict.valid is not False) is early
@@ -123,7 +127,7 @@ def test_clocks_may_err_by_what_a_fault_measured_of_them(
 
 def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_end() -> None:
     back = history(put(), read(True, 20), read(False, 150), read(True, 160), read(False, 300))
-    assert ExpiryTimes().check(with_jump(back, 155, 170)).valid is False, "it reappeared"
+    assert ExpiryTimes().check(with_jump(back, 155, 170)).valid is False, "the key reappeared"
     present = history(put(), read(True, 20), read(True, 125), read(False, 500))
     assert ExpiryTimes().check(present).valid is False
     assert ExpiryTimes().check(with_jump(present, 115, 140)).valid is True
@@ -165,7 +169,7 @@ def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
 
 @pytest.mark.parametrize(("ahead", "valid"), [((0, 30), False), ((0, 300), True), (None, True)])
 def test_monitored_clocks_use_their_measured_error(ahead: Any, valid: bool) -> None:
-    """Keys live 75 ms too long. `ahead`: of the node's clock, in ms."""
+    """Keys expire about 75 ms late. `ahead` is the range of the node's clock offset, in ms."""
     rows = [put(), read(True, 20), read(True, 180), read(False, 2500), read(False, 2600)]
     made = history(*rows, clock_error_ms=1000)
     ops = made.history
@@ -196,7 +200,7 @@ def test_late_expiries_on_redis_6_get_a_note_on_relative_ttls(
 
 @pytest.mark.parametrize(("later", "valid"), [(75, True), (30, False)])
 def test_all_remaining_ttls_imply_one_expiry_time(later: int, valid: bool) -> None:
-    """A set that takes 80 ms may have either deadline, but not both."""
+    """A SET that takes 80 ms allows a range of expiry times, but all TTL replies must agree."""
     asked = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
              Row("left", "ok", [0, None], [0, 95], 81, 82),
              Row("left", "ok", [0, None], [0, later], 100, 101)]  # fmt: skip

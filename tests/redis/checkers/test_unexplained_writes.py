@@ -1,4 +1,4 @@
-"""The effects of a reply that the model cannot explain are not blamed on linearizability."""
+"""A reply that the model cannot explain does not cause a linearizability violation."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ def in_sequence(*steps: tuple[str, Any]) -> list[Row]:
 
 
 def checked(rows: Sequence[Row]) -> tuple[Verdict, Verdict]:
+    """Return the verdicts of the linearizability check and of the unexplained-reply check."""
     recorded, linearizable = overlapping(rows), LinearizableCommands(MODEL)
     return linearizable.check(recorded), UnexplainedReplies(linearizable).check(recorded)
 
@@ -91,8 +92,10 @@ def test_a_command_in_a_transaction_and_an_unreadable_reply_count_too() -> None:
 
 
 def concurrent_history(rng: random.Random) -> list[Row]:
-    """Return a history of a linearizable server that accepts SET with an unknown option. The key
-    `z` is never used together with another key."""
+    """Return a history of a linearizable server that accepts SET with an unknown option.
+
+    The key `z` is never used together with another key.
+    """
     data: dict[str, str] = {}
     rows = []
     for i in range(25):

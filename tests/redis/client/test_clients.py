@@ -1,4 +1,4 @@
-"""The table that maps errors to fail or info, and the two phases of an invocation."""
+"""The Redis client: how errors map to `fail` or `info`, and how operations are routed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.workers import redis_worker
 
 
 def response(text: str) -> Exception:
-    """Return the exception that redis-py makes of an error reply."""
+    """Return the exception that redis-py raises for an error reply."""
     from redis._parsers.base import BaseParser
 
     return BaseParser.parse_error(text)
@@ -47,8 +47,10 @@ def test_a_definite_error_of_a_command_means_it_did_not_happen(text: str) -> Non
 
 @pytest.mark.parametrize("text", DEFINITE)
 def test_an_error_of_a_script_may_come_after_a_write(text: str) -> None:
-    """Only what depends on the data and the user does: Redis looks at its own state before the
-    first write of a script."""
+    """Only errors that depend on the data or the user can follow a write.
+
+    Redis checks its own state, such as memory and role, before a script's first write.
+    """
     expected = "info" if text.startswith(("NOPERM", "WRONGTYPE", "ERR")) else "fail"
     assert outcome_of(response(text), read=False, form="plain-script")[0] == expected
 
@@ -228,7 +230,7 @@ def test_an_error_reply_keeps_the_connection() -> None:
 
 
 def test_a_server_without_a_primary_may_have_closed_the_connection() -> None:
-    """The next write was sent into it, and recorded as unknown."""
+    """The server may have closed the connection, which would make the next write `info`."""
 
     async def refuse(connection, op: Op) -> Op:
         raise response("CLUSTERDOWN The cluster is down")

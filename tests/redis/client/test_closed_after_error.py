@@ -1,4 +1,4 @@
-"""A server that closes the connection after an error: what is known of the other commands."""
+"""The outcome of pipelined commands if a server closes the connection after an error."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def refused(replies: bytes, ask: Any) -> Exception:
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         text = (await reader.readuntil(b"\r\n")) and await reader.read(1000)
-        writer.write(b"+" + text.split(b"\r\n")[3] + b"\r\n")  # the ping of the handshake
+        writer.write(b"+" + text.split(b"\r\n")[3] + b"\r\n")  # reply to the handshake's PING
         await reader.read(10_000)
         writer.write(replies)
         writer.close()

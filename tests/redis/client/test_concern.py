@@ -1,4 +1,4 @@
-"""What must have a write before it counts as acknowledged."""
+"""`--write-concern`: the acknowledgements required before a write counts as `ok`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from harness.redis.client import parse_concern, with_write_concern
 
 
 class Connection:
-    """Answers WAIT and WAITAOF."""
+    """A fake connection that returns (or raises) a fixed reply to WAIT and WAITAOF."""
 
     def __init__(self, reply: Any) -> None:
         self.reply = reply
@@ -47,7 +47,7 @@ def outcome(concern: str, reply: Any, f: str = "add") -> tuple[Op, Connection]:
         ("wait=1", 1, "ok"), ("wait=1", 2, "ok"), ("wait=2", 1, "info"),
         ("waitaof=1,1", [1, 1], "ok"), ("waitaof=1,1", [0, 2], "info"),
         ("waitaof=1,1", [1, 0], "info"), ("waitaof=0,1", [0, 1], "ok"),
-        # The write was answered, so no error of WAIT makes it one that did not happen.
+        # The write itself succeeded, so an error from WAIT can never make it `fail`.
         ("wait=1", rx.ResponseError("UNBLOCKED force unblock"), "info"),
         ("wait=1", rx.ReadOnlyError("READONLY You can't write"), "info"),
     ],

@@ -1,4 +1,4 @@
-"""Clients that learn from servers alone where primaries are, and follow redirections."""
+"""Clients that discover primaries by querying the servers, and follow redirections."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.workers import redis_worker
 
 
 class FakeGuide:
-    """Knows one primary; MOVED and ASK name `n2` by its port."""
+    """Fake topology discovery that returns one primary and maps redirections to 6302 to n2."""
 
     def __init__(self, router: GuidedRouter) -> None:
         self.router = router
@@ -40,7 +40,7 @@ class GuidedRouter(FakeRouter):
 def invoke(
     router: GuidedRouter, *errors: str | None, f: str = "write", form: Any = "command"
 ) -> Op:
-    """Invoke an operation that gets these errors in turn; None: it succeeds."""
+    """Invoke a write whose attempts get these errors in turn. None means success."""
     left = list(errors)
 
     async def apply(connection: Any, op: Op) -> Op:
@@ -108,8 +108,10 @@ def test_the_guide_hears_of_every_failure() -> None:
 
 
 def test_the_guide_hears_that_a_primary_refuses_connections() -> None:
-    """Else clients of a killed primary went on there until it came back, although another one had
-    long been elected, and lost what they wrote to the old one."""
+    """Otherwise, clients would keep trying a killed primary long after a failover.
+
+    When the old primary restarted, they would write to it and lose those writes.
+    """
     router = GuidedRouter()
     router.down.add("n1")
     assert invoke(router).type == "fail"

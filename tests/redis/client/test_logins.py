@@ -1,4 +1,4 @@
-"""How clients log in: passwords in any script, Unix sockets, and TLS on one side only."""
+"""How clients log in: non-ASCII passwords, Unix sockets, and mismatched TLS settings."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Server:
 
 
 def certificate(folder: Path) -> list[str]:
-    """Make a key and a certificate that nobody has signed; return the options of a server."""
+    """Create a key and a self-signed certificate, and return the server options for TLS."""
     key, file = folder / "key.pem", folder / "cert.pem"
     argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
             "-nodes", "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost",
@@ -50,11 +50,11 @@ def certificate(folder: Path) -> list[str]:
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """A server with a password and a user `Zoë`, on a port, on one with TLS, and on a socket."""
+    """A server with a password and a user `Zoë`, on a plain port, a TLS port and a socket."""
     folder = tmp_path_factory.mktemp("server")
     reserved = Ports()
     made = Server(reserved.take(), reserved.take(), str(folder / "a b.sock"))
-    # That of the wheel has no TLS.
+    # The Redis binary from the wheel is built without TLS.
     process = redis_process(
         binary("redis-7.0"), folder, made.port, "--tls-port", str(made.tls_port),
         "--unixsocket", made.path, "--requirepass", PASSWORD, "--user", "Zoë", "on",
@@ -101,7 +101,7 @@ def test_a_client_connects_by_a_unix_socket(server: Server) -> None:
 def test_a_run_by_a_url_keeps_no_password(
     server: Server, nemesis: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """With a fault clients reach the socket through the proxy."""
+    """With the `reset` fault, clients reach the Unix socket through the proxy."""
     at = server.path.replace(" ", "%20")
     code = run_command(["run", "--nodes", f"unix://:{IN_A_URL}@{at}", "--nemesis", nemesis,
                         "--time-limit", "1500ms", "--seed", "1",
@@ -177,7 +177,7 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
 def test_a_port_that_nobody_serves_is_no_question_of_tls() -> None:
     from harness.redis.client.tls import diagnose_tls
 
-    with socket.socket() as bound:  # it does not listen
+    with socket.socket() as bound:  # bound, but not listening
         bound.bind((LOOPBACK, 0))
         assert diagnose_tls(bound.getsockname(), Credentials(tls=True)) is None
         assert diagnose_tls(bound.getsockname(), Credentials()) is None
