@@ -21,7 +21,8 @@ from tests.campaigns.hunt.test_page import write_hunt
 from tests.redis.bench.test_bench import results as benchmarks
 from tests.support.browsing import Page
 
-RUNS = {"register": 1, "rw-register": 1, "set": 0}  # workloads, and whether faults make them fail
+# Maps each workload to 1 if it runs with faults, which make it invalid, and to 0 otherwise.
+RUNS = {"register": 1, "rw-register": 1, "set": 0}
 FAULTS = ["--nemesis", "partition,failover", "--interval", "0.3"]  # several failovers in a run
 
 

@@ -33,7 +33,10 @@ for (const name of ["range", "jump"])
 
 
 def make_write_history(count: int, every: int = 10 * MS) -> History:
-    """Return writes of 1 ms each at n1, which fail from 3 s to 4 s, and are lost from 2 s on."""
+    """Return a history of `count` 1 ms writes to n1, starting one `every` ns.
+
+    A partition lasts from 2 s to 4 s, writes fail from 3 s to 4 s, and n2 becomes primary at 4 s.
+    """
     history = History()
 
     def add(*rest, **named) -> None:
@@ -118,7 +121,7 @@ def lane_for_roles(*said: tuple[str | None, str]) -> list[tuple[str, float, floa
 
 
 def test_a_live_run_infers_the_primary_from_replies() -> None:
-    """The routing is recorded only at the end of a run."""
+    """The `Primaries` event is recorded only at the end of a run, so a live run lacks it."""
     history = History()
     for i, (at, node, role) in enumerate(
         [(0, "n1", "primary"), (200, "n1", "primary"), (900, "n2", "replica"),
@@ -154,7 +157,7 @@ def run(page: Page, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def drawn(page: Page, run: Path) -> Page:
-    """The page of a run of 6 s, whose axis has been drawn."""
+    """The report of a 6 s run, opened in the browser, once its axis has been drawn."""
     return open_report(page, run)
 
 
@@ -179,7 +182,7 @@ def seconds(page: Page) -> tuple[float, float]:
 
 
 def offset_of_time(page: Page, time_s: float, row: str) -> tuple[int, int]:
-    """Return where a time of the whole run is in a row, from the middle of the axis."""
+    """Return the pixel offset of a time in a row, relative to the centre of the unzoomed plot."""
     return tuple(page.run("""
         const plot = document.querySelector(".axis-plot"), [time, row] = arguments;
         plot.scrollIntoView({block: "center"});
@@ -220,7 +223,7 @@ def test_the_wheel_zooms_with_ctrl_only(drawn: Page) -> None:
         window.turned = [false, true].map(ctrlKey => plot.dispatchEvent(new WheelEvent("wheel",
           {ctrlKey, deltaY: -200, clientX: left + width / 3, clientY: top, cancelable: true})));
     """)
-    assert drawn.run("return window.turned") == [True, False], "whether the page may scroll"
+    assert drawn.run("return window.turned") == [True, False], "only a plain wheel event scrolls"
     begin, end = seconds(drawn)
     assert end - begin == pytest.approx(6 / 2.718, abs=0.02)
     assert (2 - begin) / (end - begin) == pytest.approx(1 / 3, abs=0.01)

@@ -18,7 +18,7 @@ PAGES = {
 }  # fmt: skip
 SERVED = ("runs", "compare")
 WIDTHS = (NARROW, 800, WIDE, 2500)
-SMALLEST = 11.0  # pixels of a letter's height
+SMALLEST = 11.0
 SMALL = """
 const small = new Set();
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
@@ -50,7 +50,7 @@ return {controls: shown("button, input, select").length, tables: shown("table").
 
 @pytest.fixture(scope="module", params=[*PAGES, *SERVED])
 def shown(request: pytest.FixtureRequest, page: Page, results: Path, served: str) -> str:
-    """The name of a kind of page, which was opened."""
+    """Open each kind of page in turn, and return the name of that kind."""
     name: str = request.param
     if name in PAGES:
         (path,) = results.glob(PAGES[name])
@@ -63,7 +63,7 @@ def shown(request: pytest.FixtureRequest, page: Page, results: Path, served: str
 
 def test_a_page_makes_no_requests_and_logs_nothing(page: Page, shown: str) -> None:
     assert page.console_messages() == []
-    assert len(page.requests()) == 1, "the page itself"
+    assert len(page.requests()) == 1, "only the page itself is requested"
 
 
 def test_a_page_is_accessible(page: Page, shown: str) -> None:
@@ -100,7 +100,7 @@ def test_a_page_has_the_same_content_without_scripts(page: Page, shown: str) -> 
     headline, pictures = page.run(said)
     with page.without_scripts():
         page.browser.refresh()
-        assert not page.run("return document.querySelector('.theme')"), "made by a script"
+        assert not page.run("return document.querySelector('.theme')"), "scripts must be off"
         told, drawn = page.run(said)
     assert told == headline
     assert bool(drawn) == bool(pictures)

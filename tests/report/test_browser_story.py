@@ -1,4 +1,4 @@
-"""A failing run, read from its headline to its last operation: by mouse, and by keyboard alone."""
+"""Navigating the report of a failing run, by mouse and by keyboard alone."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ STATUS = "document.querySelector('.walk [role=status]').innerText"
 
 @pytest.fixture
 def report(page: Page, results: Path) -> Page:
-    """The report of a failing run, when its table and its axis are there."""
+    """The report of a failing run, once its table and its time axis have been rendered."""
     (path,) = results.glob("redis-model-register-*/2*/report.html")
     page.open(path)
     page.until(f"return {COUNT} && {RANGE}")
@@ -58,14 +58,15 @@ def test_the_theme_is_toggled_by_keyboard_and_persists(report: Page) -> None:
     dark = report.run(colour)
     assert dark != light
     report.look(dark=True)
-    assert report.run(colour) == dark, "as the reader chose, not as the system is"
+    assert report.run(colour) == dark, "the reader's choice overrides the system theme"
 
 
 @pytest.mark.parametrize("clipboard_api", [True, False])
 def test_a_command_is_copied_from_a_file_url(report: Page, clipboard_api: bool) -> None:
     if not clipboard_api:
         report.run("Object.defineProperty(navigator, 'clipboard', {value: undefined})")
-    item = f".head-next li:nth-child({2 + clipboard_api})"  # so that the two cases copy other texts
+    # The two cases copy different texts, so a stale clipboard cannot pass the test.
+    item = f".head-next li:nth-child({2 + clipboard_api})"
     report.click(f"{item} button")
     report.until(f"return document.querySelector('{item} button').textContent === 'Copied'")
     report.click(".table-text input")
@@ -84,7 +85,7 @@ def test_from_a_violation_to_its_operations_and_back(report: Page) -> None:
     assert report.value(STATUS).startswith(f"{steps} of {steps}: ")
 
     report.click(".walked .now a[data-op]")
-    assert report.other(MARKED, "").split("\n")[3] in ("read", "cas"), "it saw a value"
+    assert report.other(MARKED, "").split("\n")[3] in ("read", "cas"), "it must observe a value"
     near = report.other(RANGE, whole)
 
     report.click(".table-check:last-of-type input")
@@ -105,5 +106,5 @@ def test_from_a_violation_to_its_operations_and_back(report: Page) -> None:
     report.click("nav a")
     assert report.value("location.hash")
     report.browser.back()
-    assert report.value(COUNT) != every, "as it was"
+    assert report.value(COUNT) != every, "going back keeps the filter"
     assert report.console_messages() == []

@@ -1,4 +1,4 @@
-"""A headline and its picture name the same cause."""
+"""A report's headline and its drawing attribute a violation to the same fault."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MS = 1_000_000
 
 
 def test_a_loss_is_explained_by_events_after_the_value_was_last_read() -> None:
-    """Another promotion, after which the value was still there, explains nothing."""
+    """The promotion of n2 is not the cause, because the value was still read after it."""
     rows = [
         (10, 1, "write", 7, "n1"), (20, NEMESIS, "failover", "n2", ""),
         (30, 2, "read", 7, "n2"), (40, NEMESIS, "failover", "n3", ""),

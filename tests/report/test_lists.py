@@ -1,4 +1,4 @@
-"""Tables of files in a browser: sorting, searching, filtering and expanding."""
+"""The table of checked history files, in a browser: sorting, searching and filtering."""
 
 from __future__ import annotations
 
@@ -54,11 +54,11 @@ def heading(browser: Chrome, name: str) -> None:
 
 def test_files_are_sorted_searched_and_filtered(browser: Chrome, tmp_path: Path) -> None:
     browser.get(page(tmp_path, sample_files()))
-    assert names(browser) == ["c.edn", "b.edn", "deep/a.edn", "d.edn"], "the worst first"
+    assert names(browser) == ["c.edn", "b.edn", "deep/a.edn", "d.edn"], "worst verdict first"
     heading(browser, "operations")
-    assert names(browser) == ["deep/a.edn", "d.edn", "b.edn", "c.edn"], "by number, the most first"
+    assert names(browser) == ["deep/a.edn", "d.edn", "b.edn", "c.edn"], "most operations first"
     heading(browser, "operations")
-    assert names(browser) == ["b.edn", "d.edn", "deep/a.edn", "c.edn"], "without one: last"
+    assert names(browser) == ["b.edn", "d.edn", "deep/a.edn", "c.edn"], "empty cells sort last"
     assert browser.find_element(By.CSS_SELECTOR, "th[aria-sort=ascending]").text == "operations"
     Select(browser.find_element(By.CSS_SELECTOR, "select")).select_by_visible_text("valid (2)")
     assert names(browser) == ["d.edn", "deep/a.edn"]
@@ -66,7 +66,7 @@ def test_files_are_sorted_searched_and_filtered(browser: Chrome, tmp_path: Path)
     assert names(browser) == ["deep/a.edn"]
     assert browser.find_element(By.CSS_SELECTOR, "output").text == "1 of 4"
     browser.refresh()
-    assert names(browser) == ["deep/a.edn"], "the address has what was chosen"
+    assert names(browser) == ["deep/a.edn"], "the URL keeps the filters"
 
 
 def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
@@ -76,7 +76,7 @@ def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
     browser.switch_to.active_element.send_keys(Keys.ENTER)
     assert browser.switch_to.active_element.text.startswith("file")
     part = browser.find_element(By.CSS_SELECTOR, "#history-2 .list-part")
-    assert not part.text, "it is small until it is opened"
+    assert not part.text, "the details are hidden until the row is expanded"
     browser.find_element(By.CSS_SELECTOR, "#history-2 summary").send_keys(Keys.ENTER)
     assert "read 9" in part.text
 
@@ -87,7 +87,7 @@ def test_a_link_to_a_file_opens_it(browser: Chrome, tmp_path: Path) -> None:
 
 
 def test_many_files_fit(browser: Chrome, tmp_path: Path) -> None:
-    """A line each, and never wider than the page, however long their names are."""
+    """Each file takes one line, and long names never make the page scroll horizontally."""
     name = "/data/{}/{}.edn"
     browser.get(
         page(tmp_path, [checked_history(name.format("long" * 40, i), 3, i > 90) for i in range(99)])

@@ -184,7 +184,7 @@ def test_the_page_loads_no_external_resources() -> None:
 
 def test_values_of_the_system_under_test_are_escaped() -> None:
     html = page(value="<script>alert(1)</script>")
-    assert html.count("<script>") == 1, "the viewer's own"
+    assert html.count("<script>") == 1, "the viewer is the only script"
     assert "&lt;script&gt;" in html
 
 
@@ -192,7 +192,7 @@ def test_the_page_renders_in_a_browser(browser: Chrome, tmp_path: Path) -> None:
     (tmp_path / "report.html").write_text(page())
     browser.get(f"file://{tmp_path}/report.html")
     dom = browser.page_source
-    assert dom.count('class="op stuck"') == 2, "in both drawings"
+    assert dom.count('class="op stuck"') == 2, "the operation is marked in both drawings"
     assert dom.count('<svg class="still"') == 1
     assert "a value that was read is missing" in text_of(dom)
 

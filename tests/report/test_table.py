@@ -1,4 +1,4 @@
-"""The table of all operations: what its columns hold, and how it is filtered, searched and read."""
+"""The report's table of operations: its columns, filters, search and keyboard use."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ MS = 1_000_000
 
 
 def history(*calls) -> History:
-    """Return operations that follow each other, given as (f, value, outcome, error); each
-    takes a millisecond more than the one before."""
+    """Return a history of sequential operations, each given as (f, value, outcome, error).
+
+    Each operation takes 1 ms longer than the previous one.
+    """
     made, time = History(), 0
     for number, (f, value, outcome, error) in enumerate(calls):
         made.append(Op(len(made), time, "invoke", number % 3, f, value))
@@ -83,7 +85,7 @@ RECORD = RunRecord(
 def logs_and_page_lines(
     folder: Path, began: str = RECORD.clients_began, **files: str
 ) -> tuple[Logs, list[str]]:
-    """Return the logs of a run of a second, and their lines as the page has them."""
+    """Write log files for a 1 s run, and return its `Logs` and the lines that the page embeds."""
     for name, text in files.items():
         (folder / "logs" / name).mkdir(parents=True, exist_ok=True)
         (folder / "logs" / name / f"{name}.log").write_text(text, encoding="utf-8")
@@ -96,8 +98,8 @@ def logs_and_page_lines(
 @pytest.mark.parametrize(
     "time",
     [
-        "7:M 23 Dec 2026 05:00:01.250 #",  # of a process here
-        "7:M 23 Dec 2026 04:00:01.250 #",  # in a container, whose zone is UTC
+        "7:M 23 Dec 2026 05:00:01.250 #",  # a local process, in the local time zone
+        "7:M 23 Dec 2026 04:00:01.250 #",  # a container, whose time zone is UTC
         "1797998401.250000 n1",
         "2026-12-23T04:00:01.250Z",
         "[2026-12-23 05:00:01,250]",
@@ -126,7 +128,7 @@ def test_logs_of_earlier_releases_are_only_named(tmp_path) -> None:
 
 
 def test_long_logs_keep_the_lines_closest_to_events(tmp_path) -> None:
-    """The history has no events, so all lines are equally far, and the page has the first ones."""
+    """Without events in the history, all lines rank equally and the first ones are embedded."""
     found, lines = logs_and_page_lines(
         tmp_path, n1="".join(f"1797998401.{i:06} n1 {'x' * 90}\n" for i in range(20000))
     )
@@ -136,7 +138,7 @@ def test_long_logs_keep_the_lines_closest_to_events(tmp_path) -> None:
 
 @pytest.fixture
 def table(browser: Chrome, tmp_path: Path):
-    """Return what opens the page of a history, and waits for its table."""
+    """Return a function that opens the report of a history and waits for its table."""
 
     def opened(made: History) -> Chrome:
         results = Results(valid=True, why="", expect="valid",
@@ -199,7 +201,7 @@ def test_the_table_describes_each_operation(table) -> None:
     browser = table(history(*did.values()))
     assert column(browser, "what") == list(did)
     keys = ["1/x 1/y" if f == "txn" else "1" for f, *_ in did.values()]
-    assert column(browser, "key") == keys, "as sentences name them, not as the server does"
+    assert column(browser, "key") == keys, "keys have their history names, not their server names"
     assert column(browser, "outcome")[2] == "unknown: timed out"
 
 
@@ -232,12 +234,12 @@ def test_filters_and_a_search_choose_operations(table) -> None:
     ]
     browser = table(history(*calls, ("read", [2, "order-7"], "ok", None)))
     for name, typed, expected in [
-        ("value or error", "7", ["write 7", "read order-7"]),  # but not 17
+        ("value or error", "7", ["write 7", "read order-7"]),  # "7" must not match 17
         ("value or error", "ORDER", ["read order-7"]),
         ("value or error", "refused", ["write 17"]),
         ("value or error", "write 39", ["write 39"]),
         ("key", "2", ["read order-7"]),
-        ("key", "k2", ["read order-7"]),  # its name on the server
+        ("key", "k2", ["read order-7"]),  # the key's name on the server
         ("outcome", "failed or unknown", ["write 17"]),
         ("type", "read", ["read order-7"]),
     ]:
@@ -293,7 +295,8 @@ def test_clocks_that_go_back_and_long_silences() -> None:
         made.append(Op(len(made), end * 1000, "ok", process, "write", [1, 1]))
     columns = packed(made).columns
     call, took = (zlib.decompress(base64.b64decode(columns[name])) for name in ("call", "took"))
-    assert list(array("d", call)) == [5, 0, 10**10 - 5]  # JavaScript has no wider integers
+    # Doubles, because JavaScript's ordinary integer arrays hold only 32 bits.
+    assert list(array("d", call)) == [5, 0, 10**10 - 5]
     assert list(took) == [1, 5, 8]
 
 

@@ -1,4 +1,4 @@
-"""An error reply of any form ends only its own operation."""
+"""A malformed error reply fails only its own operation, and never crashes the harness."""
 
 from __future__ import annotations
 
@@ -159,7 +159,8 @@ def test_discovery_reports_the_error() -> None:
                 client.execute_command("ROLE", i)
 
     def reply_to(command: list[bytes]) -> bytes:
-        return errors[int(command[1]) if command[0] == b"ROLE" else 0]  # also for HELLO
+        # Other commands, such as HELLO, get the first error.
+        return errors[int(command[1]) if command[0] == b"ROLE" else 0]
 
     async def main() -> None:
         async with serving(reply_to) as address:
