@@ -23,7 +23,9 @@ from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import AZS, CLOSED, LONG, QUIET, ROUNDS, SHORT, Shards
 
 LEASE_MS, BACKOFF_MS = 300, 500
-ELECTION_MS = 250  # jitter, the watch's period, reading the tail, an append
+# Time allowed for an election: the jitter, the polling interval, reading the log's tail, and one
+# append.
+ELECTION_MS = 250
 FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 
 
@@ -39,7 +41,7 @@ async def only_one_serves(shards: Shards) -> None:
 
 
 def test_what_is_not_committed_is_never_seen_on_any_node() -> None:
-    """An uncommitted write is not visible on any node, nor after a failover."""
+    """The write must stay invisible both before and after the failover."""
 
     async def scenario(shards: Shards) -> None:
         for i in range(ROUNDS):
@@ -68,8 +70,11 @@ def test_what_is_not_committed_is_never_seen_on_any_node() -> None:
 
 
 def test_a_primary_whose_append_is_refused_starts_anew() -> None:
-    """It steps down at once, disconnects clients that wait for a reply, and rebuilds its state from
-    the log, without what it had executed but not committed."""
+    """The primary steps down at once and disconnects clients that are waiting for a reply.
+
+    It then rebuilds its state from the log, which discards the writes that it had executed but not
+    committed.
+    """
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -82,7 +87,7 @@ def test_a_primary_whose_append_is_refused_starts_anew() -> None:
         intruder = await shards.user("intruder", "m2")
         tail = await intruder.tail()
         n = tail.n + 1
-        shards.hold(primary)  # it has not learned of the new leader
+        shards.hold(primary)  # keeps the primary from learning of the new leader
         await asyncio.sleep(0.01)
         claim = entries.encode_control(entries.Leader("intruder", 1, 1))
         await intruder.append(tail, Batch(n, n, n, claim))
@@ -185,7 +190,7 @@ def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
 
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_a_node_without_a_replica_keeps_its_lease(nodes: int) -> None:
-    """FAILOVER answered OK, and the shard had no primary for a whole backoff."""
+    """Regression test: FAILOVER replied OK and left the shard without a primary for a backoff."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -200,13 +205,16 @@ def test_a_node_without_a_replica_keeps_its_lease(nodes: int) -> None:
 
 @pytest.mark.parametrize("renewed", [True, False])
 def test_a_command_waits_for_a_renewal_that_is_late(renewed: bool) -> None:
-    """On a busy machine commands got CLUSTERDOWN while no other node could be the primary, and a
-    pipeline had a hole in its middle."""
+    """Regression test: on a busy machine, a late renewal caused needless CLUSTERDOWN errors.
+
+    No other node could be the primary yet. A command in the middle of a pipeline was refused while
+    later commands were executed.
+    """
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         talk = await shards.connect(primary)
-        shards.hold(primary)  # it sends, and does not learn what is committed
+        shards.hold(primary)  # the primary can send renewals, but receives no acknowledgements
         await asyncio.sleep(0.31)
         talk.send("SET a 1", "WAIT 0 100")
         assert await talk.reply(0.03) is QUIET
@@ -217,7 +225,7 @@ def test_a_command_waits_for_a_renewal_that_is_late(renewed: bool) -> None:
             assert len(shards.roles("primary from")) == 1
         else:
             assert "CLUSTERDOWN" in str(await talk.reply(1.5))
-            assert await talk.reply() is CLOSED, "the second one must not be executed"
+            assert await talk.reply() is CLOSED, "the second command must not be executed"
             shards.release()
 
     Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
@@ -278,8 +286,10 @@ def test_around_the_edge_of_a_lease_nothing_is_stale() -> None:
 
 
 def test_a_primary_without_its_log_serves_clean_reads_to_the_end_of_its_lease() -> None:
-    """A primary cut off from the log serves reads of committed keys until its lease ends, and
-    writes wait. The lease counts from before its renewal was sent."""
+    """Reads of committed keys succeed until the lease ends, while writes wait.
+
+    The lease is measured from the moment before its renewal was sent.
+    """
 
     async def scenario(shards: Shards) -> None:
         for _ in range(ROUNDS):
@@ -296,7 +306,7 @@ def test_a_primary_without_its_log_serves_clean_reads_to_the_end_of_its_lease() 
                     break
                 answered = shards.now_ms()
                 await asyncio.sleep(0.001)
-            # The last renewal was sent within a quarter of a lease before the cut.
+            # The last renewal was sent at most a quarter of a lease before the partition.
             assert LEASE_MS * 0.7 <= answered - cut <= LEASE_MS + 3, answered - cut
             assert is_error(got, "CLUSTERDOWN") or is_error(got, "MOVED") or got is CLOSED
             assert await writer.reply(0.01) is QUIET
@@ -321,8 +331,10 @@ def test_backoff_is_longer_than_the_lease_however_clocks_err() -> None:
 
 @pytest.mark.parametrize("fresh", [False, True])
 def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
-    """A replica campaigns only a full backoff after the last renewal that it observed, or after its
-    own start; the clocks drift by nearly the maximum allowed, in opposite directions."""
+    """The backoff counts from the last renewal that the replica observed, or from its own start.
+
+    The clocks drift by nearly the maximum allowed, in opposite directions.
+    """
 
     async def scenario(shards: Shards) -> None:
         watch = asyncio.create_task(only_one_serves(shards))
@@ -356,7 +368,10 @@ def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
-    """While the log is empty, nobody can hold one. Of those that campaign at once, one leads."""
+    """While the log is empty, no node can hold a lease, so the nodes campaign without a backoff.
+
+    Exactly one of the concurrent candidates must win.
+    """
 
     async def scenario(shards: Shards) -> None:
         for az in AZS:
@@ -376,8 +391,7 @@ def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
 
 
 def test_a_replica_that_starts_while_the_primary_is_silent_waits_too() -> None:
-    """A replica that has observed no renewal waits a full backoff: the lease may have been renewed
-    just before its start."""
+    """The lease may have been renewed just before the replica started."""
 
     async def scenario(shards: Shards) -> None:
         for _ in range(ROUNDS):
@@ -428,8 +442,7 @@ def test_only_caught_up_replica_campaigns() -> None:
 
 
 def test_of_five_that_campaign_at_once_one_leads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Five replicas campaign at once: each round has one leadership entry, and two nodes never
-    serve."""
+    """Each round must add exactly one leadership entry, and two nodes must never serve at once."""
     monkeypatch.setattr(Election, "_random_jitter", lambda self: 0)
 
     async def scenario(shards: Shards) -> None:
@@ -441,7 +454,7 @@ def test_of_five_that_campaign_at_once_one_leads(monkeypatch: pytest.MonkeyPatch
             while shards.serving() == [primary]:
                 await asyncio.sleep(0.001)
             for shard in (node.shard for node in shards.nodes.values()):
-                shard.election._observed = 0  # all at once
+                shard.election._observed = 0  # ends the backoff of every node at the same time
             await shards.primary()
         assert not watch.done()
         leaders = [
@@ -500,8 +513,10 @@ def test_one_fresh_node_brings_everything_back(nodes: int) -> None:
 
 
 def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
-    """The old primary stops serving before it appends its release; the named successor campaigns
-    without a backoff."""
+    """The old primary stops serving before it appends the entry that releases its lease.
+
+    The named successor can therefore campaign without a backoff.
+    """
 
     async def scenario(shards: Shards) -> None:
         watch = asyncio.create_task(only_one_serves(shards))
@@ -538,7 +553,7 @@ def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
             after for entry, after in itertools.pairwise(flat) if isinstance(entry, entries.Release)
         ]
         assert following
-        assert all(isinstance(each, entries.Leader) for each in following), "of the same leader"
+        assert all(isinstance(each, entries.Leader) for each in following), "append after release"
 
     Shards(34, options=SHORT).run(scenario)
 
@@ -577,7 +592,7 @@ def test_shutdown_waits_a_bounded_time_for_the_log() -> None:
 
 
 def test_candidate_that_missed_a_renewal_is_refused() -> None:
-    """Renewals are entries: a campaign that names an earlier entry is refused."""
+    """Renewals are log entries, so a campaign that is conditional on an older tail is refused."""
 
     async def scenario(shards: Shards) -> None:
         for round in range(ROUNDS):
@@ -662,8 +677,11 @@ def test_writes_resume_within_backoff_and_election(how: str) -> None:
 
 
 def test_a_byte_that_changed_in_the_log_is_found_by_the_next_checksum() -> None:
-    """A byte of a record is changed and its CRC recomputed, in every AZ: the log's next running
-    checksum, which is the primary's, differs from that of a fresh replica, which exits."""
+    """The test changes a byte of a record in every AZ and recomputes the record's CRC.
+
+    A restarted replica then computes a running checksum that differs from the primary's next
+    checksum entry, and must exit.
+    """
     from targets.memorydb_py.log.messages import ENTRIES
     from targets.memorydb_py.log.store import decode, encode
 

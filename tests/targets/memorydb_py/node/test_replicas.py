@@ -19,7 +19,7 @@ HOUR_NS = 3600 * 10**9
 
 
 def test_reads_of_replicas_need_readonly_and_writes_are_redirected() -> None:
-    """A replica answers reads only after READONLY, and otherwise MOVED."""
+    """A replica serves reads only after READONLY; otherwise it replies with MOVED."""
 
     async def scenario(shards: Shards) -> None:
         primary, (replica, _) = await shards.primary(), await shards.replicas()
@@ -47,8 +47,11 @@ def test_reads_of_replicas_need_readonly_and_writes_are_redirected() -> None:
 
 
 def test_a_replica_shows_growing_prefixes_also_over_its_restart() -> None:
-    """Over all clients, the reads of one replica are prefixes of the log that grow, with
-    transactions whole. After a restart it serves once it has applied the tail as of its start."""
+    """All clients of one replica see a growing prefix of the log, with no partial transaction.
+
+    After a restart, the replica serves only once it has applied the log up to the tail at its
+    start.
+    """
     rng = random.Random(36)
 
     async def write(shards: Shards) -> None:
@@ -90,7 +93,7 @@ def test_a_replica_shows_growing_prefixes_also_over_its_restart() -> None:
 
 
 def test_a_replica_that_starts_serves_nothing_before_it_has_caught_up() -> None:
-    """It answers LOADING until it has applied the tail as of its start."""
+    """The replica replies LOADING until it has applied the log up to the tail at its start."""
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
@@ -98,7 +101,7 @@ def test_a_replica_that_starts_serves_nothing_before_it_has_caught_up() -> None:
         for i in range(300):
             assert await talk.ask(f"RPUSH {{t}}l {i}") == i + 1
         shards.kill(replica)
-        # The AZs send it the log in pieces, slowly.
+        # Limit the bandwidth, so that the replica receives the log slowly and in pieces.
         for az in ("az1", "az2", "az3"):
             shards.world.network.link(az, replica).shape(0.005, 0, 20_000)
         shards.start_node(replica)
@@ -163,8 +166,7 @@ def test_watch_at_a_replica_goes_by_the_log_and_not_by_its_clock() -> None:
 
 
 def test_a_key_that_was_absent_does_not_come_back() -> None:
-    """An expired key that was reported absent never reappears, over failovers between nodes whose
-    clocks differ by hours."""
+    """The nodes' clocks differ by hours, so the new primary may not consider the key expired."""
     rng = random.Random(39)
 
     async def scenario(shards: Shards) -> None:
@@ -191,7 +193,7 @@ def test_a_key_that_was_absent_does_not_come_back() -> None:
         assert len(absent) > ROUNDS
         log = await shards.effects()
         sets = [e[0] for e in log if e[0][0] == b"SET"]
-        assert all(e[3] == b"PXAT" and len(e[4]) == 13 for e in sets), "a relative expiry"
+        assert all(e[3] == b"PXAT" and len(e[4]) == 13 for e in sets), "expiry must be absolute"
         assert any(e[0][0] == b"DEL" for e in log), "the primary deleted no expired key"
 
     Shards(39, options=SHORT).run(scenario)
@@ -332,7 +334,7 @@ def test_sessions() -> None:
 
 
 def test_an_invalid_command_aborts_a_transaction() -> None:
-    """As in Redis, EXEC with too many arguments does too, but a nested MULTI or WATCH does not."""
+    """As in Redis, EXEC with arguments aborts the transaction; a nested MULTI or WATCH does not."""
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()

@@ -1,4 +1,4 @@
-"""Functions, which are data of the shard, and scripts that take long."""
+"""Tests Redis functions, which are replicated like data, and long-running scripts."""
 
 from __future__ import annotations
 
@@ -87,7 +87,8 @@ def test_clients_wait_for_a_script_then_get_busy_and_can_kill_it(script, kill, o
         assert str(await talk.reply()).startswith("BUSY")
         *_, aborted = await talk.asks("MULTI", "GET a", "EXEC")
         assert str(aborted).startswith("EXECABORT")
-        # Another node of this process runs a script meanwhile, as in every simulated run.
+        # Simulated nodes share one OS process, so another node must be able to run a script
+        # meanwhile.
         assert await (await shards.to_replica()).ask(("EVAL_RO", "return 7", 0)) == 7
         assert str(await talk.ask(f"{other} KILL")).startswith("BUSY")
         assert await talk.ask(f"{kill} KILL") == b"OK"
@@ -149,7 +150,8 @@ def test_a_move_of_slots_copies_nothing_that_is_half_done():
 def test_a_script_that_has_only_met_an_expired_key_can_be_killed():
     async def scenario(shards):
         caller, talk = await shards.to_primary(), await shards.to_primary()
-        await caller.asks("SET a 1 PX 20", "CLIENT PAUSE 9000 WRITE")  # nothing else deletes it
+        # The pause stops background expiry, so that the script is what deletes the key.
+        await caller.asks("SET a 1 PX 20", "CLIENT PAUSE 9000 WRITE")
         await asyncio.sleep(0.1)
         caller.send(("EVAL_RO", "redis.call('GET', 'a') while true do end", 1, "a"))
         await asyncio.sleep(0.1)

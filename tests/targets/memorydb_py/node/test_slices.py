@@ -21,6 +21,7 @@ from tests.targets.memorydb_py.node.test_leases import only_one_serves
 from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shards
 
 FIXED = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
+# The loop makes this script potentially long-running, so the primary first requests a long lease.
 ANNOUNCED = ("EVAL", "for i = 1, 10 do end return 1", 0)
 
 
@@ -29,7 +30,7 @@ async def replies_of(talk: NodeConnection, count: int) -> list[Any]:
 
 
 async def worst_ms(shards: Shards, during: asyncio.Future[Any]) -> float:
-    """Return the longest that another client waits for a reply until something is done."""
+    """Send GETs on a new connection until `during` completes; return the highest latency."""
     other = await shards.to_primary()
     worst = 0.0
     while not during.done():
@@ -100,7 +101,7 @@ def test_a_very_long_command_lengthens_only_its_own_lease() -> None:
         lease = shards.nodes[await shards.primary()].shard.lease
         while not lease.outlasts(5_000_000, lambda: None):
             await asyncio.sleep(0.01)
-        for _ in range(20):  # ordinary long work goes on
+        for _ in range(20):  # keep requesting long leases of the ordinary length
             lease.outlasts(LONG_WORK, lambda: None)
             await asyncio.sleep(0.2)
         found = [e for b in await shards.log() for e in entries.decode(b.payload)]
@@ -112,7 +113,7 @@ def test_a_very_long_command_lengthens_only_its_own_lease() -> None:
 
 
 def test_many_clients_share_a_turn() -> None:
-    """100 clients with long pipelines: no one of them has the whole turn."""
+    """With 100 long pipelines, no single client may use a whole time slice."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -140,7 +141,7 @@ def test_keys_that_expire_together_go_in_few_entries() -> None:
 
 
 def test_an_entry_of_expired_keys_is_bounded() -> None:
-    """In bytes, as an entry can't be split, and in elements, as it takes time to free them."""
+    """Bytes are limited because an entry cannot be split, elements because freeing them is slow."""
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
@@ -182,7 +183,7 @@ def test_the_lease_outlasts_the_expiry_of_a_big_key() -> None:
 
 @pytest.mark.parametrize("work_ms", [1000, WORK_MS])
 def test_the_lease_outlasts_an_atomic_command(work_ms: int) -> None:
-    """Meanwhile the process does nothing else, as if it were stopped."""
+    """A paused process stands in for a node that is busy with one long command."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -220,7 +221,7 @@ def test_a_slow_log_delays_an_atomic_command_and_no_more(one_way_ms: int) -> Non
         talk.send(ANNOUNCED)
         assert await talk.reply(5) == 1
         assert shards.now_ms() - began < 2 * one_way_ms + 30
-        assert await other.ask("SET {t}a 1", 5) == b"OK", "the lease is kept"
+        assert await other.ask("SET {t}a 1", 5) == b"OK", "the primary must keep its lease"
         assert len(shards.roles("primary from")) == 1
 
     Shards(f"slow/{one_way_ms}", options={}, delays=FIXED).run(scenario)
@@ -272,13 +273,13 @@ def test_a_script_that_can_not_take_long_waits_for_no_lease() -> None:
         await talk.ask("SPOP {t}big")
         assert shard.lease.long_until == 0
         await talk.ask("SPOP {t}big 15000")
-        assert shard.lease.long_until > 0, "a command on many elements may"
+        assert shard.lease.long_until > 0, "a command on many elements needs a long lease"
 
     Shards("brief").run(scenario)
 
 
 def test_version_1_nodes_request_no_long_leases() -> None:
-    """Replicas of version 1 do not read for how long a lease is renewed."""
+    """Replicas of engine version 1 ignore the lease duration in a renewal entry."""
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
@@ -294,7 +295,7 @@ def test_version_1_nodes_request_no_long_leases() -> None:
 
 
 def test_the_first_lease_is_as_long_as_its_own_node_says() -> None:
-    """Other nodes have shorter leases, and the new primary is cut off before its first renewal."""
+    """The replicas have shorter leases, and the primary is partitioned before its first renewal."""
 
     async def scenario(shards: Shards) -> None:
         shards.kill(*shards.names)
@@ -317,8 +318,10 @@ def test_the_first_lease_is_as_long_as_its_own_node_says() -> None:
 
 @pytest.mark.parametrize("ppm", [soak(0), 190_000])
 def test_shorter_lease_applies_before_renewal_is_sent(ppm: int) -> None:
-    """A replica that has observed a short renewal waits no longer than for that one, even if the
-    primary has not learned of its commit."""
+    """A replica that observes a short renewal bases its backoff on that short lease.
+
+    The primary must therefore shorten its lease even if it never learns that the renewal committed.
+    """
 
     async def scenario(shards: Shards) -> None:
         watch = asyncio.create_task(only_one_serves(shards))
@@ -330,7 +333,7 @@ def test_shorter_lease_applies_before_renewal_is_sent(ppm: int) -> None:
             talk = await shards.connect(primary)
             assert await talk.ask(ANNOUNCED) == 1
             await asyncio.sleep(0.1)
-            shards.hold(primary)  # it sends, and does not learn what is committed
+            shards.hold(primary)  # the primary can send renewals, but receives no acknowledgements
             await asyncio.sleep((0.1, 0.3, 0.6)[i % 3])
             shards.cut_from_log(primary)
             async with asyncio.timeout(12):
