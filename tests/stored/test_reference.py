@@ -44,7 +44,7 @@ async def write(disk: Any, files: Mapping[str, bytes]) -> None:
 
 
 class PreloadedShard(Shards):
-    """A shard in the simulation whose disks have the data of a folder."""
+    """A simulated shard that starts from the AZ files and snapshots in a folder."""
 
     def __init__(self, seed: object, folder: Path, **given: Any) -> None:
         self.store = MemoryStore()
@@ -54,12 +54,14 @@ class PreloadedShard(Shards):
             self.store.objects |= files_in(folder / "objects")
 
     async def copy(self) -> None:
+        """Copy the files of each AZ from the folder to the AZ's simulated disk."""
         for az in AZS:
-            self.world.places[az] = self.world.machines[f"m{az[2:]}"]  # others look for it
+            # Assign the AZ to its machine before it starts, so that other processes can find it.
+            self.world.places[az] = self.world.machines[f"m{az[2:]}"]
             await write(self.world.disk(az), files_in(self.folder / az))
 
     async def digests(self) -> dict[str, str]:
-        """Return what every node has, which must be the same."""
+        """Return the digest of each key, and assert that all nodes have the same digests."""
         await self.settled()
         found = []
         for name in self.names:
@@ -85,7 +87,7 @@ class PreloadedShard(Shards):
 def test_data_of_an_earlier_release_loads_completely(
     release: str, state: str, tmp_path: Path
 ) -> None:
-    """Every key is there, in every node; the log goes on, and newer snapshots replace the old."""
+    """Every node has every key, the log accepts writes, and new snapshots replace the old."""
     folder = unpack_release_data(release, tmp_path) / state
     expected = json.loads((folder / "digests.json").read_text())
     assert len(expected) > 90
@@ -135,7 +137,7 @@ def test_functions_are_restored_from_a_released_snapshot(tmp_path: Path) -> None
 
 
 class Crash(BaseException):
-    """The machine stops."""
+    """Raised by `CrashingDisk` to simulate a crash of the machine."""
 
 
 class CrashingDisk:
@@ -200,8 +202,14 @@ async def open_and_crash(host: Any, after: int, *, power: bool) -> bool:
 
 
 async def crash_at_every_step(host: Any, files: Mapping[str, bytes], *, power: bool) -> int:
-    """Crash after each step of opening some files, and after each step of opening what is left;
-    return the number of steps."""
+    """Assert that opening `files` loses nothing, whichever disk operation a crash follows.
+
+    The recovery from each crash is also crashed after each of its own disk operations. Return the
+    number of disk operations of an uninterrupted first start.
+
+    Args:
+        power: Whether each crash is also a power cut, which can lose unsynced data.
+    """
     await write(host.disk, files)
     expected = await open_log_store(host, host.disk)
     assert len(expected[1]) > 30
@@ -237,7 +245,8 @@ def test_a_crash_after_any_step_of_opening_loses_nothing(
 
         logs.world.start("az2", logs.world.machines["m2"], main)
         assert await done >= (6 if release == "d120ed1" else 2)
-        # Without one, d120ed1 would erase the folder if it were started again.
+        # The upgrade leaves a `meta` file behind, because release d120ed1 would erase a folder
+        # without that file if it were started again.
         assert ("meta" in logs.world.disk("az2").names()) == (release == "d120ed1")
         assert not any("set aside" in line or "wiped" in line for line in logs.lines)
 
@@ -248,8 +257,10 @@ def test_a_crash_after_any_step_of_opening_loses_nothing(
 def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
     seed: int, tmp_path: Path
 ) -> None:
-    """AZs are killed, or lose power, at any moment of their first starts, so that one may have
-    today's files when another has not."""
+    """AZs are killed or lose power at random times while they first open the old data.
+
+    One AZ may therefore have files in the current format while another still has the old format.
+    """
     rng = random.Random(seed)
     folder = unpack_release_data("d120ed1", tmp_path) / rng.choice(["whole", "trimmed"])
 
@@ -296,7 +307,7 @@ async def value_of(client: Redis, key: bytes, kind: str) -> Any:
 @pytest.mark.soak
 @pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
 def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) -> None:
-    """4,361 keys of every type; the log has only its end, so the snapshots are needed."""
+    """The database has 4,361 keys of all types. Its log is trimmed, so it needs the snapshots."""
     with tarfile.open(LARGE) as packed:
         packed.extractall(tmp_path, **SAFELY)
     expected = json.loads((tmp_path / "data" / "digest-old.json").read_text())

@@ -1,7 +1,7 @@
-"""AZs are killed by SIGKILL while they open data of the first release, under load: nothing that the
-data had, or that was acknowledged since, is lost.
+"""Tests that no data is lost if AZs get SIGKILL while they open data of the first release.
 
-Each round kills five times. `test_reference.py` has the simulated counterparts.
+A client writes throughout. Both the original keys and the acknowledged writes must survive. Each
+round has five such kills. `test_reference.py` has the simulated counterparts.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ROUNDS = seeds(1)
 
 
 class Writer(threading.Thread):
-    """Appends numbers to a list, one after the other, until it is stopped."""
+    """A thread that appends consecutive numbers to a Redis list until it is stopped."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -52,8 +52,10 @@ def names(folder: Path) -> list[str]:
 
 
 def kill_while_it_opens(cluster: Cluster, az: str, rng: random.Random) -> str:
-    """Start an AZ, and kill it at about the moment at which it has opened its data; return what its
-    files are: `old`, `new`, or `both`."""
+    """Start an AZ, and kill it as soon as its file names change or it logs a line.
+
+    Return the format of the file names that the AZ leaves behind: `old`, `new` or `both`.
+    """
     folder, log = cluster.folder / az, cluster.folder / f"{az}.log"
     before, size = names(folder), log.stat().st_size if log.exists() else 0
     cluster.start(az)
@@ -61,6 +63,7 @@ def kill_while_it_opens(cluster: Cluster, az: str, rng: random.Random) -> str:
         time.sleep(0.0001)
     time.sleep(rng.choice([0, 0, 0.0003, 0.001, 0.003, 0.01]))
     cluster.kill(az)
+    # In the new format, each file name begins with the name of its log.
     kinds = {name.startswith("s1-") for name in names(folder)}
     return "both" if len(kinds) == 2 else "new" if True in kinds else "old"
 
@@ -83,7 +86,7 @@ def test_azs_are_killed_while_they_open_old_data(tmp_path: Path) -> None:
                 left[kill_while_it_opens(cluster, az, rng)] += 1
             cluster.start(*AZS)
             cluster.wait()
-            for az in rng.sample(AZS, 2):  # the others go on
+            for az in rng.sample(AZS, 2):  # one at a time, so that the other two AZs keep running
                 time.sleep(rng.random())
                 cluster.kill(az)
                 left[kill_while_it_opens(cluster, az, rng)] += 1

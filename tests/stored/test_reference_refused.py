@@ -1,4 +1,4 @@
-"""Tests that servers exit with a one-line error if their data is too new or not writable."""
+"""Tests that servers exit with a one-line error if their data is too new or damaged."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def with_newer_format(file: bytes) -> bytes:
 
 
 def ended(cluster: Cluster, name: str, within_s: float = 30.0) -> tuple[int | None, str]:
-    """Wait until a process has ended; return its exit code and its last line."""
+    """Wait for a process to exit, and return its exit code and the last line of its log."""
     end = time.monotonic() + within_s
     while cluster.processes[name].poll() is None and time.monotonic() < end:
         time.sleep(0.05)
@@ -32,7 +32,7 @@ def ended(cluster: Cluster, name: str, within_s: float = 30.0) -> tuple[int | No
 
 
 def test_node_exits_on_snapshots_of_a_newer_release(tmp_path: Path) -> None:
-    """It does not start empty, although it could follow the rest of the log."""
+    """The node must not start with an empty dataset, although it could read the trimmed log."""
     folder = unpack_release_data("8f14c01", tmp_path) / "trimmed"
     for file in (folder / "objects").iterdir():
         file.write_bytes(with_newer_format(file.read_bytes()))

@@ -1,6 +1,6 @@
-"""Run folders that released versions wrote: they open, and have the verdicts that they had.
+"""Tests that run folders of released versions still open and keep their verdicts.
 
-The samples are in `runs.tar.xz`, made by `make_runs.py`; larger ones may be in the folder
+The samples are in `runs.tar.xz`, which `make_runs.py` creates. Larger samples may be in the folder
 that HARNESS_STORED_SAMPLES names.
 """
 
@@ -70,7 +70,7 @@ def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def sample(samples: Path, begin: str) -> Path:
-    """Return the first sample whose name starts with `begin`."""
+    """Return the path of the first sample whose name starts with `prefix`."""
     return samples / next(name for name in SAMPLES if name.startswith(begin))
 
 
@@ -81,12 +81,14 @@ def property_verdicts(results: Results) -> dict[str, object]:
 
 
 def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) -> Results:
-    """Recheck and report a run. Assert that its verdicts are unchanged, except for `mended`."""
+    """Recheck and report a run. Assert that only the verdicts in `corrections` change."""
     before, changed = run.read_results(), {name: v for name, (v, _) in (mended or {}).items()}
     fields = set(keys("", json.loads(run.results.read_text())["claims"]))
     judged = pipeline.recheck_run(run)
     claims = msgspec.to_builtins(judged.results.claims)
-    if json.loads(run.test.read_text()).get("format"):  # for d120ed1 see [gone] in surface.txt
+    # Runs of d120ed1 have no format number. For the fields that were removed since that release,
+    # see [gone] in surface.txt.
+    if json.loads(run.test.read_text()).get("format"):
         assert fields - set(keys("", claims)) == set(), "released fields of the evidence"
     now = {name: claim.valid for name, claim in judged.results.claims.items()}
     assert now.items() >= (property_verdicts(before) | changed).items()
@@ -105,7 +107,7 @@ def is_routine(name: str) -> bool:
 @pytest.mark.parametrize("name", [soak(name) if is_routine(name) else name for name in SAMPLES])
 def test_a_stored_run_has_the_verdict_that_it_had(name: str, samples: Path) -> None:
     results = check_again(Run(samples / name), MENDED.get(name.rpartition("/")[0]))
-    if results.valid is False:  # of almost every workload
+    if results.valid is False:  # the samples include invalid runs of almost every workload
         assert headline_problems(results.headline or "") == [], results.headline
 
 
@@ -124,7 +126,8 @@ def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) 
         run = Run(shutil.copytree(samples / name, tmp_path / name))
         whole = pipeline.recheck_run(run).results
         written = run.history.read_bytes()
-        notes = written.index(b'"f":"end"')  # what is written last is what is there only in parts
+        # Also truncate shortly before the end event, where the final records are incomplete.
+        notes = written.index(b'"f":"end"')
         for end in (rng.randrange(len(written)), rng.randrange(notes * 9 // 10, notes)):
             run.history.write_bytes(written[:end])
             valid = pipeline.recheck_run(run).results.valid
@@ -138,7 +141,7 @@ def test_there_are_samples_of_each_release_with_each_verdict(samples: Path) -> N
 
 
 def test_the_faults_of_a_stored_run_can_be_injected_again(samples: Path, tmp_path: Path) -> None:
-    """Nothing in its plan is refused, and every fault that was injected is in it."""
+    """The stored plan is accepted and contains every fault that the run injected."""
     for name in [each for each in SAMPLES if "redis-wait" not in each]:
         run = Run(samples / name)
         record = run.read_record()
@@ -207,7 +210,7 @@ def test_a_run_whose_files_an_editor_has_saved_is_read(
 def test_a_plan_without_its_history_is_refused(
     samples: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Else the run would have no faults at all."""
+    """A run of d120ed1 records its faults only in its history, so the plan would be empty."""
     shutil.copy(sample(samples, "d120ed1/redis-model") / "test.json", tmp_path)
     plan = str(tmp_path / "test.json")
     assert (
@@ -219,7 +222,7 @@ def test_a_plan_without_its_history_is_refused(
 def test_verdict_uses_recorded_settings_instead_of_current_classes(
     samples: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not even the class of the target is needed."""
+    """A run can be rechecked even if the class of its target cannot be imported."""
     run = Run(sample(samples, "8f14c01/memorydb-register"))
     before, record = run.read_results(), run.read_record()
     spec = msgspec.structs.replace(record.spec, target="no:Such")

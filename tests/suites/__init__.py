@@ -1,1 +1,1 @@
-"""The test suites of other projects, run against the reference. Nothing of them is kept here."""
+"""Runs the test suites of other projects against the reference. The suites are not vendored."""

@@ -1,10 +1,10 @@
-"""Runs the tests of redis-py, as they are, against the reference and against Redis in cluster mode.
+"""Runs the unmodified tests of redis-py against the reference and against Redis in cluster mode.
 
     python -m tests.suites.redis_py SOURCE OUT [--python PROGRAM] [--only tests/test_lock.py]
 
-SOURCE is a checkout of redis-py; PROGRAM has what its tests need. It prints the tests that pass on
-Redis alone. Some of them connect to port 6379 whatever they are told, so it does not start
-while that port is in use.
+SOURCE is a checkout of redis-py. PROGRAM is a Python interpreter that has the suite's dependencies.
+The script prints the tests that pass on Redis but fail on the reference. Some tests always connect
+to port 6379, so the script refuses to start while that port is in use.
 """
 
 import argparse
@@ -23,7 +23,8 @@ FILES = [
     *(f"tests/test_{name}.py" for name in (*NAMES, "cache", "hash")),
     *(f"tests/test_asyncio/test_{name}.py" for name in NAMES if name != "function"),
 ]
-# The suite takes cluster clients for a server in cluster mode, and skips most of itself then.
+# This script hides cluster mode from the suite, which would otherwise use cluster clients and skip
+# most of its tests.
 PLAIN = """
 import sys, pytest
 class Plain:
@@ -53,7 +54,7 @@ def run_test_file(given, file, server, name):
 
 
 def compare_with_redis(given, file):
-    """Return how many tests pass on Redis, and the errors of those that fail here."""
+    """Return how many tests pass on Redis, and the errors of those that fail on the reference."""
     theirs = run_test_file(given, file, cluster_of_one(find_server("redis")), "redis")
     ours = run_test_file(given, file, reference(), "reference")
     passing = [name for name, error in theirs.items() if not error]

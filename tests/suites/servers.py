@@ -1,4 +1,4 @@
-"""The servers against which a suite runs, each with all slots."""
+"""Starts the servers for third-party test suites. Each server owns all hash slots."""
 
 import contextlib
 import subprocess
@@ -10,12 +10,13 @@ import redis
 
 from harness.redis.bench import servers
 
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # a suite waits for each of its writes
+# Keep the log in RAM if possible, because a suite waits for each write to become durable.
+MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 
 @contextlib.contextmanager
 def reference(options=()):
-    """Run a node and its log; yield its port."""
+    """Run one node of the reference with its log, and yield the node's port."""
     with (
         tempfile.TemporaryDirectory(dir=MEMORY) as folder,
         servers.running([servers.REFERENCE], Path(folder), options) as (server,),
@@ -38,7 +39,7 @@ def cluster_of_one(program):
         )
         try:
             while not servers.is_primary_serving(port):
-                assert process.poll() is None, f"{program} has ended"
+                assert process.poll() is None, f"{program} has exited"
                 time.sleep(0.05)
             with redis.Redis(port=port) as client:
                 client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)

@@ -1,15 +1,17 @@
-"""Runs the TCL suite of Redis or of Valkey, as it is, against the reference.
+"""Runs the unmodified TCL suite of Redis or Valkey against the reference.
 
     python -m tests.suites.tcl SOURCE OUT [--option answers-as=valkey-8.0] [--only unit/type/set]
 
-SOURCE is a checkout in which `make` has run. The suite runs twice in its external cluster mode.
-First against its own server, through a proxy that notes the commands of each test: a test does not
-apply if it sends one that Amazon restricts, or fails there. OUT/tests.json lists them, and is used
-again if it is there. Then against the reference, a new one for each file, with the output in OUT.
-A test that applies and is not reached has failed.
+SOURCE is a checkout in which `make` has run. The suite runs twice in its external cluster mode:
 
-The suite names each test to its server before it begins, and says nothing at its end. So what a
-file does between two tests counts for the first of them.
+1. Against the server built in SOURCE, through a proxy that records the commands of each test. A
+   test does not apply if it sends a command that Amazon restricts, or if it fails on that server.
+   OUT/tests.json lists the tests, and is reused if it exists.
+2. Against the reference, which is started anew for each file. The output goes to OUT. An applicable
+   test that is never reached counts as failed.
+
+The suite sends each test's name to the server when the test begins, but sends nothing when it ends.
+Commands between two tests are therefore attributed to the earlier test.
 """
 
 import argparse
@@ -35,7 +37,7 @@ RESTRICTED = (
     "CLUSTER ADDSLOTS", "CLUSTER DELSLOTS", "CLUSTER SETSLOT", "CONFIG", "DEBUG", "MIGRATE",
     "MODULE", "PSYNC", "REPLICAOF", "SAVE", "SHUTDOWN", "SLAVEOF", "SYNC",
 )  # fmt: skip
-# The suite's own marks of tests that need DEBUG, SYNC, SAVE, or CONFIG SET maxmemory.
+# Exclude the tests that the suite tags as needing DEBUG, SYNC, SAVE or CONFIG SET maxmemory.
 TAGS = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory"
 TEST_START_MARKER = b"### Starting test "
 WANTED = 0.98
@@ -51,7 +53,7 @@ def suite_files(source):
 
 
 def run_file(source, file, port, log, patience_s):
-    """Run a file of the suite; return the names of the tests that passed, with how often."""
+    """Run one file of the suite, and return how often each test name passed."""
     command = [
         "tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port),
         "--cluster-mode", "--durable", "--dont-clean", "--tags", TAGS, "--single", file,
@@ -102,7 +104,10 @@ class RecordingProxy:
 
 
 def list_suite_tests(source, file, out):
-    """Return [name, why it does not apply or ""] for each test of a file."""
+    """Run a file against the suite's own server, and return [name, reason] for each test.
+
+    The reason explains why the test does not apply to the reference. It is "" if the test applies.
+    """
 
     async def listen(port):
         listener = RecordingProxy(port)
@@ -118,6 +123,7 @@ def list_suite_tests(source, file, out):
         tests, passed = asyncio.run(listen(port))
     found = []
     for name, restricted in tests:
+        # Test names are not unique, so each occurrence of a name uses up one recorded pass.
         passed[name] -= 1
         failed = "fails on its own server" if passed[name] < 0 else ""
         found.append([name, ", ".join(sorted(restricted)) or failed])
@@ -129,12 +135,14 @@ def is_valkey(source):
 
 
 def find_failed_tests(given, file, tests):
-    """Return the names of the tests that failed: those that apply, and the others."""
+    """Run a file against the reference. Return the applicable and the other failed tests."""
     with reference(given.option) as port:
         log = given.out / f"{file.replace('/', '-')}.log"
         passed = run_file(given.source, file, port, log, given.patience)
     failed = {True: [], False: []}
-    for name, why in sorted(tests, key=lambda test: not test[1]):  # in doubt, one that applies
+    # If tests share a name, attribute a failure to an applicable test, so as not to overstate the
+    # pass rate.
+    for name, why in sorted(tests, key=lambda test: not test[1]):
         passed[name] -= 1
         if passed[name] < 0:
             failed[not why].append(name)

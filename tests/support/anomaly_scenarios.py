@@ -1,6 +1,7 @@
-"""Scenarios in which Redis shows anomalies, step by step, for any target and environment.
+"""Step-by-step scenarios in which Redis shows anomalies, for any target and environment.
 
-Each is deterministic: bytes are held in the network, and nothing depends on timing.
+The scenarios are deterministic, because they hold back bytes in the network instead of relying on
+timing.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from typing import Any
 
 
 class ScenarioShard:
-    """A primary n1 with replicas n2 and n3, and methods that act on them."""
+    """A primary n1 with replicas n2 and n3, and the actions that a scenario performs on them."""
 
     def __init__(self, env: Any, target: Any) -> None:
         self.env, self.target = env, target
@@ -26,11 +27,15 @@ class ScenarioShard:
             await connection.close()
 
     async def hold(self, *nodes: str) -> None:
-        """Hold what n1 sends to these nodes."""
+        """Hold back the bytes that the primary n1 sends to these nodes."""
         await self.env.network.apply({n: frozenset({"n1"}) for n in nodes})
 
     async def write_and_wait(self, value: int, replicas: int, wait_ms: int,
                              written: asyncio.Event | None = None) -> int:  # fmt: skip
+        """Set key A on n1, send WAIT, and return the number of replicas that acknowledged.
+
+        The event `written` is set between the two commands.
+        """
         connection = self.target.open_to("n1", "c2")
         await connection.open()
         try:
@@ -56,7 +61,7 @@ Story = Callable[[ScenarioShard], Awaitable[None]]
 
 
 async def play(env: Any, target: Any, story: Story) -> None:
-    """Start the target, write 1 to all nodes, run the story, and stop."""
+    """Start the target, replicate A=1 to all nodes, run the scenario, and stop the target."""
     try:
         await env.open()
         await target.start()
@@ -81,7 +86,8 @@ async def a_visible_value_vanishes(w: ScenarioShard) -> None:
 
 
 async def a_stopped_replica_loses_nothing(w: ScenarioShard) -> None:
-    """With SIGSTOP instead of a cut network, the bytes wait in the kernel and are applied."""
+    """With SIGSTOP instead of a partition, the kernel buffers the write until the replica
+    resumes."""
     await w.env.pause("n2")
     await w.env.pause("n3")
     assert await w.env.state("n2") == "paused"
@@ -111,7 +117,7 @@ async def reads_over_two_replicas_go_back_in_time(w: ScenarioShard) -> None:
 
 
 async def a_wait_that_timed_out_is_indeterminate(w: ScenarioShard) -> None:
-    """WAIT returns 0, and yet both replicas have the value later."""
+    """WAIT returns 0, but the write reaches both replicas later."""
     await w.hold("n2", "n3")
     assert await w.write_and_wait(9, 2, 300) == 0
     assert await w.at("n2", "GET", "A") == "1"

@@ -44,15 +44,16 @@ class Page:
         self.browser = browser
 
     def open(self, address: Path | str, *, width: int = WIDE, dark: bool = False) -> None:
-        """Open a file or a URL in a window of this width, on a light or dark system."""
+        """Open a file or a URL in a window of this width, with a light or dark system theme."""
         self.look(width=width, dark=dark)
+        # Reading a log clears it, which discards the entries of the previous page.
         self.browser.get_log("performance")
         self.browser.get_log("browser")
         self.browser.get(address.as_uri() if isinstance(address, Path) else address)
         self.settle()
 
     def look(self, *, width: int = WIDE, dark: bool = False, media: str = "") -> None:
-        """Change the window and the system. `media`: `print` as on paper."""
+        """Set the window width, the system theme and the CSS media type, such as `print`."""
         theme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         self.tell("Emulation.setEmulatedMedia", media=media, features=[theme])
         self.tell("Emulation.setDeviceMetricsOverride", width=width, height=HEIGHT,
@@ -60,47 +61,49 @@ class Page:
         self.settle()
 
     def leave(self) -> None:
-        """Leave the browser as it was."""
+        """Undo the display emulation and open a blank page, so that the next test starts clean."""
         self.tell("Emulation.setEmulatedMedia", media="", features=[])
         self.tell("Emulation.clearDeviceMetricsOverride")
         self.browser.get("about:blank")
 
     def tell(self, command: str, **arguments: Any) -> dict[str, Any]:
-        """Give a command of the protocol of Chromium's developer tools."""
+        """Send a Chrome DevTools Protocol command, and return its result."""
         answer: dict[str, Any] = self.browser.execute_cdp_cmd(command, arguments)
         return answer
 
     def run(self, script: str, *arguments: Any) -> Any:
-        """Run a script as a reader's own tools would, which no policy of the page forbids."""
+        """Run JavaScript through WebDriver, which the page's content security policy cannot
+        block."""
         return self.browser.execute_script(script, *arguments)
 
     def settle(self) -> None:
+        """Wait until the page has been laid out and painted."""
         self.browser.execute_async_script(SETTLED)
 
     def until(self, script: str, *arguments: Any) -> Any:
-        """Return what a script returns as soon as that is true."""
+        """Poll a script until its result is truthy, and return that result."""
         return WebDriverWait(self.browser, 20, 0.05).until(lambda _: self.run(script, *arguments))
 
     def value(self, expression: str) -> Any:
         return self.run(f"return {expression}")
 
     def other(self, expression: str, before: Any) -> Any:
-        """Return the value of an expression as soon as it is not the one before."""
+        """Wait until a JavaScript expression differs from `before`, and return its new value."""
         return self.until(f"const now = {expression}; return now !== arguments[0] && now", before)
 
     def click(self, selector: str) -> None:
-        """Click on the first element of a kind, in the middle of the window."""
+        """Scroll the first element that matches a CSS selector to the center, and click it."""
         found = self.browser.find_element(By.CSS_SELECTOR, selector)
         self.run("arguments[0].scrollIntoView({block: 'center'})", found)
         found.click()
 
     def press(self, *keys: str) -> None:
-        """Press keys, one after the other, as somebody without a mouse."""
+        """Press keys in sequence, as a keyboard user does."""
         ActionChains(self.browser).send_keys(*keys).perform()
 
     @contextmanager
     def without_scripts(self) -> Iterator[None]:
-        """Meanwhile no page runs a script."""
+        """Disable JavaScript in all pages for the duration of the block."""
         self.tell("Emulation.setScriptExecutionDisabled", value=True)
         try:
             yield
@@ -108,7 +111,7 @@ class Page:
             self.tell("Emulation.setScriptExecutionDisabled", value=False)
 
     def unfold(self) -> None:
-        """Open all that is folded away."""
+        """Expand every `<details>` element."""
         self.run("for (const each of document.querySelectorAll('details')) each.open = true")
         self.settle()
 

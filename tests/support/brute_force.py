@@ -1,4 +1,4 @@
-"""The oracle: linearizability by trying every order, and random histories to judge."""
+"""A brute-force linearizability checker, used as a test oracle, and random histories for it."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ def linearizable(entries: list[Entry], model: Model) -> bool:
         if (done, state) in seen:
             return False
         seen.add((done, state))
+        # An operation cannot come next if another remaining operation completed before it began.
         deadline = min(entries[i].ret for i in left)
         for i in left:
             e = entries[i]
@@ -37,8 +38,10 @@ def linearizable(entries: list[Entry], model: Model) -> bool:
 
 
 READING = ("read", "get", "dequeue", "pop", "remove-min", "contains", "size", "any", "score")
-ANSWERED = ("add", "remove", "contains", "set", "delete", "score")  # the result is the last item
-# `Ask` draws (f, value); `Answer` maps (f, value, state before, state after) to a result.
+# For these operations, the result is the last item of the value tuple.
+ANSWERED = ("add", "remove", "contains", "set", "delete", "score")
+# A `RequestGenerator` returns a random (f, value). A `ResultFunction` maps (f, value, state before,
+# state after) to the operation's result.
 Ask = Callable[[random.Random, int], tuple[str, Any]]
 Answer = Callable[[str, Any, Any, Any], Any]
 
@@ -46,8 +49,12 @@ Answer = Callable[[str, Any, Any, Any], Any]
 def random_history(
     model: Model, ask: Ask, answer: Answer, rng: random.Random, operations: int = 7
 ) -> list[Entry]:
-    """Return concurrent operations that took effect in some order, with some outcomes lost and,
-    mostly, one result exchanged for another, so that both verdicts occur. Times may tie."""
+    """Return a random concurrent history that may or may not be linearizable.
+
+    The operations take effect in a random order, and some outcomes become unknown. In most
+    histories one result is then replaced by another, so that both verdicts occur. Timestamps may
+    tie.
+    """
     span, longest = rng.choice([(4, 2), (12, 4), (40, 6), (40, 20)])
     starts = sorted(rng.randrange(span) for _ in range(operations))
     spans = [(start, start + rng.randrange(longest)) for start in starts]
@@ -65,7 +72,7 @@ def random_history(
         if state is INCONSISTENT:
             state = before
             if f in ("acquire", "release") and rng.random() < 0.8:
-                continue  # it failed
+                continue  # the lock operation failed, so the history omits it
             if unknown:
                 entries.append(Entry(f, value, False, spans[i][0], OPEN))
                 continue
@@ -81,7 +88,9 @@ def random_history(
         b = rng.choice(alike)
         first, second = entries[a], entries[b]
         entries[a] = replace(first, value=second.value)
-        if first.f != "read" and rng.random() < 0.7:  # an element removed twice is easily refuted
+        # Usually swap the two results instead of copying one, because a history that removes an
+        # element twice is too easy to refute.
+        if first.f != "read" and rng.random() < 0.7:
             entries[b] = replace(second, value=first.value)
     answered = [
         k

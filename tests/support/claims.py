@@ -30,8 +30,11 @@ class Row(NamedTuple):
 
 
 def sequential_history(*rows: tuple, final: Sequence[tuple] | None = None) -> Recorded:
-    """Return a sequential history from rows (f, type, request, reply[, error]), 1 ms apart,
-    followed by final reads (key, value).
+    """Return a history in which the operations run one after the other, 1 ms apart.
+
+    Args:
+        rows: Tuples of (f, type, request, reply) or (f, type, request, reply, error).
+        final: The (key, value) pairs that the final reads return.
     """
     made = [Row(*row[:4], 2 * i, 2 * i + 1, *row[4:]) for i, row in enumerate(rows)]
     return overlapping(made, final=final)
@@ -66,7 +69,7 @@ def overlapping(
 
 
 def record(*, clock_error_ms: int = 0, **spec: Any) -> RunRecord:
-    """Return the record of a run."""
+    """Return a minimal run record. Keyword arguments override the fields of its `Spec`."""
     return RunRecord(
         spec=Spec(**{"target": "redis", "workload": "set", "nemesis": "none", "seed": 1, **spec}),
         command="",

@@ -1,5 +1,7 @@
-"""A fresh Debian without a compiler, for tests that do what a newcomer does. It needs root and
-mmdebstrap."""
+"""A fresh Debian system without a compiler, for testing the installation as a new user.
+
+It needs root and mmdebstrap.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-PYTHON = "3.11"  # Debian 12 has it
+PYTHON = "3.11"  # the Python version of Debian 12
 
 
 def unavailable_reason() -> str | None:
@@ -45,9 +47,11 @@ class CleanSystem:
             shutil.copy(f"/etc/{name}", root / "etc" / name)
 
     def provide(self, wheel: Path) -> None:
-        """Put a wheel and all that it depends on where `pip install` in the system finds them."""
+        """Download a wheel and its dependencies to `/wheels`, where `pip install` finds them."""
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary", ":all:"]
-        older = "async-timeout"  # redis wants it on Debian's 3.11.2, and not on a newer 3.11
+        # redis-py needs this package on Debian's Python 3.11.2, but not on a newer 3.11, so pip on
+        # the host may not download it.
+        older = "async-timeout"
         subprocess.run(
             [*command, "--dest", str(self._root / "wheels"), str(wheel), older], check=True
         )
@@ -55,9 +59,14 @@ class CleanSystem:
     def run(
         self, script: str, *, env: Mapping[str, str] | None = None, alone: bool = False
     ) -> subprocess.CompletedProcess[str]:
-        """Run a script as a job of GitHub does (`bash -e`), with a virtual environment on PATH.
-        Whatever it starts ends with it. `alone`: without a network but its own loopback interface,
-        so that ports are free."""
+        """Run a script with `bash -e`, as GitHub Actions does, with a virtual environment on PATH.
+
+        All processes that the script starts are killed when it exits.
+
+        Args:
+            alone: Use a new network namespace with only a loopback interface, so that all ports are
+                free.
+        """
         around = {
             "HOME": "/root", "LANG": "C.UTF-8", "PATH": "/root/.venv/bin:/usr/bin:/bin:/usr/sbin",
             "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels", **(env or {}),
