@@ -1,8 +1,8 @@
-"""Whether what fitted one public surface fits another, as `tests.support.surface` writes them.
+"""Checks that a public API listing from `tests.support.surface` is backward compatible.
 
-A line is a name, with the arguments that a call may have, and `(required)` if whoever implements a
-protocol, calls a command or has stored a file must have it. More of everything fits, except for
-what is new and required.
+Each line of a listing has a name and, for a callable, its signature. The line ends in `(required)`
+if every implementation of the protocol, call of the command or stored file must have the item.
+Additions are compatible unless they are required.
 """
 
 from __future__ import annotations
@@ -17,14 +17,19 @@ REQUIRED = " (required)"
 
 
 def split(line: str) -> tuple[str, str, bool]:
-    """Return (name, arguments, whether it is required) of a line."""
+    """Split a line of an API listing into (name, signature, whether it is required)."""
     bare = line.removesuffix(REQUIRED)
     name, paren, rest = bare.partition("(")
     return name, paren + rest, bare != line
 
 
 def missing(listed: Iterable[str], now: Mapping[str, str]) -> list[str]:
-    """Return the listed items that are no longer provided. `now` has the current lines by name."""
+    """Describe each way in which the current API breaks users of the `listed` API.
+
+    Args:
+        listed: The lines of the earlier API listing.
+        now: The lines of the current API listing, by name.
+    """
     wrong = []
     known = {split(each)[0]: each for each in listed}
     for name, each in known.items():
@@ -74,7 +79,15 @@ def signature_incompatibility(old: str, new: str) -> list[str]:
 
 
 class _CallSignature(msgspec.Struct):
-    """The arguments that a call accepts. `rest` stands for `*args`, and `others` for `**kwargs`."""
+    """The arguments that a callable accepts.
+
+    Attributes:
+        by_place: The parameters that can be passed by position, in order.
+        by_name: The parameters that can be passed by keyword.
+        required: The parameters without a default.
+        rest: Whether the callable accepts `*args`.
+        others: Whether the callable accepts `**kwargs`.
+    """
 
     by_place: list[str]
     by_name: list[str]

@@ -1,4 +1,4 @@
-"""Waiting for conditions in real time, and an address at which nothing listens."""
+"""Helpers for tests in real time: polling for a condition, and reserving a closed port."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 TIMEOUT_S = 60.0  # only a failing test waits this long
-# The lines that a run prints to stderr every 10 s, and so in any phase on a busy machine.
+# Matches the progress lines that a run prints to stderr every 10 s. On a busy machine they can
+# appear in any phase.
 PROGRESS = re.compile(
     r"(starting|connecting|healing:|reading|comparing|checking|judging|writing) "
     r"|running |.* ops/s "

@@ -1,9 +1,9 @@
-"""Starts servers for tests, and notices when one has ended.
+"""Starts server processes for tests, and fails fast if a server exits.
 
-A server may end at once: at an option that its version does not know, or at a port that is taken.
-A fixture that then waits for it, or hands its address to a test, costs the time-out of each test
-and tells nothing. So every fixture starts its servers here and waits by `Daemon.until`, which fails
-in the moment in which the process has ended, with the last lines that it wrote.
+A server may exit at once, for example because of an unknown option or a port that is in use. A
+fixture that keeps waiting, or passes the address to a test, then makes each test time out without
+an explanation. Every fixture therefore starts its servers here and waits with `Daemon.until`, which
+fails as soon as the process exits and shows the last lines of its output.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ LAST_LINES = 4  # Redis names a bad option in the lines above its final error
 
 
 def missing(packages: Mapping[str, str]) -> str | None:
-    """Return the first tool that is not on this machine, with the package that has it."""
+    """Return an installation hint for the first missing tool, or None if all are installed.
+
+    Args:
+        packages: The Debian package of each tool.
+    """
     for tool, package in packages.items():
         if shutil.which(tool, path=f"{os.environ['PATH']}:/usr/sbin:/sbin") is None:
             return f"no {tool}: apt install {package}"
@@ -35,7 +39,7 @@ def missing(packages: Mapping[str, str]) -> str | None:
 
 
 class Daemon:
-    """A process that runs until `stop`. `options`: those of `subprocess.Popen`."""
+    """A process that runs until `stop` is called. Keyword options go to `subprocess.Popen`."""
 
     def __init__(self, argv: Sequence[str | Path], **options: Any) -> None:
         self._name = Path(argv[0]).name
@@ -45,7 +49,7 @@ class Daemon:
         )
 
     def recent_output(self) -> str:
-        """Return the last lines of its output."""
+        """Return the last lines of the process's stdout and stderr."""
         size = os.fstat(self._output.fileno()).st_size
         # Use `pread`, because seeking would move the offset at which the process writes.
         end = os.pread(self._output.fileno(), 4000, max(0, size - 4000))
@@ -53,12 +57,12 @@ class Daemon:
         return "\n".join([line for line in lines if line][-LAST_LINES:]) or "(no output)"
 
     def full_output(self) -> str:
-        """Return its whole output."""
+        """Return everything that the process has written to stdout and stderr."""
         size = os.fstat(self._output.fileno()).st_size
         return os.pread(self._output.fileno(), size, 0).decode(errors="replace")
 
     def check(self) -> None:
-        """Fail if it has ended."""
+        """Raise AssertionError if the process has exited."""
         code = self.process.poll()
         if code is not None:
             raise AssertionError(f"{self._name} has ended with {code}: {self.recent_output()}")
@@ -93,8 +97,10 @@ class Daemon:
 
 
 def redis_process(binary: Path, folder: Path, port: int, *options: str | Path) -> Daemon:
-    """Start a Redis or Valkey on the data in a folder, without automatic saves. It accepts
-    connections when this returns."""
+    """Start Redis or Valkey on the data in a folder, and wait until it accepts connections.
+
+    Automatic saves are disabled.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     made = Daemon(
         [binary, "--port", str(port), "--dir", folder, "--save", "",

@@ -1,11 +1,11 @@
-"""Ends the process of a test that goes on after its time-out.
+"""A pytest plugin that terminates the process if a test keeps running after its timeout.
 
-pytest-timeout raises an exception in the test, once. A simulation takes that for an error of the
-task that it hits, and goes on, and native code does not see it at all: then pytest would never end.
-So some time later the stacks are printed and the process exits. pytest-xdist reports the test as
-failed. The Makefile lets it start no other process, which would try the same test again.
+pytest-timeout raises one exception in the test. A simulation treats that exception as an error of
+the current task and continues, and native code never sees it, so pytest would hang. After a grace
+period, this plugin prints all stacks and exits the process. pytest-xdist then reports the test as
+failed. The Makefile forbids xdist to start a replacement worker, which would retry the same test.
 
-pytest's own `faulthandler_exit_on_timeout` has one limit for all tests, whatever their marks say.
+pytest's own `faulthandler_exit_on_timeout` has one limit for all tests and ignores timeout marks.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ STDERR = pytest.StashKey[int]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.stash[STDERR] = stderr = os.dup(2)  # during a test it is captured
+    config.stash[STDERR] = stderr = os.dup(2)  # pytest captures descriptor 2 during a test
     config.add_cleanup(lambda: os.close(stderr))
 
 

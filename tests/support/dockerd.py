@@ -1,5 +1,8 @@
-"""A Docker engine for tests, in a network namespace of its own, so that it changes no rule and no
-address of this machine. It needs root, iproute2, and Debian's docker.io or another dockerd."""
+"""A private Docker engine for tests.
+
+The engine runs in its own network namespace, so it does not change this machine's firewall rules or
+addresses. It needs root, iproute2, and Debian's docker.io or another dockerd.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from pathlib import Path
 from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon, missing
 
-NAMESPACE = f"dockertest{os.getpid()}"  # two test runs at the same time have different engines
+NAMESPACE = f"dockertest{os.getpid()}"  # the pid keeps concurrent test runs apart
 POOL, BRIDGE = "10.214.0.0/16", "10.215.0.1/24"
 
 NEEDED = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
@@ -64,7 +67,7 @@ class Engine:
         return bool(self.client().ping())
 
     def client(self):
-        """Return a client; the same one each time."""
+        """Return the engine's Docker client, which is created on first use."""
         import docker
 
         if self._client is None:
@@ -72,8 +75,11 @@ class Engine:
         return self._client
 
     def remove_all(self) -> None:
-        """Remove all containers, which would use the processors until the end, and their networks,
-        as two of one name are too many."""
+        """Remove all containers and their networks.
+
+        Leftover containers would use CPU time until the session ends, and leftover networks would
+        clash with later networks of the same name.
+        """
         for container in self.client().containers.list(all=True):
             container.remove(force=True)
         self.client().networks.prune()
@@ -100,8 +106,14 @@ class Engine:
     def compose(
         self, image: str, project: str, services: dict[str, Sequence[str]], **options: object
     ) -> list[str]:
-        """Start containers with the labels, names and network that `docker compose up` gives them;
-        return their names. `services`: the commands by name. `options`: of each container."""
+        """Start containers with the labels, names and network that `docker compose up` would use.
+
+        Return the names of the containers.
+
+        Args:
+            services: The command of each service, by service name.
+            options: Passed to `containers.create` for each container.
+        """
         client = self.client()
         label = {"com.docker.compose.project": project}
         network = f"{project}_default"

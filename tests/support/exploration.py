@@ -1,7 +1,7 @@
 """Fixed seeds for the tests that gate a change, and fresh seeds for `make nightly`.
 
-A gate must give the same result every time, so `seeds` counts from 0. `make nightly` sets
-HARNESS_SEED to a random number, and the same tests then try more seeds that nobody has seen.
+Gating tests must give the same result every time, so `seeds` counts from 0. `make nightly` sets
+HARNESS_SEED to a random number, and the same tests then try more seeds, starting at that number.
 """
 
 import os

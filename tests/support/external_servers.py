@@ -1,4 +1,4 @@
-"""Servers that somebody else runs: a primary with replicas and Sentinels, and a cluster."""
+"""Starts Redis deployments that the harness does not manage: a Sentinel setup and a cluster."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from tests.support.daemon import Daemon, redis_process
 
 
 def certificate(folder: Path) -> tuple[Path, Path]:
-    """Return the paths of a self-signed certificate for 127.0.0.1 and of its key. Both are in
-    `client.pem`, too."""
+    """Create a self-signed certificate for 127.0.0.1, and return the certificate and key paths.
+
+    The file `client.pem` in the same folder contains both the certificate and the key.
+    """
     require(shutil.which("openssl"), "no openssl: apt install openssl")
     cert, key = folder / "cert.pem", folder / "key.pem"
     subprocess.run(
@@ -38,13 +40,17 @@ def send_command(port: int, *command: Any) -> Any:
 
 
 def addresses(ports: Sequence[int]) -> str:
-    """Return where servers listen, as --nodes takes it."""
+    """Return the loopback addresses of these ports in the format of --nodes."""
     return ",".join(f"{LOOPBACK}:{port}" for port in ports)
 
 
 class Servers:
-    """Processes in folders of their own, which are killed in the end. `tls`: each has a second port
-    with TLS, which is that of other servers and of clients; see `public`."""
+    """A group of server processes, each with its own folder. `close` kills them all.
+
+    Args:
+        tls: Give each server a second port with TLS, which clients and the other servers use.
+            `public` returns that port.
+    """
 
     def __init__(self, folder: Path, binary: Path, *, tls: bool = False) -> None:
         self._tls: list[str] = []
@@ -95,7 +101,7 @@ class Servers:
 
 @contextlib.contextmanager
 def sentinels(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list[int]]:
-    """A primary with two replicas, and three Sentinels, whose ports are returned."""
+    """Run a primary, two replicas and three Sentinels, and yield the Sentinels' ports."""
     servers = Servers(folder, binary, tls=tls)
     try:
         primary, *replicas = nodes = [servers.ports.take() for _ in range(3)]
@@ -103,7 +109,7 @@ def sentinels(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list
             follow = ["--replicaof", LOOPBACK, str(servers.public(primary))]
             more = follow if port in replicas else []
             servers.start(port, *more)
-        servers.wait(_has_two_replicas, primary, "the replicas do not follow")
+        servers.wait(_has_two_replicas, primary, "the replicas are not connected")
         watching = [servers.ports.take() for _ in range(3)]
         for port in watching:
             file = folder / f"{port}.conf"
@@ -138,7 +144,7 @@ def _cluster_is_ok(port: int) -> bool:
 
 @contextlib.contextmanager
 def cluster(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list[int]]:
-    """A cluster of three primaries with a replica each; their ports, primaries first."""
+    """Run a cluster of three primaries with one replica each. Yield the ports, primaries first."""
     servers = Servers(folder, binary, tls=tls)
     try:
         nodes = [servers.ports.take() for _ in range(6)]
@@ -156,7 +162,7 @@ def cluster(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list[i
             follow = partial(_start_replicating, primary=send_command(nodes[i], "CLUSTER", "MYID"))
             servers.wait(follow, port, "a replica does not know its primary")
         for port in nodes:
-            servers.wait(_cluster_is_ok, port, "the cluster is not whole")
+            servers.wait(_cluster_is_ok, port, "the cluster state is not ok")
         yield [servers.public(port) for port in nodes]
     finally:
         servers.close()

@@ -1,4 +1,4 @@
-"""Scripted fault plans, for tests that need a situation whatever the seed is."""
+"""Scripted fault plans, for tests that need a specific situation regardless of the seed."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import msgspec
 
 from harness.history.record import Plan, PlannedFault
 
-# The primary acknowledges writes for a second without its replicas, and then one is promoted.
+# The primary acknowledges writes for a second without its replicas. Then a replica is promoted.
 LOSSY_FAILOVER = Plan(faults=(
     PlannedFault(at_s=0.5, fault="partition-primary", until_s=2.5),
     PlannedFault(at_s=1.5, fault="failover", until_s=2.5),

@@ -30,8 +30,11 @@ Change = Callable[[Command], Command]
 
 
 class InProcessConnection:
-    """A connection to an engine in this process. `lie`: returns the command that is executed in
-    place of another one."""
+    """A connection to an engine in this process.
+
+    Args:
+        lie: Maps each command to the command that is really executed, to simulate a faulty server.
+    """
 
     fenced = False
 
@@ -53,7 +56,7 @@ class InProcessConnection:
         return [self._answer(tuple(_encoded(w) for w in each)) for each in commands]
 
     async def close(self) -> None:
-        """Do nothing."""
+        """Do nothing, because there is no socket to close."""
 
     def _answer(self, command: Command) -> Any:
         name = command[0].decode()
@@ -96,7 +99,7 @@ def _encoded(word: Any) -> bytes:
 
 
 def _as_redis_py_reply(reply: Any) -> Any:
-    """Return a reply as redis-py does."""
+    """Convert an engine reply to the value that redis-py would return."""
     if isinstance(reply, Error):
         return rx.ResponseError(str(reply))
     if isinstance(reply, list):
@@ -105,7 +108,10 @@ def _as_redis_py_reply(reply: Any) -> Any:
 
 
 async def operations(connection: Any, version: str, seed: int, count: int) -> list[Op]:
-    """Return the requested number of operations of one client."""
+    """Run `count` generated operations on one connection, and return their completions.
+
+    Operations on key groups that use hash field TTLs are omitted from the result.
+    """
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server=version))
     await workload.prepare(connection)
     generator, rng = workload.generator(), random.Random(seed)
@@ -120,7 +126,8 @@ async def operations(connection: Any, version: str, seed: int, count: int) -> li
 
 
 def model_mismatches(ops: Sequence[Op], version: str) -> list[Any]:
-    """Return [words, reply, …] of the operations that the model of a version does not explain."""
+    """Return [command, reply, …] for each operation that contradicts the model of a Redis
+    version."""
     model = CommandModel.of(version)
     model.slack_ms = 50
     states: dict[int, Any] = {}
@@ -139,8 +146,10 @@ def model_mismatches(ops: Sequence[Op], version: str) -> list[Any]:
 
 
 def _states_after_expiry(model: CommandModel, state: Any, seen: Any) -> Any:
-    """Return the states that a group may have: a key may have expired, if its earliest deadline has
-    passed when a command returned."""
+    """Return the possible states of a key group, given that keys may have expired.
+
+    A key may have expired if its earliest expiry time had passed when the command returned.
+    """
     returned = seen[-1] if len(seen) > 2 else 0
     states = set(state.states) if isinstance(state, AnyOf) else {state}
     for each in list(states):

@@ -52,12 +52,12 @@ VERBS = [
     "exposed",
 ]
 REPR = re.compile(r"[\[{\]}]|\bNone\b|\bTrue\b|\bFalse\b|\bnull\b|': ")
-HASH_TAG = re.compile(r"(?<=\S)\{\w+\}")  # in the name of a key
+HASH_TAG = re.compile(r"(?<=\S)\{\w+\}")  # braces in a key name are not JSON
 TWICE = re.compile(r"\b(\w+) \1\b")
 
 
 def headline_problems(headline: str) -> list[str]:
-    """Return what is wrong with the headline of a violation; nothing if it is fine."""
+    """Return the style problems of a violation's headline, or an empty list."""
     words = re.findall(r"\w+", headline)
     checks = {
         f"it has {len(headline)} characters": len(headline) >= MAX_HEADLINE_CHARS,

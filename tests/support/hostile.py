@@ -10,7 +10,8 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-# A script that runs sets `window.evil`; markup that is obeyed makes an element `x-evil`.
+# An injected script that runs sets `window.evil`. Injected markup that the browser parses creates
+# an `x-evil` element.
 MARKUP = (
     "<x-evil>", "</x-evil>", "<!--", "]]>", "<!--<script>",
     "</script><script>window.evil=1</script>",
@@ -66,8 +67,11 @@ def _map_json(data: Any, texts: Callable[[str], str], numbers: Callable[[int], A
 
 
 def write_many_clients_run(run: Path, to: Path, clients: int, huge: str) -> None:
-    """Write a run on a register in which each client does one thing: they write, one of them a huge
-    value, until the last one reads what the first had written."""
+    """Write a register run in which each client performs one operation.
+
+    All clients but the last write, and the middle client writes the value `huge`. The last client
+    then reads the first client's value, which is a stale read.
+    """
     to.mkdir(parents=True)
     (to / "test.json").write_bytes((run / "test.json").read_bytes())
     with (to / "history.jsonl").open("w") as file:

@@ -1,9 +1,12 @@
-"""Hosts for tests: an sshd in each of several network namespaces of this machine.
+"""SSH hosts for tests: one sshd in each of several network namespaces of this machine.
 
-    python -m tests.support.hosts FOLDER COUNT     makes them, prints them, and waits for its input
+    python -m tests.support.hosts FOLDER COUNT
 
-They are joined by a bridge in one more namespace, so that no rule of this machine reaches it. Files
-are those of this machine, but for /var/tmp. It needs root, iproute2 and openssh-server.
+This command creates the hosts, prints the options that reach them, and runs until stdin is closed.
+
+The hosts are joined by a bridge in a further namespace, so this machine's firewall rules do not
+affect the bridge. They share this machine's files, except for /var/tmp. The module needs root,
+iproute2 and openssh-server.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from pathlib import Path
 
 from tests.support.daemon import Daemon, missing
 
-TAG = os.getpid() % 250  # two test runs at the same time have different hosts
+TAG = os.getpid() % 250  # the pid keeps concurrent test runs apart
 NETWORK = f"10.212.{TAG}"
 SWITCH, DEVICE = f"hosttest{TAG}-switch", f"ht{TAG}-0"
 
@@ -52,7 +55,7 @@ class SshHosts:
 
     @property
     def options(self) -> list[str]:
-        """The options of `harness run` that reach them."""
+        """The options with which `harness run` connects to these hosts."""
         return [
             "--hosts", ",".join(f"root@{a}" for a in self.addresses),
             "--identity", str(self.identity), "--known-hosts", str(self.known_hosts),
@@ -92,7 +95,7 @@ class SshHosts:
             daemon.until_it_listens(22, address)
 
     def _join(self, name: str, device: str, address: str) -> None:
-        """Join a namespace, or this machine, to the bridge."""
+        """Connect the namespace `name` to the bridge. An empty name stands for this machine."""
         _run("ip", "link", "add", device, "type", "veth", "peer", "name", f"{device}s")
         _run("ip", "link", "set", f"{device}s", "netns", SWITCH)
         _run("ip", "-n", SWITCH, "link", "set", f"{device}s", "master", "bridge", "up")

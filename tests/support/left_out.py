@@ -1,6 +1,7 @@
-"""Says at the end of a test run what was left out, and what to install for it.
+"""A pytest plugin that summarizes the skipped tests and the packages that they need.
 
-The reason of a skipped test says both: "no redis-7.0 on PATH or in a wheel: apt install …".
+Each skip reason names the missing tool and the remedy, for example "no redis-7.0 on PATH or in a
+wheel: apt install …".
 """
 
 from __future__ import annotations
@@ -20,6 +21,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def _reason(report: pytest.TestReport) -> str:
-    """Return the text of `pytest.skip`; the report has it behind the file and the line."""
+    """Return the message of `pytest.skip`, which the report stores after the file and line."""
     text = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
     return text.removeprefix("Skipped: ")

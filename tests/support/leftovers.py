@@ -1,4 +1,4 @@
-"""What a run may leave on a machine: processes, namespaces, devices, rules, containers, files."""
+"""Detects resources that a run leaks: processes, namespaces, devices, rules, containers, files."""
 
 from __future__ import annotations
 
@@ -22,8 +22,13 @@ def _command_output(*argv: str) -> str:
 def snapshot(
     *, namespaces: Sequence[str] = (), client: object = None, folders: Sequence[Path] = ()
 ) -> dict[str, object]:
-    """Return the state that must be the same before and after. `namespaces`: those whose rules and
-    devices count, too. `client`: of a Docker engine. `folders`: whose files count."""
+    """Return the state of the machine, which must be the same before and after a run.
+
+    Args:
+        namespaces: Network namespaces whose processes, rules and queues are also included.
+        client: A Docker client whose containers and networks are included.
+        folders: Folders whose data files and cleanup journals are included.
+    """
     processes = _processes(namespaces)
     state: dict[str, object] = {
         "rules": _command_output("nft", "list", "ruleset"),
@@ -40,7 +45,7 @@ def snapshot(
         )
         state[f"routing of {name}"] = _command_output("ip", "-n", name, "rule")
         state[f"queues of {name}"] = _command_output("tc", "-n", name, "qdisc")
-    if client is None:  # containers have the namespaces and devices of their engine
+    if client is None:  # with Docker, the namespaces and devices belong to the engine
         state["namespaces"] = sorted(_command_output("ip", "netns", "list").split("\n"))
         links = _command_output("ip", "-o", "link").splitlines()
         state["devices"] = sorted(line.split(":")[1].split("@")[0] for line in links)
@@ -51,7 +56,7 @@ def snapshot(
         for container in containers:
             pid = str(container.attrs["State"]["Pid"])
             rules = _command_output("nsenter", "-t", pid, "-n", "nft", "list", "ruleset")
-            # Docker's own rules for names have other ports after each start, and counters.
+            # Ignore numbers: Docker's DNS rules have counters, and new ports after each start.
             state[f"rules of {container.name}"] = re.sub(r"\d+", "", rules)
             state[f"routing of {container.name}"] = _command_output(
                 "nsenter", "-t", pid, "-n", "ip", "rule"
@@ -65,7 +70,7 @@ def snapshot(
 
 
 def _files(folders: Sequence[Path]) -> list[str]:
-    """Return the paths below `folders`. Not by `rglob`, which raises if a folder vanishes."""
+    """Return all paths below `folders`. Unlike `rglob`, this tolerates a folder that vanishes."""
     walks = (walk for folder in folders for walk in os.walk(folder))
     return sorted(os.path.join(at, name) for at, inner, files in walks for name in inner + files)
 
@@ -73,14 +78,16 @@ def _files(folders: Sequence[Path]) -> list[str]:
 def _journals() -> list[str]:
     found = []
     for path in sorted(journals().glob("*")):
-        with contextlib.suppress(OSError):  # it is done meanwhile
+        with contextlib.suppress(OSError):  # the journal may have been deleted since the listing
             found.append(path.read_text())
     return found
 
 
 def _processes(namespaces: Sequence[str]) -> dict[str, str]:
-    """Return the command lines, by pid, of the servers, proxies, guards and watchdogs that these
-    tests have started or that run in the namespaces."""
+    """Return the command line of each server, proxy, guard and watchdog, by pid.
+
+    A process is included only if this test session started it or if it runs in one of `namespaces`.
+    """
     there = {
         pid for name in namespaces for pid in _command_output("ip", "netns", "pids", name).split()
     }
@@ -92,7 +99,7 @@ def _processes(namespaces: Sequence[str]) -> dict[str, str]:
             ours = path.name in there or mark in (path / "environ").read_bytes()
         except OSError:
             continue
-        # Between fork and exec, a child has the command line of its run.
+        # Between fork and exec, a child still has the command line of its parent, `harness run`.
         words = ("-server", "harness.environments", "targets.", "watchdog.sh", "haproxy",
                  "harness run", "short_watchdog run", " -I -S - harness")  # fmt: skip
         if ours and any(word in command for word in words) and "pytest" not in command:

@@ -1,4 +1,4 @@
-"""A live Redis 7.0, and a connection that returns raw replies."""
+"""Starts a real Redis server (7.0 by default), and connects to it with a raw RESP client."""
 
 from __future__ import annotations
 
