@@ -21,7 +21,7 @@ from tests.support.engine import execute
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, SHORT, NodeConnection, Shards
 
-SOON = 0.05  # a reply that waits for no commit arrives within it
+SOON = 0.05  # A reply that does not wait for a commit arrives within this time.
 FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 
 
@@ -31,8 +31,10 @@ def error(reply: Any) -> str:
 
 
 async def connect_with_acks_withheld(shards: Shards) -> tuple[NodeConnection, NodeConnection]:
-    """Return (a writer, a reader) connected to a primary that has {t}clean and to which the log's
-    acknowledgements are withheld."""
+    """Return two connections, a writer and a reader, to a primary that cannot commit.
+
+    The key `{t}clean` is committed first. From then on, the log's acknowledgements are withheld.
+    """
     primary = await shards.primary()
     writer, reader = await shards.connect(primary), await shards.connect(primary)
     assert await writer.ask("SET {t}clean 1") == b"OK"
@@ -58,8 +60,10 @@ def test_a_write_is_answered_when_the_log_has_it() -> None:
 
 
 def test_what_goes_to_the_log_is_what_redis_replicates() -> None:
-    """The log contains the engine's effects unchanged (test_engine_beside_redis compares those with
-    Redis), and every node's state equals their replay."""
+    """The log contains the engine's effects unchanged, and all nodes end with the same data.
+
+    The engine's own tests compare these effects with the replication stream of Redis.
+    """
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
@@ -94,14 +98,14 @@ def test_what_goes_to_the_log_is_what_redis_replicates() -> None:
 
 
 def _in_slot(word: str) -> str:
-    """Return a word of a drawn command; keys get a hash tag, so that all are in one slot."""
+    """Add a hash tag to an argument if it is a key, so that all keys are in one slot."""
     is_key = len(word) == 2 and word[0] in "silchzxtgp" and word[1] in "12"
     return f"{{t}}{word}" if is_key else word
 
 
 @pytest.mark.parametrize("seed", seeds(3))
 def test_a_transaction_or_script_is_there_whole_or_not_at_all(seed: int) -> None:
-    """Each is one entry of the log, so a failover preserves all of its writes or none."""
+    """A transaction or script is one log entry, so a failover preserves all its writes or none."""
     script = "redis.call('SET', KEYS[1], ARGV[1]) redis.call('SET', KEYS[2], ARGV[1])"
 
     async def scenario(shards: Shards) -> None:
@@ -127,8 +131,7 @@ def test_a_transaction_or_script_is_there_whole_or_not_at_all(seed: int) -> None
 
 
 def test_replies_keep_their_order_and_go_as_soon_as_they_may() -> None:
-    """A reply is sent when it and all earlier replies of its connection may be: an earlier one does
-    not wait for a later write."""
+    """A reply waits for earlier replies on its connection, but never for a later write."""
 
     async def scenario(shards: Shards) -> None:
         writer, _ = await connect_with_acks_withheld(shards)
@@ -160,8 +163,7 @@ def test_replies_keep_their_order_and_go_as_soon_as_they_may() -> None:
 def test_answers_that_show_what_is_not_committed_wait_too(
     write: str, then: str, reply: object
 ) -> None:
-    """Replies of writes without effect and error replies wait if they depend on an uncommitted
-    key."""
+    """An error, or the reply to a write that changes nothing, can reveal an uncommitted write."""
 
     async def scenario(shards: Shards) -> None:
         writer, reader = await connect_with_acks_withheld(shards)
@@ -178,6 +180,7 @@ def test_answers_that_show_what_is_not_committed_wait_too(
 # The first key that exists decides the reply; later keys are not read.
 STOP_EARLY = {"MSETNX", "LMPOP", "BLMPOP", "ZMPOP", "BZMPOP", "BLPOP", "BRPOP", "BZPOPMIN",
               "BZPOPMAX"}  # fmt: skip
+# Commands that create a key, by the first letter of the key's name. `#` stands for the key.
 MAKE = {
     "s": ["SET # 12"], "i": ["SET # 12"], "l": ["RPUSH # 1 2 3"], "c": ["SADD # 1 2"],
     "h": ["HSET # a 1"], "z": ["ZADD # 1 1 2 2"], "x": ["ZADD # 0 a 0 b"],
@@ -206,6 +209,7 @@ def _state() -> State:
     return state
 
 
+# Fixed arguments for commands whose arguments are not generated. `#` stands for a space.
 DRAWN = {
     "DUMP": "{t}s1", "MEMORY|USAGE": "USAGE {t}s1", "OBJECT|ENCODING": "ENCODING {t}s1",
     "OBJECT|IDLETIME": "IDLETIME {t}s1", "SORT": "{t}l1",
@@ -218,10 +222,11 @@ DRAWN = {
 
 
 def _commands(name: str, seed: int) -> list[str] | None:
-    """Return a command that succeeds when every key of `MAKE` exists; None if none was drawn."""
+    """Return a call of the command `name` that succeeds on the test keys, or None if none is
+    found."""
     if name in DRAWN:
         return [name.split("|")[0], *(w.replace("#", " ") for w in DRAWN[name].split())]
-    if name not in SHAPES or name == "SPUBLISH":  # it waits for its own entry
+    if name not in SHAPES or name == "SPUBLISH":  # SPUBLISH always waits for its own log entry.
         return None
     shapes = RandomCommands(random.Random(f"{name}/{seed}"), lambda: 10**12)
     state = _state()
@@ -239,8 +244,10 @@ def _commands(name: str, seed: int) -> list[str] | None:
 
 
 def test_a_command_waits_for_each_of_its_keys_and_for_no_other() -> None:
-    """Every command of the table waits while one of its keys is uncommitted. A command that does
-    not write is answered at once while only another key is."""
+    """Every command in the command table waits while one of its keys has an uncommitted write.
+
+    A read-only command gets an immediate reply if only an unrelated key is uncommitted.
+    """
     seen: dict[str, None] = {}
 
     async def check(shards: Shards, primary: str, command: list[str], key: bytes | None) -> None:
@@ -259,7 +266,7 @@ def test_a_command_waits_for_each_of_its_keys_and_for_no_other() -> None:
         got = await talk.ask(tuple(command), within=SOON)
         if key is not None:
             assert got is QUIET, (command, key, got)
-        elif not known.write and command[0] != "PFCOUNT":  # it stores its count
+        elif not known.write and command[0] != "PFCOUNT":  # PFCOUNT writes its cached count
             assert got is not QUIET, command
         shards.release()
         assert await fill.reply() == 1
@@ -321,8 +328,6 @@ def test_reads_without_a_key_wait_for_everything(read: str) -> None:
     ],
 )
 def test_read_of_deleted_key_waits_for_commit(write: str, reply: bytes | None) -> None:
-    """Reads of a key whose deletion is uncommitted wait for it."""
-
     async def scenario(shards: Shards) -> None:
         writer, reader = await connect_with_acks_withheld(shards)
         writer.send(write)
@@ -336,8 +341,6 @@ def test_read_of_deleted_key_waits_for_commit(write: str, reply: bytes | None) -
 
 
 def test_a_key_that_expires_is_gone_when_that_is_committed() -> None:
-    """The read that finds a key expired waits until its DEL is committed."""
-
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         talk, reader = await shards.connect(primary), await shards.connect(primary)
@@ -353,7 +356,6 @@ def test_a_key_that_expires_is_gone_when_that_is_committed() -> None:
 
 
 def test_a_key_that_is_written_again_is_dirty_until_the_last_is_committed() -> None:
-    """A key stays dirty until the last entry that writes it is committed."""
     tracker = Tracker()
     tracker.wrote(1, [b"a", b"b"])
     tracker.wrote(2, [b"a"])
@@ -391,8 +393,11 @@ def test_exec_waits_for_all_that_it_read_or_wrote() -> None:
 
 
 def test_scripts_wait_for_the_keys_that_they_looked_at() -> None:
-    """The keys accessed at run time count, declared or not; the writes of a script that then fails
-    are logged, and its reply waits for them."""
+    """A script's reply waits for the keys that it accessed, whether or not it declared them.
+
+    If a script writes and then fails, its writes are still logged, and the error reply waits for
+    them.
+    """
     fails = "redis.call('SET', KEYS[1], 'half') return redis.call('INCR', KEYS[1])"
 
     async def scenario(shards: Shards) -> None:
@@ -435,7 +440,7 @@ def test_unblocked_client_waits_for_push_and_pop_to_commit() -> None:
 
 
 def test_other_work_goes_on_while_writes_wait() -> None:
-    """Reads of clean keys keep their latency while a hundred writes wait for the log."""
+    """The latency of reads must stay low while a hundred writes wait for the log."""
 
     async def scenario(shards: Shards) -> None:
         writer, reader = await connect_with_acks_withheld(shards)
@@ -509,14 +514,14 @@ def test_batches_of_pipelined_writes_are_bounded_in_size() -> None:
 
 
 def test_wait_counts_what_replicas_have_applied_since_the_last_write() -> None:
-    """WAIT never answers before the client's last write is committed; its time-out starts then."""
+    """WAIT never replies before the client's last write is committed; its timeout starts then."""
 
     async def scenario(shards: Shards) -> None:
         primary, replicas = await shards.primary(), await shards.replicas()
         talk = await shards.connect(primary)
         began = shards.now_ms()
         assert await talk.asks("SET {t}a 1", "WAIT 2 1000") == [b"OK", 2]
-        assert shards.now_ms() - began < 20, "it waited for a heartbeat"
+        assert shards.now_ms() - began < 20, "WAIT must not be delayed until the next heartbeat"
         shards.hold(*replicas)
         began = shards.now_ms()
         assert await talk.asks("SET {t}a 2", "WAIT 1 200") == [b"OK", 0]

@@ -1,5 +1,7 @@
-// node clients.js LIBRARY HOST PORT SECONDS: clients of a cluster, in whose slots moves go on.
-// Each increments keys of its own and reads them back; prints JSON: operations and errors.
+// Usage: node clients.js LIBRARY HOST PORT SECONDS
+//
+// Runs cluster clients while the calling test migrates slots. Each worker increments its own keys
+// and reads them back. Prints the number of operations and the errors as JSON.
 const [library, host, port, seconds] = process.argv.slice(2);
 
 async function connect() {
@@ -9,7 +11,7 @@ async function connect() {
   }
   const { createCluster } = require("redis");
   const client = createCluster({ rootNodes: [{ url: `redis://${host}:${port}` }] });
-  client.on("error", () => {}); // of connections, which the client opens again
+  client.on("error", () => {});  // ignore connection errors: the client reconnects
   await client.connect();
   return client;
 }

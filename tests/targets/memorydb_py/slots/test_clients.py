@@ -28,7 +28,8 @@ NODE_SECONDS = 20
 def while_slots_move(
     folder: Path, use: Callable[[Address, RepeatingMigration], Awaitable[None]]
 ) -> int:
-    """Run clients while most slots of a shard move there and back; return how often they did."""
+    """Run clients while most slots of a shard migrate back and forth; return the migration
+    count."""
 
     async def scenario() -> int:
         env = LocalEnvironment(EnvironmentOptions(nodes=amount(2, 4), run_dir=folder))

@@ -1,4 +1,4 @@
-"""CLUSTER MIGRATESLOTS beside Valkey 9: the same refusals, and the same fields of a job."""
+"""Compares CLUSTER MIGRATESLOTS with Valkey 9: the error replies and the fields of a job."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import redis
 from tests.support.live import redis_server
 from tests.targets.memorydb_py.clusters import Cluster
 
-ME, OTHER = "ME", "OTHER"  # stand for the ids of the two nodes
+ME, OTHER = "ME", "OTHER"  # placeholders for the ids of the two nodes
 REFUSED = """
     CLUSTER CANCELSLOTMIGRATIONS
     CLUSTER CANCELSLOTMIGRATIONS ARG

@@ -1,5 +1,8 @@
-"""What a crash leaves at every step of a move: no key is lost, doubled, or served by two, and the
-slots belong to one shard in the end."""
+"""Injects a fault at every step of a slot migration.
+
+No key may be lost, duplicated or served by two shards, and exactly one shard must own the slots in
+the end.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ from tests.targets.memorydb_py.logs import AZS
 SLOTS = (0, 4000)
 CLIENTS = 6
 
-# The steps of a move, by what source and target know then. The last durable entry is the one of
-# the table in docs/slot-migration.md.
+# The steps of a migration, each with a predicate on the state of source and target that detects it.
+# The table in docs/slot-migration.md gives the last durable log entry at each step.
 Step = Callable[[Moves, Moves, bool], bool]
 STEPS: dict[str, Step] = {
     "nothing is copied": lambda source, target, frozen: bool(source.outgoing),
@@ -33,7 +36,7 @@ WAYS = ("kill", "pause", "cut from its log", "cut from the other log", "az")
 
 
 async def reach(cluster: Cluster, step: Step) -> None:
-    """Wait until a move from s1 to s2 is at a step."""
+    """Wait until the migration from s1 to s2 reaches `step`."""
     source = cluster.nodes[await cluster.primary_of("s1")]
     target = cluster.nodes[await cluster.primary_of("s2")]
     async with asyncio.timeout(10):
@@ -42,7 +45,7 @@ async def reach(cluster: Cluster, step: Step) -> None:
 
 
 async def strike(cluster: Cluster, way: str, victim: str) -> None:
-    """Disturb a node, or the AZ that is nearest to it, for longer than the backoff; then heal."""
+    """Apply a fault to a node or to its nearest AZ for longer than the backoff, then heal it."""
     world, process = cluster.world, cluster.processes[victim]
     near = AZS[(int(victim[1:]) - 1) % 3]
     if way == "kill":
@@ -63,7 +66,8 @@ async def strike(cluster: Cluster, way: str, victim: str) -> None:
     cluster.release()
 
 
-# The gate has each step and each fault once, on alternating sides; the others are soak tests.
+# The default test run covers each step and each fault once, alternating between source and target.
+# All other combinations are soak tests.
 CASES = [
     (step, way, whose) if j == (i + 2) % 5 and k == i % 2 else soak(step, way, whose)
     for i, step in enumerate(STEPS)

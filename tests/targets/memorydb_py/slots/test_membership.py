@@ -66,8 +66,11 @@ def test_published_message_reaches_subscribers_on_all_shards_once() -> None:
 
 
 def test_slot_transfer_causes_no_redirect_loop() -> None:
-    """Nodes said MOVED to themselves, CLUSTERDOWN, or left slots out of CLUSTER SLOTS: clients of
-    Node.js gave up, or sent writes twice."""
+    """Regression test: during a migration, nodes reported an inconsistent topology.
+
+    They redirected clients to themselves, replied CLUSTERDOWN, or omitted slots from CLUSTER SLOTS.
+    Node.js clients then gave up or sent writes twice.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         (key,) = keys_in(0, 4000, 1)
@@ -75,7 +78,8 @@ def test_slot_transfer_causes_no_redirect_loop() -> None:
         over = False
 
         async def ask(name: str) -> None:
-            """Ask on a connection of its own, as the node may let its clients wait."""
+            """Query a node on a new connection, because the node may delay replies during a
+            migration."""
             talk = await cluster.connect(name)
             owned = sum(b - a + 1 for a, b, *_ in await talk.ask("CLUSTER SLOTS"))
             seen.append((name, owned, str(await talk.ask(f"GET {key}"))))

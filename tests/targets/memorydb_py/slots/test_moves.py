@@ -1,4 +1,4 @@
-"""Slots move from one shard to another, and every key with them."""
+"""Tests that slot migration transfers every key to the target shard."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import pytest
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Client, Cluster, keys_in
 
+# For each kind of key: a command that creates it, one that modifies it, and one that reads it.
 KINDS = {
     "string": ("SET {k} a", "APPEND {k} b", "GET {k}"),
     "number": ("SET {k} 5", "INCRBYFLOAT {k} 1.5", "GET {k}"),
@@ -43,7 +44,7 @@ def test_slots_move_with_their_keys() -> None:
 
 @pytest.mark.parametrize("when", ["before", "while it is copied", "after"])
 def test_keys_of_every_kind_are_changed(when: str) -> None:
-    """The second change comes before the move, while the keys are copied, or after it."""
+    """Each key is modified before the migration, while the keys are copied, or afterwards."""
 
     async def scenario(cluster: Cluster) -> None:
         client = Client(cluster)
@@ -83,7 +84,7 @@ def test_keys_of_every_kind_are_changed(when: str) -> None:
 
 @pytest.mark.parametrize("seed", seeds(1, 8))
 def test_clients_write_while_slots_move_there_and_back(seed: int) -> None:
-    """Each client increments its own key: an acknowledged increment is kept and counted once."""
+    """Each client increments its own key, so every reply must be exactly the expected count."""
 
     async def scenario(cluster: Cluster) -> None:
         keys = keys_in(0, 8000, 8)

@@ -1,5 +1,7 @@
-"""Bugs that were found in moves of slots, each as the sequence of events that shows it. A reader
-found them in the first version; each test failed on it."""
+"""Regression tests for slot migration.
+
+Each test replays the sequence of events that exposed a bug, and its docstring describes that bug.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ async def fill(cluster: Cluster, keys: list[str], value: str = "old") -> Client:
 
 
 def test_two_migrations_to_one_shard_start_sequentially() -> None:
-    """The second one was committed because the target followed the log for the first one."""
+    """Bug: a second migration committed because the target was following the log for the first."""
 
     async def scenario(cluster: Cluster) -> None:
         target = cluster.nodes[await cluster.primary_of("s2")]
@@ -44,7 +46,7 @@ def test_two_migrations_to_one_shard_start_sequentially() -> None:
 
 
 def test_slots_move_to_one_shard_only() -> None:
-    """Both shards that one command named owned the slots."""
+    """Bug: if one command named two target shards for the same slots, both became owners."""
 
     async def scenario(cluster: Cluster) -> None:
         talks = [await cluster.connect(await cluster.primary_of(s)) for s in ("s1", "s2", "s3")]
@@ -61,8 +63,11 @@ def test_slots_move_to_one_shard_only() -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_a_move_is_taken_over_once(seed: int) -> None:
-    """The target began anew while `Own` was not acknowledged, and then put old values back. The
-    source's primary is cut off when it has sent `Commit`; the target's log is slow for 40 ms."""
+    """Bug: the target restarted the import while its `Own` entry was unacknowledged.
+
+    It then restored old values. To reproduce this, the source's primary loses contact with the log
+    after sending `Commit`, and the log's replies to the target are delayed for 40 ms.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         source, target = await cluster.primary_of("s1"), await cluster.primary_of("s2")
@@ -90,8 +95,12 @@ def test_a_move_is_taken_over_once(seed: int) -> None:
 
 
 def test_stale_announcement_starts_no_migration() -> None:
-    """A replica heard of a move, and was cut off while the slots moved there and back. Then it
-    became the primary, and took them over by the old entries."""
+    """Bug: a new primary imported slots on the basis of an outdated announcement.
+
+    As a replica, the node received the announcement of a migration and was then partitioned while
+    the slots moved to its shard and back. After its promotion, it took the slots over from the old
+    log entries.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         source, target = await cluster.primary_of("s1"), await cluster.primary_of("s2")
@@ -124,8 +133,11 @@ def test_stale_announcement_starts_no_migration() -> None:
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_new_primary_finds_migration_commit(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    """The target's primary dies when it has noted the batch that ends with `Commit`, and not `Own`:
-    its successor went on after that batch, and waited for ever."""
+    """Bug: the target's new primary resumed the import after `Commit`, and waited forever.
+
+    The old primary is killed after it has recorded the batch that ends with `Commit`, but before it
+    appends `Own`.
+    """
     whole = Imports._receive
     seen: list[int] = []
 
@@ -162,7 +174,7 @@ def test_new_primary_finds_migration_commit(monkeypatch: pytest.MonkeyPatch, see
 
 
 def test_client_waiting_on_migrated_slot_is_redirected() -> None:
-    """Clients that are blocked on a replica, or listen to a shard channel, waited for ever."""
+    """Bug: clients blocked on a replica, or subscribed to a shard channel, waited forever."""
 
     async def scenario(cluster: Cluster) -> None:
         source = await cluster.primary_of("s1")
@@ -183,7 +195,7 @@ def test_client_waiting_on_migrated_slot_is_redirected() -> None:
 
 
 def test_keys_that_have_moved_are_not_seen_at_the_source() -> None:
-    """KEYS, DBSIZE and RANDOMKEY showed them, and scripts without keys changed them."""
+    """Bug: KEYS, DBSIZE and RANDOMKEY showed migrated keys, and keyless scripts changed them."""
 
     async def scenario(cluster: Cluster) -> None:
         source = await cluster.connect(await cluster.primary_of("s1"))
@@ -199,7 +211,11 @@ def test_keys_that_have_moved_are_not_seen_at_the_source() -> None:
 
 
 def test_uncommitted_report_from_primary_is_eventually_discarded() -> None:
-    """It told of an entry later than those of its successor, which nobody listened to."""
+    """Bug: other shards ignored the reports of a new primary.
+
+    The old primary had reported an uncommitted log position that was ahead of its successor's
+    position.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         source, target = await cluster.primary_of("s1"), await cluster.primary_of("s2")
@@ -221,12 +237,9 @@ def test_uncommitted_report_from_primary_is_eventually_discarded() -> None:
     Cluster(1).run(scenario)
 
 
-# --- found by a second reader
-
-
 @pytest.mark.parametrize("command", ["FAILOVER", "SHUTDOWN"])
 def test_a_primary_that_hands_over_its_lease_serves_no_waiting_client(command: str) -> None:
-    """A write that waited for the move was acknowledged after `Commit`, and lost."""
+    """Bug: a write that waited for the migration was acknowledged after `Commit`, and lost."""
 
     async def scenario(cluster: Cluster) -> None:
         (key,) = keys_in(*SLOTS, 1)
@@ -247,8 +260,11 @@ def test_a_primary_that_hands_over_its_lease_serves_no_waiting_client(command: s
 
 
 def test_a_move_is_announced_when_it_is_in_the_log() -> None:
-    """The source reaches only an AZ that does not lead, tells about the move there, and is
-    superseded: its log never had the move, and the target waited for its end forever."""
+    """Bug: the target waited forever for a migration that was never in the source's log.
+
+    The source's primary can reach only a follower AZ. It announced the migration through that AZ
+    and was then replaced.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         await asyncio.sleep(1)
@@ -273,7 +289,7 @@ def test_a_move_is_announced_when_it_is_in_the_log() -> None:
 
 @pytest.mark.parametrize("command", ["KEYS *", "DBSIZE", "FLUSHALL", ("EVAL", "return 1", 0)])
 def test_commands_without_keys_wait_while_slots_are_handed_over(command: Any) -> None:
-    """The old owner answered them from data that the new one may have changed already."""
+    """Bug: the old owner replied from data that the new owner might already have changed."""
 
     async def scenario(cluster: Cluster) -> None:
         keys = keys_in(*SLOTS, 3)
@@ -298,7 +314,7 @@ def test_commands_without_keys_wait_while_slots_are_handed_over(command: Any) ->
 
 
 def test_before_long_work_the_lease_is_renewed_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    """To copy a hash of a million fields took longer than the lease: such slots never moved."""
+    """Bug: copying a hash of a million fields outlasted the lease, so its slot never migrated."""
     asked: dict[str, None] = {}
     outlasts = Lease.outlasts
 
@@ -327,7 +343,7 @@ def test_before_long_work_the_lease_is_renewed_for_long(monkeypatch: pytest.Monk
 
 
 def test_all_moves_are_cancelled() -> None:
-    """Only the last twenty were."""
+    """Bug: only the last twenty migrations were cancelled."""
 
     async def scenario(cluster: Cluster) -> None:
         source = await cluster.primary_of("s1")
@@ -345,7 +361,7 @@ def test_all_moves_are_cancelled() -> None:
 
 
 def test_the_last_node_of_a_shard_with_slots_is_not_forgotten() -> None:
-    """CLUSTER SLOTS had a range without nodes, which clients can't read."""
+    """Bug: CLUSTER SLOTS listed a range without nodes, which clients cannot parse."""
 
     async def scenario(cluster: Cluster) -> None:
         last = await cluster.primary_of("s2")
@@ -359,11 +375,8 @@ def test_the_last_node_of_a_shard_with_slots_is_not_forgotten() -> None:
     Cluster(1, nodes=2).run(scenario)
 
 
-# --- found by a third reader
-
-
 def test_slots_do_not_move_to_a_shard_of_an_older_engine_version() -> None:
-    """It left out the effects that it did not know: acknowledged writes were lost."""
+    """Bug: the older shard skipped effects that it did not know, and lost acknowledged writes."""
 
     async def scenario(cluster: Cluster) -> None:
         cluster.kill(*cluster.nodes_of("s1"))
@@ -381,7 +394,7 @@ def test_slots_do_not_move_to_a_shard_of_an_older_engine_version() -> None:
 
 
 def test_stuck_slot_transfer_does_not_block_another() -> None:
-    """While one move waited for its new owner, clients of all others got CLUSTERDOWN."""
+    """Bug: while one migration waited for its target, all other migrations caused CLUSTERDOWN."""
 
     async def scenario(cluster: Cluster) -> None:
         source, lost = await cluster.primary_of("s1"), await cluster.primary_of("s2")
@@ -408,7 +421,7 @@ def test_stuck_slot_transfer_does_not_block_another() -> None:
 
 
 def test_the_slots_of_a_shard_without_a_primary_keep_their_nodes() -> None:
-    """After FAILOVER other shards left its slots out of CLUSTER SLOTS until it had a new one."""
+    """Bug: after FAILOVER, other shards omitted the shard from CLUSTER SLOTS until its election."""
 
     async def scenario(cluster: Cluster) -> None:
         asked = await cluster.connect(await cluster.primary_of("s1"))
@@ -424,7 +437,10 @@ def test_the_slots_of_a_shard_without_a_primary_keep_their_nodes() -> None:
 
 
 def test_flushall_deletes_keys_being_imported() -> None:
-    """FLUSHALL to every primary left them there: one had them not yet, the other no longer."""
+    """Bug: keys in transit survived a FLUSHALL that was sent to every primary.
+
+    The target did not own the keys yet, and the source no longer owned them.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         source, target = await cluster.primary_of("s1"), await cluster.primary_of("s2")
@@ -442,7 +458,7 @@ def test_flushall_deletes_keys_being_imported() -> None:
         await cluster.move(*SLOTS, "s1")
         while not cluster.nodes[source].shard.moves.incoming:
             await asyncio.sleep(0.0001)
-        talks[1].send("FLUSHALL")  # also when the move is taken back
+        talks[1].send("FLUSHALL")  # must also get a reply if the migration is cancelled
         cluster.nodes[target].mover.exports.cancel()
         assert await talks[1].reply(5) == b"OK"
 
@@ -451,8 +467,12 @@ def test_flushall_deletes_keys_being_imported() -> None:
 
 @pytest.mark.parametrize("written", [False, True])
 def test_key_too_large_for_a_log_entry_is_not_migrated(written: bool) -> None:
-    """A key that has grown beyond `max-record-bytes` by small writes became one entry of the log.
-    `written`: the first write to it after the move has begun copies it."""
+    """Bug: a key that had grown beyond `max-record-bytes` was copied as a single log entry.
+
+    Args:
+        written: Whether a write follows the start of the migration. Such a write triggers the copy
+            of its key.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         talk = await cluster.connect(await cluster.primary_of("s1"))

@@ -26,7 +26,12 @@ FULL = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 class FailingDisk:
-    """A disk of which one call fails, counted from 0. An append that fails has written a half."""
+    """A disk wrapper that fails one call. A failing append first writes half of its data.
+
+    Attributes:
+        fails: The number of calls that succeed before the failure, not counting reads. None
+            disables the failure.
+    """
 
     def __init__(self, disk: RealDisk) -> None:
         self._disk = disk
@@ -56,7 +61,7 @@ def left(folder: Path) -> list[str]:
 
 @pytest.mark.parametrize("step", range(5))
 def test_a_disk_that_fails_once(tmp_path: Path, step: int) -> None:
-    """`put` appends, syncs, renames and syncs the folder."""
+    """`put` makes four disk calls: append, sync, rename, and sync of the directory."""
     disk = FailingDisk(RealDisk(tmp_path))
 
     async def scenario() -> None:
@@ -86,7 +91,8 @@ def test_leftovers_of_previous_process_are_deleted(tmp_path: Path) -> None:
     assert asyncio.run(store.names()) == left(tmp_path) == ["a"]
 
 
-CALLS = [(os, "fsync", 0), (Path, "rename", 0), (os, "fsync", 1)]  # the second one: of the folder
+# The calls to fail, as (owner, function, call number). The second fsync syncs the directory.
+CALLS = [(os, "fsync", 0), (Path, "rename", 0), (os, "fsync", 1)]
 
 
 @pytest.mark.parametrize(("owner", "name", "number"), CALLS)
@@ -111,7 +117,7 @@ def test_a_folder_that_fails_once(
 
 
 def test_parts_that_a_killed_process_has_left_are_deleted_when_they_are_old(tmp_path: Path) -> None:
-    """Another process may still write a young one."""
+    """A recent partial file must stay, because another process may still be writing it."""
     for name, age_s in (("old", 2 * 3600), ("young", 60)):
         part = tmp_path / f"{name}.1.part"
         part.touch()
@@ -124,7 +130,7 @@ def test_parts_that_a_killed_process_has_left_are_deleted_when_they_are_old(tmp_
 
 
 class FailingStore(MemoryStore):
-    """Fails when `fails` says so, given the number and the name of a call."""
+    """An in-memory object store whose calls fail if `fails(call_number, method_name)` is true."""
 
     def __init__(self, fails: Callable[[int, str], bool]) -> None:
         super().__init__()
@@ -144,7 +150,7 @@ class FailingStore(MemoryStore):
 
 @pytest.mark.parametrize("step", [n if n in (1, 11, 16, 31) else soak(n) for n in range(1, 40, 5)])
 def test_a_store_that_fails_once_costs_a_snapshot_at_most(step: int) -> None:
-    """Afterwards the newest two are there, no older ones, and nodes recover from them."""
+    """In the end the store holds only the two newest snapshots, and nodes recover from them."""
 
     async def scenario(shards: Shards) -> None:
         shards.start_snapshotter(every=50)
@@ -166,7 +172,7 @@ def test_a_store_that_fails_once_costs_a_snapshot_at_most(step: int) -> None:
 
 
 def test_a_snapshot_that_could_not_be_deleted_is_deleted_later() -> None:
-    """Without waiting for another one."""
+    """The deletion is retried without waiting for the next snapshot."""
     refused: list[int] = []
 
     def fails(count: int, name: str) -> bool:

@@ -29,7 +29,7 @@ class Objects(dict):
 
 
 def served(tmp_path, use):
-    """Run `use(address, objects)` while a server has the secret `right`."""
+    """Run `use(address, objects)` against an object server whose secret is `right`."""
 
     async def main():
         with socket.create_server(("127.0.0.1", 0)) as free:
