@@ -210,7 +210,7 @@ def test_a_run_whose_files_an_editor_has_saved_is_read(
 def test_a_plan_without_its_history_is_refused(
     samples: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A run of d120ed1 records its faults only in its history, so the plan would be empty."""
+    """The faults of this run are read from its history. Without it, no fault would be injected."""
     shutil.copy(sample(samples, "d120ed1/redis-model") / "test.json", tmp_path)
     plan = str(tmp_path / "test.json")
     assert (
