@@ -1,4 +1,8 @@
-"""Every model, with functions that draw its operations and compute their results."""
+"""Test cases for every model: a generator of random operations and a result function each.
+
+A generator takes a random source and the operation's index, and returns (f, value). A result
+function takes f, the value, and the model's state before and after the operation.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ def random_unit_counter_op(rng: random.Random, i: int) -> tuple[str, Any]:
 
 
 def random_register_txn(rng: random.Random, i: int) -> tuple[str, Any]:
-    """Draw a transaction, often a read or write of all registers."""
+    """Return a transaction on two registers, often one that reads or writes both."""
     if rng.random() < 0.4:
         return "read", (("r", 0, None), ("r", 1, None))
     if rng.random() < 0.3:
@@ -82,7 +86,7 @@ def queue_result(f: str, value: Any, before: Any, after: Any) -> Any:
 
 
 def random_list_queue_op(rng: random.Random, i: int) -> tuple[str, Any]:
-    """Draw a push of a unique value, a pop or a read."""
+    """Return a push of a unique value, a pop or a read."""
     return rng.choice([("pop", None), ("push", i + 1), ("push", i + 1), ("read", None)])
 
 
@@ -136,8 +140,7 @@ def set_op_result(f: str, value: Any, before: Any, after: Any) -> Any:
 
 
 def random_unique_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
-    """Draw an operation on a set to which each element is added, and from which it is removed, at
-    most once."""
+    """Return an operation on a set in which each element is added and removed at most once."""
     often = ["add"] * 5 + ["read"] * 4 + ["size"] * 2
     f = rng.choice([*often, "remove", "contains", "any"])
     element = i if f == "add" else i - 1 if f == "remove" else rng.randrange(min(i + 1, 3))
@@ -145,7 +148,7 @@ def random_unique_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
 
 
 def random_growing_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
-    """Draw an operation on a set to which each element is added at most once."""
+    """Return an operation on a set to which each element is added at most once."""
     f = rng.choice(["add", "add", "read", "contains"])
     return f, None if f == "read" else i if f == "add" else rng.randrange(i + 1)
 
@@ -188,7 +191,7 @@ def random_sorted_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
 
 
 def random_list_txn(rng: random.Random, i: int) -> tuple[str, Any]:
-    """Draw a transaction on two lists and a register."""
+    """Return a transaction on two lists and a register."""
     steps = []
     for step in range(rng.randint(1, 3)):
         key = rng.choice("xyz")
@@ -226,7 +229,7 @@ def bank_result(f: str, value: Any, before: Any, after: Any) -> Any:
 
 
 def random_lock_op(rng: random.Random, i: int) -> tuple[str, Any]:
-    """Draw an operation of one of three owners; its result is its value."""
+    """Return an acquire or a release. The operation's value is one of three owners."""
     return rng.choice(["acquire", "release"]), rng.randrange(3)
 
 
@@ -239,8 +242,11 @@ def random_id_op(rng: random.Random, i: int) -> tuple[str, Any]:
 
 
 def unordered_queue_result(f: str, value: Any, before: Any, after: Any) -> Any:
-    """Return an element for a `dequeue`: each one takes the least that is left, of which the state
-    has only the number."""
+    """Return the operation's result. A `dequeue` returns the smallest remaining element.
+
+    The model's state records only how many elements were removed, so the removed elements are taken
+    to be the smallest ones.
+    """
     if f == "enqueue":
         return value
     inside, removed = before
@@ -257,6 +263,7 @@ def string_result(f: str, value: Any, before: Any, after: Any) -> Any:
 
 
 def answer(f: str, value: Any, before: Any, after: Any) -> Any:
+    """Return the operation's result, for the models that have no result function of their own."""
     if f in ("txn", "read") and value is not None:
         registers, seen = {0: None, 1: None, **dict(before)}, []
         for what, register, each in value:
@@ -282,6 +289,7 @@ def result_without_cas_value(f: str, value: Any, before: Any, after: Any) -> Any
     return answer(f, value, before, after)
 
 
+# Maps a case name to (model, operation generator, result function).
 CASES = {
     "register": (Register(), random_register_op, answer),
     "unique-register": (Register(), random_unique_register_op, answer),

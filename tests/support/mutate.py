@@ -1,9 +1,9 @@
-"""Mutants of Python sources: the same text with one small fault.
+"""Generates mutants of Python source files: copies of a file with one small defect each.
 
-The operators are those that mutation testing has used since Mothra (King and Offutt, 1991), reduced
-to the ones that programmers' slips resemble: a comparison is turned, a constant or a returned value
-is another one, a condition is negated, a statement is missing, `and` and `or` are swapped. Text is
-replaced where it stands, so that all other lines stay as they are.
+The mutation operators are the subset of Mothra's (King and Offutt, 1991) that resembles common
+programming mistakes: invert a comparison, change a constant or a return value, negate a condition,
+delete a statement, or swap `and` and `or`. The text is replaced in place, so all other lines are
+unchanged.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ TURNED = {
 
 @dataclass(frozen=True)
 class Mutant:
-    """Replaces the bytes from `start` to `end` of a file."""
+    """A replacement of the text `old`, at byte offsets `start` to `end` of a file, by `new`."""
 
     line: int
     start: int
@@ -68,7 +68,7 @@ def _is_for_type_checkers(node: ast.AST) -> bool:
 
 
 def _replacements(node: ast.AST) -> Iterator[tuple[ast.expr | ast.stmt, str]]:
-    """Yield what may be replaced in a node, and by what."""
+    """Yield (node to replace, replacement text) for each mutation that applies to `node`."""
     match node:
         case ast.Compare(left, [op], [right]):
             yield node, f"({ast.unparse(ast.Compare(left, [TURNED[type(op)]()], [right]))})"

@@ -1,5 +1,8 @@
-"""A plugin of pytest (`-p tests.support.observed`) that writes the outcome and the seconds of each
-test to the file `HARNESS_OUTCOMES`, a line of JSON each, and tells coverage.py which test runs."""
+"""A pytest plugin (`-p tests.support.observed`) that records test outcomes and coverage.
+
+It appends each test's outcome and duration, as one line of JSON, to the file that
+`HARNESS_OUTCOMES` names. It also sets the coverage.py context to the ID of the running test.
+"""
 
 from __future__ import annotations
 
@@ -24,18 +27,19 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
 
 
 def pytest_collectreport(report: pytest.CollectReport) -> None:
-    """A file that can't be imported has failed as a whole."""
+    """Record a test file that cannot be imported as one failure."""
     if report.failed:
         _write(report.nodeid, report.outcome, 0)
 
 
 def _write(*told: object) -> None:
+    # The xdist controller receives the reports of all workers, so only it writes them.
     if "PYTEST_XDIST_WORKER" not in os.environ:
         with open(os.environ["HARNESS_OUTCOMES"], "a") as file:
             file.write(json.dumps(told) + "\n")
 
 
 def pytest_sessionfinish() -> None:
-    """Save now, as workers of xdist do not end as other processes do."""
+    """Save the coverage data now, because xdist workers do not exit like ordinary processes."""
     if measuring := coverage.Coverage.current():
         measuring.save()

@@ -29,10 +29,11 @@ class ServerWithClients:
     """A simulated server and its clients.
 
     Attributes:
-        keys: The keys per data type.
+        keys: The number of keys per data type.
         unheard: The fraction of commands that get no reply.
-        expiring: The fraction of keys with a TTL.
-        lie: Returns the reply to send instead of the correct reply.
+        expiring: The fraction of SET commands that set a TTL.
+        transactions: The fraction of operations that start a transaction.
+        lie: Takes a command and its correct reply, and returns the reply to send.
         ahead: The maximum number of commands in flight per client.
         at_once: The upper bound on the delay of a command, in ms.
         late: The upper bound on the delay of a reply, in ms.
@@ -55,10 +56,11 @@ class ServerWithClients:
 
     def __post_init__(self) -> None:
         self._model = RecordedCommands()
-        self._free = dict.fromkeys(range(1, self.clients + 1), 0)  # from when, by connection
-        # By connection, when each command was executed and answered.
+        # By client, the earliest time in ms at which it can send its next command.
+        self._free = dict.fromkeys(range(1, self.clients + 1), 0)
+        # By client, the execution time and the reply time of each command.
         self._sent: dict[int, list[tuple[int, int]]] = {client: [] for client in self._free}
-        self._began: dict[int, str] = {}  # WATCHes before an EXEC that is to come
+        self._began: dict[int, str] = {}  # by client, the ID of a WATCH whose EXEC is pending
         self._watches: dict[str, dict[bytes, Any]] = {}
         self._writes: dict[bytes, int] = {}
         self._number = 0
@@ -70,10 +72,11 @@ class ServerWithClients:
         draw: Callable[[random.Random, int], Words] | None = None,
         heard: Callable[[int], None] = lambda executed: None,
     ) -> None:
-        """Execute a number of operations.
+        """Execute `count` operations and add them to the history.
 
         Args:
-            draw: Returns the arguments of each command.
+            draw: Takes the random source and the operation's index, and returns a command. By
+                default, commands are random.
             heard: Called after each operation with the number executed so far.
         """
         done = []
@@ -88,6 +91,8 @@ class ServerWithClients:
             answered = sent[-self.ahead][1] + 1 if len(sent) >= self.ahead else 0
             self._free[client] = max(called, answered)
             words = self._words(client) if draw is None else draw(self.rng, i)
+            # A process in a history has one operation in flight at a time, so pipelined commands
+            # get separate process IDs.
             lane = client + 10**6 * (len(sent) % self.ahead)
             done.append((executed, i, lane, called, returned, words))
         for number, (executed, _, lane, called, returned, words) in enumerate(sorted(done), 1):
@@ -106,8 +111,9 @@ class ServerWithClients:
         return Recorded(history)
 
     def roll_back(self, state: State, node: str) -> None:
-        """Once all commands have replies, roll back to an earlier state, as a lossy failover
-        does.
+        """Roll back to an earlier state, as a failover that loses writes does.
+
+        The clients send their next commands only after all earlier commands have their replies.
         """
         self.state, self.node = state, node
         self._free = dict.fromkeys(self._free, self.now_ms + 1)
@@ -175,9 +181,12 @@ class ServerWithClients:
     ) -> None:
         f = _kind(words)
         times = [BEGAN_MS + called, BEGAN_MS + returned + 1]
+        # A process cannot continue after an `info` result, so use a new process for each operation
+        # if replies can be lost.
         process = self._next if self.unheard else client
         answered = self.rng.random() >= self.unheard or words[0] == "WATCH"
         reply = None
+        # A command without a reply takes effect half of the time.
         if answered or self.rng.random() < 0.5:
             reply = self.lie(words, self._reply(f, words, BEGAN_MS + executed))
         self._next += 1
@@ -203,6 +212,7 @@ class ServerWithClients:
         return self._model.reply_to(f, words, replies)
 
     def _version(self, key: bytes) -> Any:
+        """Return a value that changes whenever the key changes, to implement WATCH."""
         return repr(self.state.values.get(key)), self.state.expires.get(key), self._writes.get(key)
 
     def _called(self, words: Sequence[str], time_ms: int) -> Any:

@@ -1,9 +1,10 @@
-"""One simulated run in a process of its own, with a heap that differs each time.
+"""Executes one simulated run in its own process, with a randomized heap layout.
 
     python tests/support/simulated_run.py FOLDER SPEC [no-hiredis]
 
-A process that has just started has the same heap each time, so that small sets of objects have the
-same order. Therefore it first allocates and frees a random amount of memory.
+A fresh process has the same heap layout each time, so small sets of objects iterate in the same
+order, which would hide a dependence on that order. The script therefore first allocates and frees a
+random amount of memory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Runs a generator without clock, network or asyncio; a rule gives durations and results."""
+"""Runs an operation generator without a real clock, a network or asyncio.
+
+A `Rule` decides the duration and the outcome of each operation.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from harness.generators import Context, Generator, Later
 from harness.history import NEMESIS, Op, OpType
 from harness.streams import stream
 
-# From an operation to its duration in nanoseconds and the type of its completion.
+# Maps an operation to its duration in nanoseconds and its completion type.
 Rule = Callable[[Op], tuple[int, OpType]]
 
 
@@ -27,9 +30,14 @@ def simulate(
     nemesis: bool = False,
     may_draw: bool = False,
 ) -> list[Op]:
-    """Return every invocation and completion; raise AssertionError if the generator gets stuck.
-    `nemesis`: the generator is for the nemesis, which is its only worker. `may_draw`: a mix is
-    hidden in it, which draws the part to wait for, once per operation."""
+    """Return every invocation and completion. Raise AssertionError if the generator is stuck.
+
+    Args:
+        nemesis: Run the generator on the nemesis, as its only worker.
+        may_draw: Allow the generator to consume random numbers without returning an operation. A
+            `Mix` does so once per operation, when it chooses which of its generators to wait for.
+            Set this if the generator's repr does not show its `Mix`.
+    """
     count = 1 if nemesis else workers
     choice = stream(seed, "workers")
     streams = [stream(seed, f"client/{w}") for w in range(count)]
@@ -67,7 +75,7 @@ def simulate(
                 invoked = True
                 break
             unchanged = streams[worker].getstate() == drawn
-            assert unchanged or may_draw, "it drew from its stream without giving an operation"
+            assert unchanged or may_draw, "consumed random numbers without returning an operation"
             if isinstance(answer, Later):
                 assert answer.time > time
                 waits = answer.time if waits is None else min(waits, answer.time)

@@ -1,18 +1,19 @@
-"""The public surface: everything that the programs, scripts and stored files of users rely on.
+"""Lists the public surface: everything that users' programs, scripts and stored files rely on.
 
-    python -m tests.support.surface                  # add what is new to surface.txt
+    python -m tests.support.surface                  # add new items to surface.txt
     python -m tests.support.surface --release NAME   # write released/NAME.txt, once
 
 `tests/repository/released/` has the surface of each release, and no command changes these files.
-`tests/repository/surface.txt` has what was added since, and the removals that were accepted, each
-with its reason. The first command removes no line, and adds none that breaks a listed one.
+`tests/repository/surface.txt` has the items added since, and the accepted removals with their
+reasons. The first command never removes a line, and never adds a line that breaks a listed item.
 
-Public names are those that `harness` exports, those that the documents and `tests/extensions`
-import, the types of pytest fixtures, and those that have moved. Exported, documented and fixture
-classes count with all their public members. `tests.support.compatibility` explains a line.
+A Python name is public if `harness` exports it, the documents or `tests/extensions` import it, it
+is the type of a pytest fixture, or it has moved. For exported, documented and fixture classes, all
+public members are included. `tests.support.compatibility` explains the format of a line.
 
-The surface is read from the imported code. griffe compares sources statically: it reports the old
-names that `harness.compat` provides as removed, and misses a new required field of a struct.
+The surface is read from the imported code. griffe is not used because it compares sources
+statically: it reports the old names that `harness.compat` provides as removed, and misses a new
+required field of a struct.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ ROOT = Path(__file__).resolve().parents[2]
 LIST = ROOT / "tests" / "repository" / "surface.txt"
 RELEASED = LIST.with_name("released")
 GONE = "gone"
-# What is read from the environment; ours also stand in constants, or are given to commands.
+# Matches reads of environment variables. HARNESS_* names also match in constants and in assignments
+# that are passed to commands.
 VARIABLE = re.compile(r'(?:environ\.get\(|envvar=)"([A-Z_]+)"|"(HARNESS_[A-Z_]+)["=]')
 OURS = ("harness", "targets")
 PLUGIN = "consistency_harness.pytest_plugin"
@@ -67,11 +69,11 @@ IMPOSSIBLE_READ = """
 {:process 1, :type :invoke, :f :read, :value nil}
 {:process 1, :type :ok, :f :read, :value 2}
 """
-Lines = dict[str, list[str]]  # by section
+Lines = dict[str, list[str]]  # the lines of a surface listing, by section name
 
 
 class _AnyDefault:
-    """Stands for any default value."""
+    """A placeholder that prints as `...`, so that signatures omit the actual default values."""
 
     def __repr__(self) -> str:
         return "..."
@@ -118,23 +120,23 @@ def _inherited(made: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
 
 
 def documents(root: Path) -> Iterator[str]:
-    """Yield the Python in the documents."""
+    """Yield the Python code blocks of the README and the documents."""
     for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
         yield from re.findall(r"```python\n(.*?)```", path.read_text(), re.DOTALL)
 
 
 def names_in_prose(root: Path) -> Iterator[str]:
-    """Yield the names that the text of the documents has in full, as `harness.db.Hunting`."""
+    """Yield the dotted names that the documents mention, such as `harness.db.Hunting`."""
     for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
         for name in re.findall(r"`((?:harness|targets)[\w.]*[.:][A-Z]\w*)", path.read_text()):
-            with contextlib.suppress(ImportError, AttributeError):  # the name of a file
+            with contextlib.suppress(ImportError, AttributeError):  # the match may be a file name
                 resolve_dotted_name(name.replace(":", "."))
                 yield name.replace(":", ".")
 
 
 @functools.cache
 def resolve_dotted_name(name: str) -> Any:
-    """Return what a dotted name stands for. Raises ImportError or AttributeError."""
+    """Return the object that a dotted name refers to. Raises ImportError or AttributeError."""
     parts = name.split(".")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
@@ -151,7 +153,7 @@ def resolve_dotted_name(name: str) -> Any:
 
 
 def line(name: str) -> str:
-    """Return the line of a name. Raises ImportError or AttributeError."""
+    """Return the listing line of a dotted Python name. Raises ImportError or AttributeError."""
     holder, _, last = name.rpartition(".")
     within = resolve_dotted_name(holder) if holder else None
     if inspect.isclass(within):
@@ -175,7 +177,7 @@ def line(name: str) -> str:
 
 @functools.cache
 def _members(kind: type) -> list[str]:
-    """Return the public members of a class that are ours, with instance attributes."""
+    """Return the public members and instance attributes that a class has from product classes."""
     found: dict[str, None] = {}
     for each in kind.__mro__:
         if each.__module__.split(".")[0] in OURS:
@@ -200,7 +202,7 @@ def _classes(module: str) -> dict[str, ast.ClassDef]:
 
 
 def fixture_types() -> list[str]:
-    """Return our classes in the return annotations of fixtures. Users never import them."""
+    """Return the product's classes that pytest fixtures return, which users use without import."""
     source = inspect.getsource(resolve_dotted_name(PLUGIN))
     annotations = re.findall(r"^def harness_.*?-> (.*?):$", source, re.MULTILINE | re.DOTALL)
     returned = re.findall(r"\w+", " ".join(annotations))
@@ -208,7 +210,7 @@ def fixture_types() -> list[str]:
 
 
 def public_names(root: Path) -> Iterator[str]:
-    """Yield exported and documented names with the members of classes, and what extensions use."""
+    """Yield exported and documented names, their class members, and names that extensions use."""
     import harness
 
     exported = [f"harness.{name}" for name in getattr(harness, "__all__", ())]
@@ -229,7 +231,7 @@ def public_names(root: Path) -> Iterator[str]:
 def _signature(of: Any, *, method: bool = False) -> str:
     try:
         found = inspect.signature(of)
-    except (TypeError, ValueError):  # of a type alias, or in C
+    except (TypeError, ValueError):  # a type alias or a C function may have no signature
         return ""
     parameters = [
         p.replace(annotation=p.empty, default=p.empty if p.default is p.empty else _AnyDefault())
@@ -238,11 +240,11 @@ def _signature(of: Any, *, method: bool = False) -> str:
     return str(inspect.Signature(parameters[method:])).replace(" = ", "=")
 
 
-# --- everything else
+# --- commands, options and file formats
 
 
 def commands(group: click.Group) -> Iterator[str]:
-    """Yield commands, their arguments and options, and the values of options that have few."""
+    """Yield the CLI's commands, their arguments and options, and the values of choice options."""
     context = click.Context(group)
     yield from (flag for each in group.get_params(context) for flag in each.opts)
     for name in group.list_commands(context):
@@ -276,7 +278,7 @@ def server_options(module: str) -> Iterator[str]:
 
 
 def entry_point_names(root: Path) -> Iterator[str]:
-    """Yield the names in the groups of entry points, and the installed programs."""
+    """Yield `group/name` for each entry point and console script in pyproject.toml."""
     project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
     for group, entries in (project["entry-points"] | {"scripts": project["scripts"]}).items():
         yield from (f"{group}/{name}" for name in entries)
@@ -306,19 +308,19 @@ def action_inputs(root: Path) -> list[str]:
 
 
 def bugs() -> Iterator[str]:
-    """Yield what `--bug` takes, by target."""
+    """Yield `target bug` for each value that `--bug` accepts."""
     for name in names("harness.targets"):
         yield from (f"{name} {bug}" for bug in getattr(load("harness.targets", name), "bugs", ()))
 
 
 def options() -> Iterator[str]:
-    """Yield what `--option` takes, by target."""
+    """Yield `target option` for each setting that `--option` accepts."""
     for name in names("harness.targets"):
         yield from (f"{name} {option}" for option in load("harness.targets", name).settings)
 
 
 def fields(name: str, kind: Any) -> Iterator[str]:
-    """Yield the fields of a stored struct, and of those in it."""
+    """Yield the paths of the fields of a stored struct, including those of nested structs."""
     info = msgspec.inspect.type_info(kind) if not isinstance(kind, msgspec.inspect.Type) else kind
     if isinstance(info, msgspec.inspect.UnionType):
         for each in info.types:
@@ -350,13 +352,13 @@ def stored_fields() -> Iterator[str]:
 
 
 def documents_in_json() -> Iterator[str]:
-    """Yield the fields of the other JSON documents that have a type."""
+    """Yield the fields of the JSON documents in `TYPED_JSON`."""
     for name, kind in TYPED_JSON.items():
         yield from fields(name, resolve_dotted_name(kind))
 
 
 def keys(name: str, value: Any) -> Iterator[str]:
-    """Yield the paths of the keys in a JSON value; `*` stands for the name of a claim."""
+    """Yield the paths of the keys in a JSON value. `*` replaces the name of a checked property."""
     if isinstance(value, list):
         for each in value:
             yield from keys(name, each)
@@ -392,7 +394,7 @@ def output_fields() -> Iterator[str]:
 
 
 def current_surface(root: Path = ROOT) -> Lines:
-    """Return the surface of the imported code, in sections. `root`: the checkout of that code."""
+    """Return the surface of the imported code by section. `root` is the checkout of that code."""
     from harness import verdicts
     from harness.checkers import consistency, convergence
     from harness.checkers.isolation import LEVELS
@@ -440,11 +442,11 @@ def _sorted_unique(lines: Iterable[str]) -> list[str]:
     return sorted(set(lines))
 
 
-# --- the list
+# --- the listing files
 
 
 def read(text: str) -> Lines:
-    """Return the lines of a list, by section."""
+    """Parse the text of a surface file into its lines, by section."""
     found: Lines = {}
     for line in text.splitlines():
         if line.startswith("["):
@@ -455,15 +457,17 @@ def read(text: str) -> Lines:
 
 
 def format_surface(lines: Lines, head: str) -> str:
-    """Return the text of a list."""
+    """Return the text of a surface file that begins with `head`."""
     return head + "".join(f"\n[{name}]\n" + "".join(f"{x}\n" for x in its)
                           for name, its in lines.items())  # fmt: skip
 
 
 def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str, str]:
-    """Return today's lines by name, also those of listed names that are found in another way: names
-    of Python that no document shows any more, names that have moved, and values of an option that
-    takes any."""
+    """Return the current lines of a section by name, including unlisted items that still work.
+
+    A previously listed item still works if it is a Python name that is no longer documented but can
+    be imported, an entry point that has moved, or a value of an option that now accepts any value.
+    """
     found = {split(each)[0]: each for each in now}
     options = {name.partition("=")[0] for name in found if "=" in name}
     for name in [split(each)[0] for each in listed if split(each)[0] not in found]:
@@ -479,7 +483,7 @@ def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str
 
 
 def updated_surface(listed: Lines, now: Lines) -> Lines:
-    """Return the list with new items added. Broken items stay, so that the test keeps failing."""
+    """Return the listing with new items added. Broken items stay, so the test keeps failing."""
     made: Lines = {}
     for section in {**now, **listed}:
         if section == GONE:
@@ -508,7 +512,7 @@ def accumulated_surface() -> Lines:
 
 
 def breaking_changes(listed: Lines, now: Lines) -> list[str]:
-    """Return what users of the listed surface no longer have, except for accepted removals."""
+    """Return the incompatible changes to the listed surface, except for accepted removals."""
     gone = {each.partition(": ")[0] for each in read(LIST.read_text())[GONE]}
     found = []
     for section, lines in listed.items():

@@ -1,4 +1,4 @@
-"""Servers that end before a test can use them."""
+"""Tests that `Daemon` reports servers that exit or hang during startup."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.daemon import Daemon, redis_process
 
 
 def test_a_server_that_ends_fails_at_once_with_its_last_line() -> None:
-    """Not after the time-out of whoever waits for it."""
+    """The failure must come long before the timeout of the wait."""
     script = "print('starting', flush=True); raise SystemExit('no such option')"
     made = Daemon([sys.executable, "-c", script])
     begun = time.monotonic()
@@ -38,7 +38,7 @@ def test_unresponsive_server_is_reported_with_its_last_output_line() -> None:
 
 @pytest.mark.real
 def test_a_redis_names_the_option_that_it_does_not_know(tmp_path: Path) -> None:
-    """Redis 6.2 ended at one of 7.0, and each test on it ran into its limit."""
+    """Redis 6.2 exits on an option of 7.0, which would otherwise make each test time out."""
     binary = server("redis-6.2", "redis-7.0", "valkey-9.1")
     ports = Ports()
     with pytest.raises(AssertionError, match=r"(?s)ended with 1: .*no-such-option"):

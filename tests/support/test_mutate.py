@@ -1,4 +1,4 @@
-"""The mutants of sources."""
+"""Tests for the generator of source mutants."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.mutate import mutants
         ("if a:\n    f(b)", {"if (not (a)):\n    f(b)", "if a:\n    pass"}),
         ("def f() -> int:\n    return a", {"def f() -> int:\n    return None"}),
         ("n += a", {"pass"}),
-        ("'é'; a < b", {"'é'; (a >= b)"}),  # places are counted in bytes
+        ("'é'; a < b", {"'é'; (a >= b)"}),  # offsets count bytes, not characters
         ("f'{a < 1}'", set()),
         ("x: Literal[1] = a", set()),
     ],

@@ -1,4 +1,4 @@
-"""Writes the types of a page's document for the viewer, whose scripts are checked with them.
+"""Generates TypeScript types for a report's data, against which the viewer is type-checked.
 
 python -m tests.support.viewer_types
 """
@@ -22,14 +22,14 @@ declare namespace data {"""
 
 
 def typescript_declarations() -> str:
-    """Return the types of all structs in a document."""
+    """Return TypeScript declarations for `Document` and all structs nested in it."""
     found: dict[str, str] = {}
     _typescript_type(types.type_info(Document), found)
     return "\n\n".join([HEAD, *found.values()]).replace("{\n\n", "{\n", 1) + "\n}\n"
 
 
 def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
-    """Return a type in TypeScript, and add the structs that it names."""
+    """Return the TypeScript form of a type, and add the interfaces that it needs to `found`."""
     match type:
         case types.StrType() | types.DateTimeType():
             return "string"
@@ -51,7 +51,8 @@ def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
             return " | ".join(dict.fromkeys(_typescript_type(each, found) for each in several))
         case types.StructType(cls=cls, fields=fields):
             if cls.__name__ not in found:
-                found[cls.__name__] = ""  # it may contain itself
+                # reserve the name first, because the struct may be recursive
+                found[cls.__name__] = ""
                 lines = [f"    {f.encode_name}: {_typescript_type(f.type, found)};" for f in fields]
                 told = (inspect.getdoc(cls) or "").split("\n")
                 doc = "\n".join(f"   * {line}".rstrip() for line in told)

@@ -84,7 +84,7 @@ def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) 
     assert is_linearizable("stubborn", None) is True
 
 
-# By bug: the workload, the claim that the bug violates, the faults and the operations.
+# By bug: the workload, the property that the bug violates, the faults and the operations.
 OF_REDIS = {
     # The replicas lack the write when WAIT returns, and one of them is promoted.
     "wait-counts-what-was-sent": (
@@ -111,7 +111,7 @@ OF_REDIS = {
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("bug", OF_REDIS)
 def test_bugs_that_break_redis_guarantees_are_detected(tmp_path: Path, bug: str, seed: int) -> None:
-    """Also under faults in which asynchronous replication loses writes by design."""
+    """Each bug is detected even though asynchronous replication may lose writes by design."""
     workload, claim, faults, script = OF_REDIS[bug]
     given = {"target": "redis-model", "workload": workload, "time_limit_s": 1.5, "seed": seed}
     broken = simulate(tmp_path, *faults, operations=script, bug=bug, **given).results
@@ -191,8 +191,10 @@ def test_unrelated_violation_does_not_count_as_detecting_the_bug(
 def test_selftest_finds_bugs_and_can_be_resumed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
 ) -> None:
-    """A random search. A hunt begins with cut-and-kill, and its first run found this bug with 8 of
-    8 measured seeds, in at most 3.2 s of CPU time."""
+    """The search is random, but a hunt begins with the cut-and-kill fault.
+
+    That first run found the bug with 8 of 8 measured seeds, in at most 3.2 s of CPU time.
+    """
     argv = ["selftest", "reply-before-commit", "--seed", str(seed), "--at-once", "1",
             "--budget", "60s", "--results", str(tmp_path)]  # fmt: skip
     assert run_command(argv) == 0

@@ -1,4 +1,4 @@
-"""The control path's errors say why a node is not ready."""
+"""Tests that the control path's errors explain why a node is not ready."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class OneServer:
 
 
 async def wait_for(replies: dict[bytes, bytes]) -> None:
-    """Wait for a server that has fixed replies to some commands, and echoes the others."""
+    """Wait for readiness of a server that sends fixed `replies` and echoes other commands."""
 
     class Server(asyncio.Protocol):
         def connection_made(self, transport: Any) -> None:

@@ -1,5 +1,7 @@
-"""The anomaly scenarios as real processes: reproduced on real servers and on the model of Redis,
-absent from the MemoryDB reference."""
+"""Runs the anomaly scenarios on real processes.
+
+The anomalies must occur on real servers and on the Redis model, but not on the MemoryDB reference.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,8 @@ from tests.targets.memorydb_py.recipes import (
 from tests.targets.memorydb_py.recipes import play as play_recipe
 
 pytestmark = pytest.mark.real
-# Those that depend on real sockets, signals or clocks; the others are played in a simulation, too.
+# These scenarios depend on real sockets, signals or clocks. The others also run in the simulator,
+# so here they run only nightly.
 REAL = (
     replicas_may_differ_and_the_primary_does_not,
     a_wait_that_times_out_loses_no_write,
