@@ -10,11 +10,12 @@ import pytest
 from targets.control import ControlPath
 from targets.replicated.cluster.moves import AtomicMoves
 
-NEW, OLD = "import", "migrate"  # the migration's name at the target and at the source
+# the `operation` that Redis reports for a migration at its target and at its source
+NEW, OLD = "import", "migrate"
 
 
 class Redis:
-    """The commands of Redis 8.4, as its documentation and its sources have them."""
+    """A fake control path with the migration commands of Redis 8.4, per its docs and source."""
 
     def __init__(self, state: str = "") -> None:
         self.told: list[tuple[Any, ...]] = []
@@ -32,6 +33,8 @@ class Redis:
 
 
 class Valkey(Redis):
+    """A fake control path with the migration commands of Valkey 9."""
+
     async def ask(self, node: str, *command: Any) -> Any:
         if command[0] == "INFO":
             return "# Server\r\nredis_version:7.2.4\r\nvalkey_version:9.1.2\r\n"
@@ -42,7 +45,7 @@ class Valkey(Redis):
 
 
 def start_test_migration(server: Redis) -> list[str]:
-    """Begin to move slots from n1 to n2; return what is under way."""
+    """Start migrating slots from n1 to n2; return the migrations that are reported as pending."""
 
     async def scenario() -> list[str]:
         moves = AtomicMoves(cast(ControlPath, server))
@@ -66,7 +69,7 @@ def test_migration_starts_at_the_target_in_redis_and_the_source_in_valkey() -> N
     [
         (Redis, "completed", []),
         (Redis, "canceled", []),
-        (Redis, "failed", ["5-9 at n2"]),  # the new owner tries again
+        (Redis, "failed", ["5-9 at n2"]),  # the target retries a failed migration
         (Redis, "streaming-buffer", ["5-9 at n1", "5-9 at n2"]),
         (Valkey, "success", []),
         (Valkey, "failed", []),

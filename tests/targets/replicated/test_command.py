@@ -64,7 +64,8 @@ def test_a_command_that_can_not_work_is_refused(text: str, said: str) -> None:
     assert said in str(refused.value)
 
 
-# A database with options of its own, which ends if it does not know one.
+# A wrapper around redis-server that acts as a custom database. It has its own options, and exits on
+# an unknown option.
 SERVER = """#!/bin/sh
 while [ $# -gt 0 ]; do
     case $1 in

@@ -34,7 +34,7 @@ NODES = (
 
 @pytest.fixture
 def said(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    """The replies of a server by the command."""
+    """Stub the seed server; tests fill the returned dict with its replies, keyed by command."""
     replies: dict[str, Any] = {}
 
     def answering(given: Any, credentials: Credentials) -> Any:
@@ -56,7 +56,10 @@ A, B = ("127.0.0.1", 7000), ("10.0.0.2", 7000)
 
 @pytest.fixture
 def at(monkeypatch: pytest.MonkeyPatch) -> dict[Address, Any]:
-    """What other servers answer to any command, by address; nobody else answers."""
+    """Stub the other servers; tests fill the returned dict with one reply per address.
+
+    An address that is not in the dict is unreachable.
+    """
     replies: dict[Address, Any] = {}
 
     def asker(address: Address, credentials: Credentials) -> Any:
@@ -75,7 +78,7 @@ def test_nodes_of_two_clusters_are_refused_with_both_names(
     said: dict[str, Any], at: dict[Address, Any]
 ) -> None:
     said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
-    at[B] = "bb"  # a node by another address
+    at[B] = "bb"  # the id of a cluster member, reached through another address
     assert len(cluster_nodes([A, B], Credentials())) == 3
     at[B] = "ff"
     with pytest.raises(UsageError, match=r"10\.0\.0\.2:7000 is not in .* as 127\.0\.0\.1:7000"):
@@ -121,7 +124,9 @@ def test_sentinels_of_two_primaries_are_refused(
         "SENTINEL GET-MASTER-ADDR-BY-NAME": ["10.0.0.1", "1"],
         "SENTINEL REPLICAS": [],
     }
-    for port, runid in (("1", ""), ("2", "a")):  # one that has just begun; one after a failover
+    # A second Sentinel that has just started (no run id yet), and one that knows the same run id at
+    # another port.
+    for port, runid in (("1", ""), ("2", "a")):
         at[B] = [flat(name="other"), flat(name="shop", port=port, runid=runid)]
         assert watched_nodes([A, B], Credentials()) == [("10.0.0.1", 1)]
     at[B] = [flat(name="shop", port="2", runid="b")]
@@ -131,7 +136,8 @@ def test_sentinels_of_two_primaries_are_refused(
 
 @pytest.fixture(params=["redis-7.0", "valkey-9.1"])
 def sentinel(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Address, Address]]:
-    """The addresses of a Sentinel and of the primary that it watches."""
+    """Start a primary and a Sentinel that monitors it; yield (Sentinel address, primary
+    address)."""
     binary, reserved = server(request.param), Ports()
     primary, own = reserved.take(), reserved.take()
     config = tmp_path / "sentinel.conf"

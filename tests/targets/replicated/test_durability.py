@@ -22,7 +22,7 @@ from targets.replicated.promises import (
         ("no", "always", "", "restarts empty"),
         ("no", "always", "3600 1", "since its last snapshot"),
         ("yes", "everysec", "", "can lose the last 2 s of writes"),
-        ("yes", "no", "", None),  # what is written survives the process, though not the machine
+        ("yes", "no", "", None),  # written data survives a process crash, though not a power loss
         ("yes", "always", "3600 1", None),
     ],
 )

@@ -51,7 +51,8 @@ def test_split_brain_is_reported_before_a_misdirected_replica(
     """An operator may restart the former primary, and forget to make it a replica."""
     reserved = Ports()
     ports = [reserved.take() for _ in range(3)]
-    # Without a ping both have the same offset, and the first one counts as the primary.
+    # Without pings both primaries have the same replication offset, so the first counts as the
+    # current primary.
     of_the_second = ("--replicaof", LOOPBACK, str(ports[1]))
     silent = ("--repl-ping-replica-period", "100")
     servers = [
@@ -75,10 +76,12 @@ def test_split_brain_is_reported_before_a_misdirected_replica(
 def test_replicas_are_waited_for_while_their_primary_begins_another_history(
     tmp_path: Path, redis_server: Path
 ) -> None:
-    """A primary that was restarted has no history that its replicas know, and takes a new
-    replication id when the first of them comes back. Compared with the id that it had when the wait
-    began, no replica ever followed it (of containers that somebody has running, half of the runs
-    with `kill` ended as unknown for it)."""
+    """A restarted primary takes a new replication id when its first replica reconnects.
+
+    Regression test: replicas were compared with the id from the start of the wait, so they never
+    appeared to follow the primary. On existing containers, half of the runs with `kill` ended as
+    unknown.
+    """
     reserved = Ports()
     primary_port, replica_port = reserved.take(), reserved.take()
     server = partial(start, redis_server, tmp_path)
@@ -91,7 +94,7 @@ def test_replicas_are_waited_for_while_their_primary_begins_another_history(
             await target.settle(10)
             assert "restarts empty; set appendonly yes" in str(target.volatile)
             primary.stop()
-            # The replica comes back after the wait has begun.
+            # Deny PSYNC at first, so that the replica reconnects only after the wait has begun.
             rights = ("on", "nopass", "~*", "&*", "+@all", "-psync")
             primary = server(primary_port, "--user", "default", *rights)
             await target.control.wait("n1", target.control.is_responsive, "does not answer", 10)
@@ -169,8 +172,11 @@ def test_stale_role_query_does_not_undo_a_promotion(tmp_path: Path) -> None:
 def test_a_replica_that_is_promoted_before_its_first_copy_stays_the_primary(
     tmp_path: Path, redis_server: Path
 ) -> None:
-    """As right after `docker compose up`: its history does not continue that of the old primary,
-    which is cut off and does not hear of it."""
+    """This can happen right after `docker compose up`.
+
+    The replica's replication history does not continue that of the old primary, which is unaware of
+    the promotion.
+    """
     reserved = Ports()
     ports = [reserved.take() for _ in range(2)]
     servers = [
@@ -182,7 +188,7 @@ def test_a_replica_that_is_promoted_before_its_first_copy_stays_the_primary(
     async def scenario() -> None:
         async with attached(ports, tmp_path / "run") as target:
             await target.promote("n2")
-            await target.doubts()  # asks all for their roles
+            await target.doubts()  # queries the role of every node
             assert target.primary_of("n1") == "n2"
             assert await target.repoint(["n1", "n2"]) == ["n1"]
 

@@ -1,4 +1,4 @@
-"""How far replicas are behind, and which primary clients of external servers follow: the newest."""
+"""Tests replication lag, and how the newest of several external primaries is chosen."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def test_a_replica_that_was_promoted_is_newer_than_its_former_primary() -> None:
     both = [claim("n1", "a", offset=900), claim("n2", "b", "a", offset=100)]
     assert lineage.newest(both) == "n2"
     assert lineage.newest(both) == "n2"
-    assert lineage.newest([both[0]]) is None  # n2 does not answer: n1 is older all the same
+    assert lineage.newest([both[0]]) is None  # n2 is unreachable, but n1 is still outdated
     assert lineage.newest(both) == "n2"
 
 
@@ -40,7 +40,7 @@ def test_a_promoted_replica_is_followed_although_it_has_another_history() -> Non
     assert lineage.newest([claim("n1", "a", offset=900)]) is None
     both = [claim("n1", "a", offset=900), claim("n2", "b", "x", offset=0)]
     assert lineage.newest(both) == "n2"
-    lineage.promoted("n2")  # as after an answer that came late
+    lineage.promoted("n2")  # repeated, as after a late reply
     assert lineage.newest(both) == "n2"
 
 
@@ -63,8 +63,8 @@ def replication(role: str, id: str, offset: int, before: str = "", until: int = 
 def test_how_far_a_replica_is_behind() -> None:
     primary = replication("master", "b", 150, "a", 101)
     assert lag_bytes(primary, replication("slave", "b", 120)) == 30
-    assert lag_bytes(primary, replication("slave", "b", 151)) == 0, "it was asked a moment later"
-    assert lag_bytes(primary, replication("slave", "a", 100)) == 50, "it follows the former primary"
+    assert lag_bytes(primary, replication("slave", "b", 151)) == 0, "replica was queried later"
+    assert lag_bytes(primary, replication("slave", "a", 100)) == 50, "replica of the former primary"
     assert lag_bytes(primary, replication("slave", "b", 120) | {"slave_repl_offset": "110"}) == 40
 
 

@@ -1,5 +1,4 @@
-"""The model of Redis compared with a real server: the same commands get the same replies; and runs
-of the model as real processes."""
+"""Compares the Redis model's replies with a real server, and runs the model as real processes."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ WORDS = [
     str(-(2**63)),
     str(2**63),
 ]
-# No key may expire between one server's reply and the other's.
+# Expiry times, chosen so that no key expires between the replies of the two servers.
 TIMES = ["0", "-1", "100000", "x", str(2**63 - 1), str(-(2**63))]
 SCRIPTS = [
     "return redis.call('GET', KEYS[1])",
@@ -60,10 +59,10 @@ SCRIPTS = [
     "return tonumber('x')",
 ]
 ANY_ORDER = {"SMEMBERS"}
-# DBSIZE: a server also removes expired keys in the background.
+# DBSIZE varies because a real server also removes expired keys in the background.
 CHANCE = {"SPOP", "DBSIZE"}
-# test_engine_beside_redis compares each command of the engine with a server; this file compares
-# what a node adds: sessions, transactions, scripts.
+# The engine's own tests compare every command with a real server. This file needs only a few
+# commands, to compare what a node adds: sessions, transactions and scripts.
 PLAIN = ["APPEND", "DBSIZE", "DECR", "DEL", "ECHO", "EXISTS", "EXPIRE", "FLUSHALL", "GET", "INCR",
          "INCRBY", "LLEN", "LPOP", "LPUSH", "LRANGE", "PERSIST", "PEXPIRE", "PEXPIREAT", "PING",
          "PTTL", "RPUSH", "SADD", "SCARD", "SET", "SISMEMBER", "SMEMBERS", "SPOP", "SREM", "TTL",
@@ -103,7 +102,7 @@ def replies_match(command: list[str], one: Any, other: Any) -> bool:
     if command[0] == "PTTL" and isinstance(one, int) and one > 0:
         return isinstance(other, int) and abs(one - other) <= 500
     if isinstance(one, Exception) and isinstance(other, Exception) and command[0] == "EVAL":
-        # A server appends the script's name and line.
+        # A real server appends the script's name and line number to the error.
         return str(one).split()[:5] == str(other).split()[:5]
     return str(one) == str(other) and type(one) is type(other)
 
@@ -167,7 +166,7 @@ def test_model_runs_as_real_processes(nothing_left: Path, workload: str, nemesis
 
 
 def test_real_processes_lose_the_writes_of_a_partitioned_primary(nothing_left: Path) -> None:
-    """No write reaches a replica for the second before the failover."""
+    """The primary is partitioned from its replicas for one second before the failover."""
     faults = partition("primary", 0.5, 2.5, "n1", NODES[1:]), fault("failover", 1.5, 2.5, to="n2")
     results = run(nothing_left, *faults, workload="set", time_limit_s=3)
     assert results.valid is False, results.why

@@ -34,8 +34,10 @@ def in_slot(word: str) -> str:
 
 
 async def fill(shards: Shards, count: int, seed: int = 0, pipeline: int = 25) -> None:
-    """Execute up to 4 x `count` random commands of every kind; most have no effect. Pipelining
-    saves round trips, which are most of the cost of simulating them."""
+    """Send up to 4 x `count` random commands of every kind to the primary; most have no effect.
+
+    The commands are pipelined, because round trips dominate the cost of the simulation.
+    """
     talk = await shards.to_primary()
     now_ms = shards.world.loop.now_ns // 1_000_000
     shapes = RandomCommands(random.Random(seed), lambda: now_ms)
@@ -55,7 +57,7 @@ async def digests(shards: Shards) -> dict[str, Any]:
 
 
 async def snapshots(shards: Shards, least: int) -> list[str]:
-    """Return the sorted names of the stored snapshots, once there are at least `least`."""
+    """Wait until at least `min_count` snapshots are stored; return their sorted names."""
     objects = shards.objects
     assert isinstance(objects, MemoryStore)
     async with asyncio.timeout(60):
@@ -97,8 +99,10 @@ def test_snapshot_at_any_position_plus_log_suffix_restores_all_data() -> None:
 
 
 async def whole(log: Any, start: Snapshot | None, count: int) -> tuple[bytes, int]:
-    """Return (digest, running checksum) after a replay of the first `count` batches from
-    `start`."""
+    """Replay the first `count` batches of `log`; return (data digest, running checksum).
+
+    If `start` is a snapshot, restore it first and skip the batches that it covers.
+    """
     engine = PythonEngine(sharded=True)
     if start is not None:
         await snapshot.restore(engine, start)
@@ -114,8 +118,7 @@ async def whole(log: Any, start: Snapshot | None, count: int) -> tuple[bytes, in
 
 
 def test_nodes_begin_with_the_newest_snapshot() -> None:
-    """After the loss of all nodes each restores the newest snapshot and replays the entries after
-    it."""
+    """After all nodes are killed, each restores the newest snapshot and replays later entries."""
 
     async def scenario(shards: Shards) -> None:
         shards.start_snapshotter(every=200)
@@ -154,7 +157,7 @@ def flipped(data: bytes, at: int) -> bytes:
     "what", [w if w in ("position", "a byte of the data", "its end") else soak(w) for w in BREAKS]
 )
 def test_a_snapshot_that_was_corrupted_is_not_used(what: str) -> None:
-    """An older one is restored instead, or the log is replayed from its beginning."""
+    """Nodes fall back to an older snapshot, or replay the log from its beginning."""
 
     async def scenario(shards: Shards) -> None:
         objects = shards.objects
@@ -216,7 +219,7 @@ def test_a_snapshot_that_is_wrong_is_found_by_the_logs_checksum(what: str) -> No
         await fill(shards, 60, seed=9)
         before = set((await digests(shards)).values())
         shards.kill(*shards.names)
-        if what == "at the end":  # where no later checksum can confirm it
+        if what == "at the end":  # the log's tail, where no later checksum can confirm the snapshot
             at = (await shards.log())[-1].id
         body = Loader(found.file).body
         moved = snapshot.assemble(body, at, running, found.leader, 1, found.moves)
@@ -258,8 +261,10 @@ def test_snapshot_is_test_restored_before_publication(monkeypatch: pytest.Monkey
 
 
 def test_an_older_node_stops_at_a_newer_entry() -> None:
-    """In a rolling upgrade, a node or snapshotter of the older engine version stops at the first
-    entry of the newer one; an older node does not campaign."""
+    """In a rolling upgrade, old nodes and snapshotters stop at the first entry of the new version.
+
+    An old node that has stopped does not campaign.
+    """
 
     async def scenario(shards: Shards) -> None:
         objects = shards.objects
@@ -285,12 +290,12 @@ def test_an_older_node_stops_at_a_newer_entry() -> None:
         stopped = [line for line in shards.lines if "it stops here" in line]
         assert {line.split()[0] for line in stopped} == {primary, second}
         await fill(shards, 100, seed=2)
-        # The old nodes don't campaign, even if the new one fails.
+        # The old nodes must not campaign, even if the upgraded node fails.
         shards.kill(first)
         await asyncio.sleep(3)
         assert shards.serving() == []
         newer = min(int(line.split("from ")[1].split(" ")[0].split(".")[1]) for line in stopped)
-        assert max(map(position_of, objects.objects)) < newer, "the old snapshotter went on"
+        assert max(map(position_of, objects.objects)) < newer, "the old snapshotter must stop"
         shards.kill("snapshotter")
         for name in (first, second, primary):
             if shards.processes[name].state == "running":
@@ -339,8 +344,10 @@ def test_a_node_that_was_demoted_trusts_its_snapshots_under_load() -> None:
 
 
 def test_a_wrong_snapshot_does_not_stop_the_snapshotter() -> None:
-    """It begins with an older snapshot or the whole log; WAIT and ROLE do not count it as a
-    replica."""
+    """The snapshotter falls back to an older snapshot or to the whole log.
+
+    The test also checks that WAIT and ROLE do not count the snapshotter as a replica.
+    """
 
     async def scenario(shards: Shards) -> None:
         objects = shards.objects
@@ -366,7 +373,7 @@ def test_a_wrong_snapshot_does_not_stop_the_snapshotter() -> None:
 
 
 def test_a_foreign_object_does_not_stop_the_snapshotter() -> None:
-    """An object named as a snapshot far beyond the log's tail."""
+    """The store contains an object named like a snapshot far beyond the log's tail."""
 
     async def scenario(shards: Shards) -> None:
         objects = shards.objects

@@ -23,8 +23,10 @@ from tests.targets.memorydb_py.snapshots.test_snapshots import digests, fill, fl
 
 
 async def grow(logs: Logs, last: Id, count: int, *, trim: int = 0) -> Id:
-    """Append `count` entries, then trim up to n = `trim` if given. Whole segments only are removed,
-    and a trim begins a new one."""
+    """Append `count` entries; if `trim` is set, then trim the log up to that entry number.
+
+    A trim removes only whole segments, and starts a new segment.
+    """
     for _ in range(count):
         last = await append_one_entry(logs, last, b"entry %d" % (last.n + 1))
     if trim:
@@ -34,12 +36,12 @@ async def grow(logs: Logs, last: Id, count: int, *, trim: int = 0) -> Id:
 
 
 async def kept_after(az: str) -> int:
-    """Return the n after which an AZ's copy of the log begins."""
+    """Return the number of the last entry that an AZ has trimmed from its copy of the log."""
     return (await copy_of(az))[0]
 
 
 async def copy_of(az: str) -> tuple[int, list[Batch]]:
-    """Return (the n after which an AZ's copy begins, its batches)."""
+    """Read an AZ's copy of the log; return (number of the last trimmed entry, batches)."""
     batches: list[Batch] = []
     trimmed = await inspect.read_from(
         az, (f"{az}@operator", 6379), 0, lambda after, more: batches.extend(more)
@@ -78,7 +80,7 @@ def test_whole_segments_are_removed_and_never_more_than_requested() -> None:
         got, trims = await follow(logs, "u2", previous, last.n)
         assert [b.last for b in got] == list(range(previous + 1, last.n + 1))
         assert [b.payload for b in got][-1] == b"entry %d" % last.n
-        for az in AZS:  # a restart does not change it
+        for az in AZS:  # the trim point must survive a restart
             before = await kept_after(az)
             logs.world.kill(logs.azs[az])
             logs.start(az)
@@ -90,8 +92,11 @@ def test_whole_segments_are_removed_and_never_more_than_requested() -> None:
 
 
 def test_trims_that_overlap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A trim is requested before an earlier one is durable. Found in the cell `lock, all`, seed
-    60008; see test_scenarios."""
+    """A trim is requested before an earlier trim is durable.
+
+    Regression test for a failure of workload `lock` with nemesis `all`, seed 60008; see also
+    test_scenarios.
+    """
     monkeypatch.setattr(store, "SEGMENT_BYTES", 50)
 
     async def scenario(logs: Logs) -> None:
@@ -138,8 +143,10 @@ def test_what_is_not_committed_is_not_trimmed() -> None:
 @pytest.mark.parametrize("power_losses", [0, 8])
 @pytest.mark.parametrize("how", ["dead", "wiped", "alone"])
 def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: int) -> None:
-    """An AZ that was down, was wiped, or led on in isolation begins after the leader's base;
-    entries that only it has are discarded."""
+    """An AZ that was down, wiped or an isolated leader resumes from the leader's trim point.
+
+    Entries that no other AZ has are discarded.
+    """
 
     async def scenario(logs: Logs) -> None:
         rng = random.Random(seed)
@@ -194,8 +201,10 @@ def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: 
 def test_installed_log_base_replaces_conflicting_records(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """Installing a base discards conflicting records, those after it included, whenever power is
-    lost."""
+    """Installing the leader's base (its trim point) discards an AZ's conflicting records.
+
+    This includes records after the base, and must hold whenever the AZ loses power.
+    """
     monkeypatch.setattr(store, "SEGMENT_BYTES", 50)
 
     async def scenario(logs: Logs) -> None:
@@ -207,7 +216,7 @@ def test_installed_log_base_replaces_conflicting_records(
         logs.world.cut(
             [p for az in others for one in (alone, "u1") for p in ((az, one), (one, az))]
         )
-        for _ in range(30):  # no other AZ receives them, and their writer is deposed
+        for _ in range(30):  # no other AZ receives these entries, and their writer is deposed
             batch = entries(at, 1, b"nobody's")
             logs.clients["u1"].append(at, batch)
             at = batch.id
@@ -275,8 +284,10 @@ def test_log_survives_power_loss_during_trim(seed: int) -> None:
 
 
 def test_an_append_that_was_trimmed_unacknowledged_is_refused() -> None:
-    """Whether the trimmed entry was this one can no longer be determined; its writer has been
-    deposed anyway."""
+    """After the trim, the log cannot determine whether the entry at that position was this append.
+
+    A refusal is safe, because the append's writer has been deposed anyway.
+    """
 
     async def scenario(logs: Logs) -> None:
         first, second = logs.clients["u1"], logs.clients["u2"]
@@ -295,7 +306,7 @@ def test_an_append_that_was_trimmed_unacknowledged_is_refused() -> None:
             second.trim(last.n)
             await asyncio.sleep(0.1)
         assert min([await kept_after(az) for az in AZS]) >= batch.last
-        await asyncio.sleep(1)  # its connections have timed out
+        await asyncio.sleep(1)  # long enough for the first writer's connections to time out
         logs.world.cut(())
         with pytest.raises(Refused):
             await future
@@ -305,8 +316,10 @@ def test_an_append_that_was_trimmed_unacknowledged_is_refused() -> None:
 
 @pytest.mark.parametrize("seed", seeds(1, 16))
 def test_log_survives_random_faults_during_trim(seed: int) -> None:
-    """AZs are lost one at a time, in every way; each copy of the log still has every acknowledged
-    entry after its beginning."""
+    """AZs are killed, wiped, partitioned or powered off, one at a time.
+
+    Each AZ must still have every acknowledged entry after its trim point.
+    """
     rng = random.Random(f"{seed}/trims")
 
     async def scenario(logs: Logs) -> None:
@@ -339,11 +352,11 @@ def test_log_survives_random_faults_during_trim(seed: int) -> None:
     Logs(seed, delays=Delays(low_ns=100_000, high_ns=3_000_000, slow_per_1024=20)).run(scenario)
 
 
-# --- nodes
+# --- Recovery of nodes from a trimmed log
 
 
 async def trimmed_shard(shards: Shards, every: int = 100) -> list[str]:
-    """Fill a shard until its log is trimmed; return the names of the two or more snapshots kept."""
+    """Write to a shard until its log is trimmed; return the names of the retained snapshots."""
     shards.start_snapshotter(every=every)
     for round in range(8):
         await fill(shards, every, seed=round)
@@ -389,13 +402,13 @@ def test_a_damaged_snapshot_is_deleted_and_does_not_count_when_the_log_is_trimme
         await fill(shards, 150, seed=21)
         await asyncio.sleep(3)
         names = sorted(objects.objects)
-        assert position_of(names[0]) > position_of(newer), "two newer ones are usable"
+        assert position_of(names[0]) > position_of(newer), "expected two newer usable snapshots"
 
     Shards(74, options=SHORT, objects=MemoryStore()).run(scenario)
 
 
 def test_a_node_that_was_away_while_it_was_trimmed_begins_with_a_snapshot() -> None:
-    """A node cut off while the log was trimmed past its position restores a snapshot."""
+    """The log is trimmed past the position of a replica while that replica is partitioned."""
 
     async def scenario(shards: Shards) -> None:
         away = (await shards.replicas())[0]
@@ -479,8 +492,10 @@ def test_newer_format_snapshot_causes_fallback_or_exit() -> None:
 
 
 def test_a_replica_that_began_with_a_snapshot_knows_who_leads() -> None:
-    """Although the leadership entry precedes the snapshot. Found in the cell `register, all`, seed
-    1."""
+    """The leadership entry precedes the snapshot, so the snapshot itself must name the primary.
+
+    Regression test for a failure of workload `register` with nemesis `all`, seed 1.
+    """
 
     async def scenario(shards: Shards) -> None:
         await trimmed_shard(shards)
@@ -501,9 +516,11 @@ def test_a_replica_that_began_with_a_snapshot_knows_who_leads() -> None:
 def test_an_az_that_lags_behind_a_reader_does_not_tell_it_that_entries_are_missing(
     seed: int,
 ) -> None:
-    """A reader with all entries follows an AZ that has lost its disk, before that has installed the
-    leader's base. It was told that its next entries were trimmed: replicas began anew, and a shard
-    that was taking slots over dropped them."""
+    """An up-to-date reader follows a wiped AZ that has not yet installed the leader's base.
+
+    Regression test: the AZ reported that the reader's next entries were trimmed. Replicas then
+    rebuilt their state, and a shard that was importing slots dropped them.
+    """
 
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
@@ -511,12 +528,12 @@ def test_an_az_that_lags_behind_a_reader_does_not_tell_it_that_entries_are_missi
             last = await grow(logs, last, 40, trim=last.n + 40)
         got, trims = await follow(logs, "u2", last.n, last.n)
         lost = next(az for az in AZS if az != logs.leader())
-        others = [az for az in AZS if az != lost]  # which the reader can't choose
+        others = [az for az in AZS if az != lost]  # the reader is partitioned from these AZs
         logs.world.cut([link for az in others for link in (("u2", az), (az, "u2"))])
         logs.world.kill(logs.azs[lost])
         logs.wipe(lost)
         logs.start(lost)
-        logs.world.disk(lost).fsync_ns = (200 * MS, 300 * MS)  # it takes long to install the base
+        logs.world.disk(lost).fsync_ns = (200 * MS, 300 * MS)  # makes installing the base slow
         for _ in range(40):
             last = await append_one_entry(logs, last)
             await asyncio.sleep(0.02)
