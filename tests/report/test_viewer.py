@@ -1,4 +1,4 @@
-"""The scripts of pages, which share one scope."""
+"""The JavaScript files of the report viewer, which share one global scope."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Violations and orders, step by step, in a browser."""
+"""The step-by-step view of counterexamples and linearization orders, in a browser."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ HISTORY = """
 
 @pytest.fixture
 def page(browser: Chrome, tmp_path: Path) -> Iterator[Any]:
-    """Return what opens the page of a check of `HISTORY` against a model."""
+    """Return a function that checks `HISTORY` against a model and opens the report."""
 
     def opened(model: str) -> Chrome:
         (tmp_path / "a.edn").write_text(HISTORY)
@@ -103,7 +103,7 @@ def test_a_valid_history_has_the_order_that_explains_it(page: Any) -> None:
 
 
 def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) -> None:
-    """Unexplained violations are listed too, each with a link to its operation."""
+    """Violations beyond `MAX_DETAILED_FINDINGS` are also listed, each linked to its operation."""
     count = MAX_DETAILED_FINDINGS + 5
     made = History(op for i in range(count) for op in (
         Op(2 * i, 2 * i * 10**6, "invoke", 0, "add", ["k", i]),
@@ -127,14 +127,15 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
         "window.jumps = []; window.addEventListener('jump', (e) => jumps.push(e.detail.index))"
     )
     listed[1].find_element(By.TAG_NAME, "a").click()
-    browser.back()  # to where one was
+    browser.back()  # undo the navigation of the link
     browser.execute_script("document.querySelector('.across').scrollIntoView({block: 'center'})")
     browser.find_element(By.CSS_SELECTOR, ".across a[data-op]").click()
     assert browser.execute_script("return window.jumps") == [2 * MAX_DETAILED_FINDINGS + 2, 0]
 
 
 texts = st.text(st.characters(codec="utf-8", exclude_categories=["Cs"]), min_size=1, max_size=60)
-texts |= st.text("mwMW08 :eE", min_size=1, max_size=60)  # whose widths are known
+# Also use only characters whose widths are known.
+texts |= st.text("mwMW08 :eE", min_size=1, max_size=60)
 
 
 @st.composite
@@ -155,7 +156,7 @@ def witnesses(draw: st.DrawFn) -> tuple[list[Operation], list[Mark]]:
             open_ = draw(st.integers(0, 9)) == 0
             position += 1
             found.append(drawn(draw, began, None if open_ else position, by))
-        if ending:  # the call comes after the end of the one before
+        if ending:  # a client's next call begins after its previous call has ended
             position += 1
             busy[call] = (process, position)
     found += [drawn(draw, began, None, by) for by, began in busy.values()]
@@ -165,6 +166,7 @@ def witnesses(draw: st.DrawFn) -> tuple[list[Operation], list[Mark]]:
 
 
 def drawn(draw: st.DrawFn, began: int, ended: int | None, process: int) -> Operation:
+    """Generate an operation with random labels between the given history positions."""
     lines = draw(st.lists(texts, min_size=1, max_size=4))
     return Operation(
         index=began, end=ended, call=began * 1000, ret=None if ended is None else ended * 1000,

@@ -1,4 +1,4 @@
-"""The packages that are built from the repository, once for all tests."""
+"""Fixtures that build the sdist and the wheel, and install them, once per test session."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-"""Reads the code blocks of the README and of docs/, and the marks that tell tests about them.
+"""Parses the code blocks of the README and of docs/, and the marks that configure their tests.
 
 A mark is an HTML comment on a line of its own, directly above a block. Readers do not see it.
 
 Above a shell block:
     not run: REASON           The block needs something that tests do not have.
     not run (TEXT): REASON    The same, for the commands of the block that contain TEXT.
-    verdicts: invalid valid   The verdicts that the page promises, one for each run or check.
-    time limit: 6             The promises hold in runs this short. `full`: run them as written.
-    time limit: night         The promises need long runs, so only `make nightly` checks them.
+    verdicts: invalid valid   The expected verdicts, one for each run or check.
+    time limit: 6             The expected results hold in runs this short. `full`: run as written.
+    time limit: night         The results need long runs, so only `make nightly` checks them.
     before: COMMAND           Prepares something that the reader already has. It must succeed.
     after: COMMAND            Checks the effect of the block. It must succeed.
 Above a shell block or a file:
@@ -20,12 +20,12 @@ Above any other block:
 
 In a `console` block, the first line is a command after `$ `, and the other lines are its output.
 
-CI cuts each run to one second unless its block has a time limit, so a block that promises the
-verdict or output of a run must have one. Choose a number or `full` only if the promise then holds
-every time, also on a busy machine: the run is simulated, or its plan has the faults that cause the
-result. Otherwise choose `night`. A run without a checked promise may be valid or unknown. It may be
-invalid only if the page says so, it has a deliberate bug, or it injects faults into a target that
-loses writes by design.
+CI shortens each run to one second unless its block has a time limit, so a block that states the
+verdict or output of a run must have a time limit. Choose a number or `full` only if the result is
+then the same every time, even on a busy machine: the run is simulated, or its plan has the faults
+that cause the result. Otherwise choose `night`. A run whose result is not checked may be valid or
+unknown. It may be invalid only if the page says so, it has a deliberate bug, or it injects faults
+into a target that loses writes by design.
 
 Commands that are not run, and `harness` commands in inline code, are parsed and resolved.
 `test_docs.py` executes the Python blocks that no shell block uses as a file.
@@ -49,6 +49,8 @@ MARK = re.compile(r"<!-- ([a-z ]+?)(?: \((.+?)\))?(?:: (.+))? -->")
 
 @dataclass(frozen=True)
 class Mark:
+    """An HTML comment above a code block, of the form `<!-- name (scope): value -->`."""
+
     name: str
     scope: str  # the text in parentheses
     value: str
@@ -56,7 +58,12 @@ class Mark:
 
 @dataclass(frozen=True)
 class Block:
-    """A fenced code block. `follows_shell`: only a shell block stands directly above it."""
+    """A fenced code block of a documentation page.
+
+    Attributes:
+        where: The location, as `page:line`.
+        follows_shell: Whether the block directly follows a shell block, with no text between them.
+    """
 
     where: str
     language: str
@@ -72,6 +79,7 @@ class Block:
         return [mark.value for mark in self.marks if mark.name == name]
 
     def replaced(self, text: str) -> str:
+        """Apply the block's `replace` marks to `text`."""
         for replacement in self.values("replace"):
             old, _, new = replacement.partition(" => ")
             assert old in self.text, f"{self.where}: the block has no {old!r} to replace"
@@ -115,7 +123,7 @@ def harness_arguments(command: str) -> list[str]:
 
 
 def missing_line(sample: str, output: str, varies: str = "") -> str | None:
-    """Return the first line of a sample that the output lacks, or has at an earlier place.
+    """Return the first line of a sample that is missing from the output or out of order.
 
     Padding is ignored: a sample may show a terminal, whose columns are wider than a pipe's.
     """
@@ -135,7 +143,10 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
 
 
 def _any_number(number: re.Match[str]) -> str:
-    """Return a pattern for a number. A page that shows a loss is not satisfied by a loss of 0."""
+    """Return a regex for numbers like this one. A nonzero integer never matches 0.
+
+    A page that shows data loss must not be satisfied by output that reports a loss of 0.
+    """
     if number[1]:
         return r"[\d.]+"
     return "0" if number[0] == "0" else r"[1-9]\d*(?:,\d{3})*"

@@ -15,7 +15,7 @@ from tests.support.exploration import soak
 
 pytestmark = [pytest.mark.build, pytest.mark.timeout(900)]
 
-# Modules that programs of ours import, and folders that projects have.
+# Modules that the harness imports. A user's project may have files or folders with these names.
 HIDING = ("redis", "click", "msgspec", "docker", "networkx")
 TARGET = """
 from targets.mine import NAME
@@ -59,7 +59,7 @@ def test_a_database(harness_database):
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    """A project of the user's."""
+    """A user's project whose files have the names of modules that the harness imports."""
     for name in ("targets", "tests", "docker"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "__init__.py").write_text("WHOSE = 'his'\n")
@@ -100,7 +100,7 @@ def test_local_files_do_not_shadow_harness_modules(programs: Path, folder: Path,
 def test_a_file_named_harness_hides_nothing(
     programs: Path, with_pytest: Path, folder: Path
 ) -> None:
-    """Neither where the path begins with its folder, as that of `python -m pytest` does."""
+    """This also holds if the file's folder is first on `sys.path`, as with `python -m pytest`."""
     for name in HIDING:
         (folder / f"{name}.py").unlink()
     (folder / "harness.py").write_text("WHOSE = 'his'\n")

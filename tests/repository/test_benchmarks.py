@@ -1,4 +1,4 @@
-"""Each command that benchmarks/README.md names is run, briefly."""
+"""Runs a shortened version of each benchmark that benchmarks/README.md lists."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ ON_PATH = {
 WITH_NUMPY = {
     "bars.py", "files.py", "grid.py", "growth.py", "linearizable.py", "python_model.py",
 }  # fmt: skip
-# Starts scripts with --help, in one process, so that what they all import is imported once.
+# Runs each script with --help. They share one process, so that common imports happen only once.
 HELPS = """
 import runpy, sys
 sys.path.insert(0, sys.argv.pop(1))
@@ -70,7 +70,7 @@ for script in sys.argv[1:]:
 
 
 def named() -> list[str]:
-    """Return the scripts of the commands that the page names."""
+    """Return the file names of the scripts that benchmarks/README.md lists."""
     page = (ROOT / "benchmarks" / "README.md").read_text()
     return re.findall(r"^\| `python benchmarks/(\w+\.py)", page, re.MULTILINE)
 

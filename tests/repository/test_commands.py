@@ -1,8 +1,8 @@
-"""Every shell block of the README and of docs/ runs, and prints what its page promises.
+"""Every shell block of the README and of docs/ runs, and prints the documented output.
 
-Each page runs in order, in one shell and a scratch folder, with short time limits. Documented
-addresses are replaced by free local ports and by servers that the test starts. `pages.py`
-describes the marks by which a page excludes a block or states a result.
+The blocks of a page run in order, in one shell and a scratch folder, with short time limits.
+Documented addresses are replaced by free local ports and by servers that the test starts.
+`pages.py` describes the marks by which a page excludes a block or states a result.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from tests.support.live import redis_server
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
 WITH_VERDICT = ("run", "check", "down")
 TIME_LIMIT_S = "1"
-# Files that a page assumes its reader to have, in a folder with the name of the page, or in bin.
+# Files and programs that the pages assume the reader has: one folder per page, plus `bin`.
 READER_FILES = Path(__file__).with_name("reader_files")
 # Only commands that stay on this machine may run. Add a program after checking its defaults.
 PROGRAMS = {"harness", "python", "pytest", "redis-server", "redis-cli", "openssl", "cat", "echo",
@@ -69,7 +69,7 @@ def has_verdict(command: str) -> bool:
 
 
 def may_be_invalid(command: str) -> bool:
-    """Return whether a command may be invalid although its page promises no verdict."""
+    """Return whether a command may be invalid although its page states no verdict."""
     if not command.startswith("harness run"):
         return command == "harness down"  # after the faults that the page's tests inject
     has_faults = re.search(r"--(nemesis (?!none)|plan )", command)
@@ -83,7 +83,8 @@ def assert_local(command: str) -> None:
     is_assignment = re.match(r"\w+=", line)
     assert is_assignment or line.split()[0] in PROGRAMS, f"mark it as not run: {line}"
     assert not REMOTE.search(line), f"mark it as not run: {line}"
-    others = re.sub(r"(?<=^harness run )(.*)--nodes \S+", r"\1", line)  # `Reader` replaces these
+    # `PageRunner` replaces these addresses.
+    others = re.sub(r"(?<=^harness run )(.*)--nodes \S+", r"\1", line)
     assert not re.search(r"--nodes(?! \d+( |$))", others), f"unknown servers: {line}"
     assert not re.search(r"(?<!rsa):\d{4,5}\b", PORT.sub("", others)), f"unknown address: {line}"
 
@@ -94,7 +95,8 @@ def with_option(command: str, option: str, value: str) -> str:
 
 def shortened(command: str, time_limit: str) -> str:
     """Return a command that ends within seconds, and injects the same faults each time."""
-    if time_limit == "full" or "--application" in command:  # an application ends by itself
+    # an application decides when its run ends
+    if time_limit == "full" or "--application" in command:
         return command
     if command.startswith("harness selftest"):  # `none` stands in for the list of all bugs
         return command.replace(" none", "") + " none --budget 0.1s --at-once 1"
@@ -108,7 +110,7 @@ def shortened(command: str, time_limit: str) -> str:
 
 
 class Reader:
-    """Follows a page in one Bash process, as a reader would."""
+    """Executes the commands of a documentation page in one Bash process, as a reader would."""
 
     def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
         self.folder = folder / "page"
@@ -142,7 +144,11 @@ class Reader:
         self.finished = False
 
     def _kill_after_failure(self) -> None:
-        """A page that ran to its end must have stopped its processes: `nothing_left` checks it."""
+        """Kill the page's processes if the page failed.
+
+        A page that finished must have stopped its own processes, which the `nothing_left` fixture
+        checks.
+        """
         for process in [] if self.finished else processes_of(self._root):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(int(process.split()[0]), signal.SIGKILL)
@@ -169,7 +175,7 @@ class Reader:
         return code
 
     def _localized(self, command: str, servers: contextlib.ExitStack) -> str:
-        """Replace documented ports by free ones, and the reader's servers by ours."""
+        """Replace documented ports by free ports, and the reader's servers by test servers."""
         command = re.sub(
             r"/opt/redis-(\d)[\d.]*/redis-server",
             lambda found: str(server("redis-6.2" if found[1] == "6" else "valkey-9.1")),
@@ -225,7 +231,7 @@ def printed_verdict(output: str) -> str | None:
 
 
 def run_shell_block(reader: Reader, block: Block, time_limit: str) -> bool:
-    """Run a shell block. Return whether its runs were long enough for the page's promises."""
+    """Run a shell block. Return whether its runs were long enough to check their results."""
     verdicts = " ".join(block.values("verdicts")).split()
     commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
     binding = time_limit != "night"
@@ -266,7 +272,7 @@ def assert_printed(block: Block, sample: str, output: str) -> None:
 
 
 def save_files(page: str, folder: Path) -> None:
-    """Save the files that a page shows, or assumes. The README uses those of the tour."""
+    """Write the files that a page shows or assumes. The README also gets the tour's files."""
     for block in blocks(page) + (blocks("docs/tour.md") if page == "README.md" else []):
         for name in block.values("file") + block.values("generated"):
             (folder / name).write_text(block.replaced(block.text))
@@ -279,7 +285,7 @@ def save_files(page: str, folder: Path) -> None:
 
 
 def blocks_with_expected_results(page: str) -> set[str]:
-    """Return the places of the shell blocks whose verdicts or output a page promises."""
+    """Return the locations of the shell blocks whose verdicts or output a page states."""
     found, last = set(), ""
     for block in blocks(page):
         last = block.where if block.is_shell else last
@@ -289,7 +295,7 @@ def blocks_with_expected_results(page: str) -> set[str]:
 
 
 def cases() -> Iterator[object]:
-    """Yield each page, and for the night again if the gate shortens a run with a promise."""
+    """Yield a test case per page, plus a nightly full-length case if it has shortened runs."""
     for page in PAGES:
         shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
         if shell:
@@ -354,7 +360,7 @@ def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
             if not block.is_run(command):
                 assert_program_exists(command)
         if block.where in with_promise and any(shortened(c, TIME_LIMIT_S) != c for c in commands):
-            assert block.values("time limit"), f"{block.where}: a promise needs a time limit"
+            assert block.values("time limit"), f"{block.where}: a result needs a time limit"
         for path in re.findall(r"tests/\S+\.py", " ".join(block.values("not run"))):
             assert (ROOT / path).exists(), f"{block.where}: there is no {path}"
         for mark in block.marks:
@@ -403,7 +409,7 @@ def test_a_command_that_is_not_run_is_resolved(
     command = cli.get_command(group, name)
     assert command is not None
     if name not in ("run", "hunt") or not options:
-        # Their arguments may be placeholders or the reader's files, so only options are checked.
+        # The arguments may be placeholders or the reader's files, so only options are checked.
         context = click.Context(command, parent=group)
         command.make_parser(context).parse_args(options)
         return

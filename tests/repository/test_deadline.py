@@ -1,4 +1,4 @@
-"""A test that hangs fails by its name, and pytest ends."""
+"""A test that hangs is reported by name as failed, and pytest exits."""
 
 import os
 import subprocess

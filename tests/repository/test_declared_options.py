@@ -1,4 +1,4 @@
-"""Options that an environment declares are named by its package alone."""
+"""Only `harness/environments` may refer to the options that environments declare."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def named_in(text: str) -> set[str]:
-    """Return the declared options that a source names: a flag, a name of several words, or any name
-    where it can only be that of the option."""
+    """Return the names of the environment options that a source text mentions.
+
+    A flag or a name with an underscore counts anywhere. A one-word name could mean something else,
+    so it counts only as an attribute of `place` or an argument of `Place`.
+    """
     found = set()
     for option in DECLARED_OPTIONS:
         if option.flag not in text and option.name not in text:  # much faster than the patterns

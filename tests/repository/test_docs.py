@@ -209,7 +209,7 @@ def test_the_highest_value_is_a_model() -> None:
 
 @pytest.mark.build
 def test_pages_are_made_of_the_documents_and_their_links_lead_somewhere(tmp_path: Path) -> None:
-    """Also to headings."""
+    """Links to headings are checked too."""
     command = [sys.executable, "-m", "sphinx", "-q", "-W", "--keep-going", DOCS, tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
@@ -222,7 +222,7 @@ def test_every_exported_name_can_be_loaded() -> None:
         assert getattr(harness, name) is not None
     package = Path(harness.__file__).parent
     modules = {path.stem for path in package.iterdir()}
-    assert not modules & set(harness.__all__), "a module of that name would hide it"
+    assert not modules & set(harness.__all__), "a module would shadow the export of that name"
     shown = set(re.findall(r"harness\.([A-Z]\w+|[a-z_]+)\(", (DOCS / "library.md").read_text()))
     assert shown <= set(harness.__all__)
 
@@ -276,7 +276,7 @@ def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: Modul
 
 
 def test_no_document_cites_what_a_reader_does_not_have() -> None:
-    """Decisions and behaviours by number, and files beside the repository."""
+    """Rejects references to numbered decisions or behaviours, and to private design notes."""
     cited = re.compile(r"D(?<!\wD)\d{1,2}\b|ehaviours? \d|memorydb\.md (\d|section)|checkers\.md")
     root = DOCS.parent
     found = [

@@ -7,10 +7,13 @@ import networkx as nx
 
 
 def test_imports_have_no_cycles() -> None:
-    """import-linter's `acyclic_siblings` treats each subpackage as one node, so it rejects packages
-    of one layer that use each other's modules, and misses cycles through an `__init__`."""
+    """Checks for cycles between modules, which import-linter cannot do.
+
+    Its `acyclic_siblings` contract treats each subpackage as one node. It therefore rejects
+    packages of one layer that use each other's modules, and misses cycles through an `__init__`.
+    """
     imports = grimp.build_graph("harness", "targets", cache_dir=None)
-    modules = imports.modules - {"harness"}  # whose exports are lazy
+    modules = imports.modules - {"harness"}  # the top-level package imports its exports lazily
     assert len(modules) > 200
     graph = nx.DiGraph(
         (module, imported)

@@ -11,7 +11,7 @@ import pytest
 
 from tests.conftest import ROOT
 
-# A Python that fails at one of the questions of the Makefile.
+# A fake `python` that fails the Makefile's prerequisite check that contains `word`.
 FAILS = """#!/bin/sh
 case "$2" in *{word}*) exit 1 ;; esac
 exec {python} "$@"
@@ -38,7 +38,10 @@ def test_missing_compiler_gives_a_one_line_error(tmp_path: Path) -> None:
 
 
 def make_error_line(folder: Path, *variables: str) -> str:
-    """Run `make` in a copy, whose path has a space, and return its only line but make's own."""
+    """Run `make` in a copy of the build files, and return the one error line of the Makefile.
+
+    The path of the copy contains a space. Messages from `make` itself are ignored.
+    """
     copy = folder / "a copy"
     copy.mkdir()
     for name in ("Makefile", "pyproject.toml", "CMakeLists.txt"):

@@ -1,4 +1,4 @@
-"""SECURITY.md says what the product does: it names each environment, listener and variable."""
+"""SECURITY.md lists every environment, secret variable and fault on external servers."""
 
 from __future__ import annotations
 

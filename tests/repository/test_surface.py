@@ -1,4 +1,4 @@
-"""The public surface of every release, and what was added since, stays available."""
+"""The public API of every release, and every addition since then, remains available."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.surface import GONE, Lines, breaking_changes, fields, read, u
 
 LISTED = read(surface.LIST.read_text())
 HOW = "keep it working (see harness/compat), or list it under [gone] in surface.txt"
-# The beginning of the SHA-256 of each file in released/, so that none is edited or deleted by a
-# renaming across the tree.
+# SHA-256 prefixes of the files in released/. They detect an accidental edit or deletion, for
+# example by a repository-wide rename.
 RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "8338e1cabcc9"}
 
 
@@ -38,7 +38,7 @@ def test_the_surface_of_a_release_never_changes() -> None:
 def test_the_loss_of_any_kind_of_item_is_reported() -> None:
     released = surface.releases()["c9740fa9"]
     for section, lines in released.items():
-        if section != "names":  # which are looked up in the code
+        if section != "names":  # names are looked up in the code instead
             name = split(lines[0])[0]
             assert f"[{section}] {name} is gone" in breaking_changes(
                 {section: lines}, {section: lines[1:]}
