@@ -1,4 +1,7 @@
-"""Tests that the harness finishes interrupted role changes, or does not blame the database."""
+"""Tests that the harness finishes an interrupted role change, or reports an unknown verdict.
+
+An interrupted role change must never be blamed on the database.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from tests.conftest import server
 
 
 def run(folder: Path, target: str, fault: str, **given) -> tuple[Results, list[str | None]]:
-    """Run with one fault on a replica; return the results and the primaries, in turn."""
+    """Run with one fault that promotes n2; return the results and the sequence of primaries."""
     planned = PlannedFault(at_s=1.5, fault=fault, arguments={"to": "n2"}, until_s=4.0)
     spec = Spec(
         target=f"tests.extensions.delayed_replies:{target}", rate=100, keys=0, seed=1, **given
@@ -47,7 +50,8 @@ def test_unacknowledged_promotion_is_finished_or_undone(
     assert told == primaries
     claims = results.claims
     assert claims["recovers"].valid == recovers, claims["recovers"].why
-    if len(primaries) > 1:  # its loss of writes is that of any failover
+    # Any completed failover may lose writes, so the overall verdict is not checked.
+    if len(primaries) > 1:
         assert claims["coverage"].valid is True, claims["coverage"].why
     else:
         assert results.valid == "unknown", results.why

@@ -29,7 +29,7 @@ def test_slots_without_an_owner_go_to_the_node_that_has_their_keys(nothing_left:
             await target.start()
             ask = target.control.ask
             ids = {node: await ask(node, "CLUSTER", "MYID") for node in env.nodes}
-            # Two keys are at their owner, n1, and two at n2, as after a move that broke off.
+            # Split the slot's keys between its owner n1 and n2, as an interrupted migration would.
             await target.control.ask_all(
                 "n1", ("SET", "{b}1", "one"), ("SET", "{b}2", "two"), ("SET", "{b}0", "zero")
             )
@@ -51,7 +51,8 @@ def test_slots_without_an_owner_go_to_the_node_that_has_their_keys(nothing_left:
             values = await target.control.ask_all("n1", *(("GET", f"{{b}}{i}") for i in (1, 2, 3)))
             assert values == ["one", "two", "three"]
             assert await target.owners("n1") == await target.owners("n2")
-            # n2 forgets the owner of a slot that it is to get, and does not listen to it then.
+            # Make n2 forget the slot's owner. While n2 imports the slot, it ignores gossip about
+            # the owner.
             await target.control.ask_all(
                 "n2",
                 ("CLUSTER", "DELSLOTS", slot),
@@ -62,7 +63,7 @@ def test_slots_without_an_owner_go_to_the_node_that_has_their_keys(nothing_left:
                     await asyncio.sleep(0.1)
             assert (target.repairs[1].slots, target.repairs[1].node) == (1, "n2")
             assert target.repairs[1].known
-            async with asyncio.timeout(60):  # it is noted before it is done
+            async with asyncio.timeout(60):  # a repair is recorded before it is complete
                 while await target.owners("n1") != await target.owners("n2"):
                     await asyncio.sleep(0.1)
         finally:

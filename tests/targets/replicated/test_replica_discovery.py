@@ -19,7 +19,7 @@ A, B, C, D = (("10.0.0.1", port) for port in (1, 2, 3, 4))
 
 
 def primary(*replicas: Address, replid: str = "x") -> dict[str, str]:
-    """What INFO says of a primary."""
+    """Return the INFO fields of a primary with the given replicas."""
     lines = {
         f"slave{i}": f"ip={host},port={port},state=online,offset=1,lag=0"
         for i, (host, port) in enumerate(replicas)
@@ -56,11 +56,12 @@ def test_only_unchecked_replicas_are_reported() -> None:
         find_unchecked_replicas(said | {"n3": replica(A, run="c")}, {"n1": A, "n2": B, "n3": C})
         == {}
     )
-    # Reached by other addresses than those that the servers know, as of published ports.
+    # The harness reaches the nodes at other addresses than they announce, as with published Docker
+    # ports.
     mapped = {"n1": ("127.0.0.1", 71), "n2": ("127.0.0.1", 72)}
     assert find_unchecked_replicas({"n1": primary(B), "n2": replica(A, run="b")}, mapped) == {}
     assert len(find_unchecked_replicas(said, mapped)) == 1
-    # A replica of a replica that is no node does not stand for that.
+    # n2 replicates from B, which is not a node of the run. B must still be reported as unchecked.
     assert find_unchecked_replicas(
         {"n1": primary(B), "n2": replica(B, run="c")}, {"n1": A, "n2": C}
     ) == {B: "n1"}

@@ -19,7 +19,10 @@ def report(epoch: int, node: str, flags: str = "master") -> Report:
 
 
 def primaries_per_round(rounds: list[list[Report]]) -> list[str | None]:
-    """Return the primary after each round of replies; None stands for a timeout."""
+    """Return the primary that the harness follows after each round of Sentinel replies.
+
+    A reply of None stands for a timeout.
+    """
     target: Any = Sentinel.__new__(Sentinel)
     target._known = KnownTopology(
         Topology((Shard(name="s1", nodes=("n1", "n2", "n3"), primary="n1"),))

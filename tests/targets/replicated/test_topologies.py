@@ -33,7 +33,8 @@ from tests.test_runs import DURABLE, run
 pytestmark = pytest.mark.real
 STALE_READS = {"element-stale-read", "observed-element-stale-read"}
 DOWN_AFTER = "down-after-milliseconds"
-# With the default of a second, Sentinels also replace a primary that a busy machine has stalled.
+# With the default timeout of one second, Sentinels would also replace a primary that is merely
+# stalled by a busy machine.
 LONG_TIMEOUT = {DOWN_AFTER: "30000"}
 
 
@@ -48,18 +49,18 @@ def with_fault(
 
 
 def primaries(recorded: Recorded, shard: str = "s1") -> list[str | None]:
-    """Return the primaries of a shard, in turn."""
+    """Return the successive primaries of a shard."""
     changes = [change for e in recorded.events.of(Primaries) for change in e.what.changes]
     return [node for _, name, node in changes if name == shard]
 
 
 @pytest.fixture
 def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
-    """Let the Sentinels fail over once per fault, however busy the machine is; return the options
-    that the target needs for that.
+    """Make the Sentinels fail over exactly once per fault; return the target options for that.
 
-    Their timeout is short only from the injection of a fault until they have replaced the primary.
-    The fault is not healed before that, and the clock of the plan stops meanwhile.
+    The Sentinels' timeout is short only from the injection of a fault until they have replaced the
+    primary, so a busy machine causes no other failover. Until then the fault is not healed, and the
+    clock of the fault plan is stopped.
     """
     inject = Nemesis._inject
 
@@ -72,7 +73,7 @@ def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         old = target.topology().primaries
         injected = await inject(nemesis, name, arguments)
         await set_timeout(target, "1000")
-        while target.topology().primaries == old:  # the nemesis has a timeout
+        while target.topology().primaries == old:  # bounded by the nemesis' own timeout
             await asyncio.sleep(0.02)
         await set_timeout(target, LONG_TIMEOUT[DOWN_AFTER])
         return injected
@@ -92,13 +93,13 @@ def test_sentinels_replace_a_killed_primary(nothing_left: Path, one_failover: di
     assert results.claims["copies"].valid is True, results.claims["copies"].why
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     found = results.claims["set"].evidence
-    assert found["lost"] < found["acknowledged"] / 4, "only what replicas did not have"
+    assert found["lost"] < found["acknowledged"] / 4, "only unreplicated writes may be lost"
 
 
 def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(
     nothing_left: Path, one_failover: dict
 ) -> None:
-    """The old primary goes on, and loses what it acknowledges until a Sentinel demotes it."""
+    """The old primary keeps acknowledging writes, which are lost when a Sentinel demotes it."""
     results, recorded = with_fault(
         nothing_left, "partition-primary",
         {"kind": "primary", "grudge": {
@@ -142,13 +143,14 @@ def test_a_shard_of_a_cluster_gets_another_primary(
     assert primaries(recorded, "s2") == ["n2"]
     for claim in ("coverage", "copies", "slots"):
         assert results.claims[claim].valid is True, results.claims[claim].why
-    if fault == "failover":  # the old primary waits until the new one has everything
+    if fault == "failover":  # CLUSTER FAILOVER waits until the replica has caught up
         assert results.valid is True, results.why
 
 
 @pytest.mark.parametrize(("binary", "moves"), [("redis-7.0", "classic"), ("valkey-9.1", "atomic")])
 def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves: str) -> None:
-    # At this rate the clients use one key throughout. The slots around it move there and back.
+    # At this rate the clients use one key throughout. The slots around that key migrate back and
+    # forth.
     moved = {"slot": slot_of("h:s0"), "count": 100, "to": 0}
     results, recorded = with_fault(
         nothing_left, "move-slots", moved, 5, target="cluster", time_limit_s=5.5, rate=60,
@@ -165,11 +167,11 @@ def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves:
     assert results.claims["set"].evidence["lost"] == 0
     assert results.claims["coverage"].evidence["faults"]["move-slots"]["effective"] == 1
     followed = {p.done.redirected for p in recorded.pairs if p.done is not None}
-    assert followed & {"ASK", "MOVED"}  # which of them depends on when a client asks
+    assert followed & {"ASK", "MOVED"}  # the kind of redirect depends on the timing of the requests
 
 
 def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) -> None:
-    """It comes back with another id, and no slot stays with the shard that it leaves."""
+    """The node rejoins with a new id, and the shard that it leaves keeps no slots."""
     results, recorded = with_fault(
         nothing_left, "membership",
         {"slot": 0, "count": 500, "to": 0, "replica": "replica 1 of s1", "founds": True},
@@ -185,7 +187,7 @@ def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) ->
 def test_a_primary_off_the_bus_is_replaced_though_its_replica_follows_it(
     nothing_left: Path,
 ) -> None:
-    """Clients and the stream of replication are not cut, so that nothing is lost."""
+    """Only the cluster bus is partitioned. Replication continues, so no write is lost."""
     others = ["primary of s2", "primary of s3", "replica 1 of s1"]
     grudge = {"primary of s1": others, **{o: ["primary of s1"] for o in others}}
     results, recorded = with_fault(
@@ -237,8 +239,9 @@ def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
 
 def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
     """One node address is enough, and the run leaves no data in the cluster."""
-    # The clients use their first key until after the failover. It contains the name of the run's
-    # folder, and they are redirected only if it is in the shard that fails over.
+    # The clients use their first key until after the failover, and are redirected only if that key
+    # is in the shard that fails over. The key contains the name of the run's folder, so choose a
+    # suitable name.
     names = (f"run{number}" for number in range(100))
     made = Run(nothing_left / next(n for n in names if slot_of(f"harness:{n}:s0") < 16384 // 3))
     failover = PlannedFault(
@@ -264,7 +267,7 @@ def until(condition: Callable[[], object], failure: str) -> None:
 
 
 def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_left: Path) -> None:
-    """Redis moves replicas to primaries that have none. This one becomes the primary there."""
+    """Redis moves replicas to primaries that have none. Here the moved replica is then promoted."""
     with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
         other, mover = ports[1], ports[3]
 
@@ -320,7 +323,7 @@ def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> No
     assert results.valid is True, results.why
     assert primaries(recorded) == ["n1", "n3"]
     (began,) = recorded.events.of(FaultBegan)
-    assert len(began.what.did["continues"]) == 40, "the id of the history that it continues"
+    assert len(began.what.did["continues"]) == 40, "expected the previous replication id"
 
 
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
@@ -341,7 +344,7 @@ def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
     assert results.valid is True, results.why
     (ended,) = recorded.events.of(FaultEnded)
     assert ended.what.effect == {"version": "Redis 7.0.15"}
-    assert primaries(recorded) == ["n1", "n2"], "it handed over before it was stopped"
+    assert primaries(recorded) == ["n1", "n2"], "the primary must fail over before it is stopped"
 
 
 @pytest.mark.parametrize("given", ["n9=/x", "n1=", "n1=/x,/y"])

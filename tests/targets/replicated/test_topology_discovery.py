@@ -30,7 +30,7 @@ def test_concurrent_clients_share_one_topology_query() -> None:
         first.cancel()
         assert {await each for each in others} == {"n1 2"}
         assert await other == "n2 2"
-        assert await ask("n1") == "n1 3", "a later question is asked anew"
+        assert await ask("n1") == "n1 3", "a later query must be sent again"
 
     world().run(scenario())
     assert asked == ["n1", "n2", "n1"]

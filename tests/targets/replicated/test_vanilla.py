@@ -29,7 +29,7 @@ def server_output(binary: Path, folder: Path, port: int, *options: str) -> str:
 
 @pytest.mark.parametrize("version", ["redis-6.2", "redis-7.0", "valkey-9.1"])
 def test_a_damaged_snapshot_is_noticed(version: str, tmp_path: Path) -> None:
-    """A flipped bit in a list is found when the list is read, long before the checksum."""
+    """Redis detects a flipped bit while it loads the list, long before it verifies the checksum."""
     binary, reserved = server(version), Ports()
     port = reserved.take()
     first = redis_process(binary, tmp_path, port)

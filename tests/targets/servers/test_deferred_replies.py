@@ -1,4 +1,4 @@
-"""Tests that work runs serially and in order, with synchronous and asynchronous engines."""
+"""Tests that the engine's work queue runs work in order, with sync and async engines."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_engine_exception_is_reported() -> None:
 
         lane.do(work())
         await asyncio.sleep(0.01)
-        assert lane.busy, "nothing more is asked of it"
+        assert lane.busy, "a failed engine must get no more work"
 
     world().run(main())
     assert [str(e) for e in failed] == ["gone"]

@@ -15,11 +15,14 @@ from targets.servers.session import SLICE_NS, Session, SessionScheduler
 from targets.servers.statistics import Statistics
 from tests.support.conditions import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")
+pytestmark = pytest.mark.skipif(not AVAILABLE, reason="the native fast path requires Linux")
 
 
 class Server:
-    """Replies with the command's name. LOOK polls all connections and uses up the time slice."""
+    """A server that replies to each command with the command's name.
+
+    The command LOOK also updates the idle state of every session and uses up the time slice.
+    """
 
     committed = parked = now_ns = 0
 
@@ -45,7 +48,7 @@ class Server:
             session.front.hear(what)
 
     def poll(self):
-        """Handle what has come, within this turn of the loop."""
+        """Handle the input that has arrived, without returning to the event loop."""
         assert select.select([self.front.core], [], [], TIMEOUT_S)[0]
         self.take(self.front.core.poll(self.may_answer), None)
 
@@ -79,7 +82,9 @@ def test_nothing_overtakes_a_request_that_waits_for_its_turn(pieces):
                 each.send(pack([b"PING"]))
                 await lines(each, 1)
             other, client = clients
-            server.front.core.poll(server.may_answer)  # epoll forgets who was ready
+            # Clear epoll's list of ready connections, so that they are reported in the order of the
+            # sends below.
+            server.front.core.poll(server.may_answer)
             other.send(pack([b"LOOK"]))
             for data in pieces:
                 client.send(data)

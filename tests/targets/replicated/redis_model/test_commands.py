@@ -1,4 +1,4 @@
-"""Command execution of the model: replies, effects, keys read and written."""
+"""Tests command execution in the Redis model: replies, effects, and keys read and written."""
 
 from __future__ import annotations
 
@@ -303,7 +303,7 @@ def test_a_partial_resynchronization_where_possible() -> None:
     stream.add(b"678")
     assert stream.since("b", 6) == b"678"
     assert stream.since("a", 6) == b"678", "a replica that had all of the old stream continues"
-    assert stream.since("a", 7) is None, "a replica that had more of it has diverged"
+    assert stream.since("a", 7) is None, "a replica beyond the fork point has diverged"
     stream.restart("z", 100)
     assert stream.since("z", 101) == b""
     assert stream.since("z", 100) is None

@@ -50,6 +50,7 @@ class Nodes:
         return connection
 
     async def at(self, name: str, *command: Any) -> Any:
+        """Send one command to a node on a new connection, and return the reply."""
         connection = await self.client(name)
         try:
             return await connection.call(*command)
@@ -63,6 +64,7 @@ class Nodes:
         await asyncio.sleep(2.5)
 
     def cut(self, *pairs: str) -> None:
+        """Block the given links, each written `source>destination`, and heal all others."""
         self.world.cut(tuple(p.split(">")) for p in pairs)  # type: ignore[misc]
 
     def play(self, scenario: Callable[[], Awaitable[None]]) -> None:
@@ -164,7 +166,7 @@ def test_a_demoted_primary_discards_writes_that_only_it_had() -> None:
             values = [await n.at(node, "GET", key) for key in ("shared", "lost", "kept")]
             assert values == ["1", None, "1"], node
         log = "\n".join(n.logs)
-        assert "n3 role: replica of n2, CONTINUE" in log, "it had not diverged"
+        assert "n3 role: replica of n2, CONTINUE" in log, "n3 had not diverged"
         assert "n1 role: replica of n2, FULLRESYNC" in log
 
     n.play(scenario)
@@ -453,7 +455,7 @@ def test_a_full_disk_refuses_writes_until_there_is_space_and_keeps_the_order(pol
         disk = n.world.disk("n1")
         await n.at("n1", "RPUSH", "l", "1")
         disk.capacity = disk.size(NAME) + 10
-        assert await n.at("n1", "RPUSH", "l", "2") == 2, "executed before it is written"
+        assert await n.at("n1", "RPUSH", "l", "2") == 2, "a command runs before it is persisted"
         with pytest.raises(rx.ResponseError, match="AOF"):
             await n.at("n1", "RPUSH", "l", "3")
         disk.capacity = None

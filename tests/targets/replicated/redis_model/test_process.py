@@ -1,4 +1,4 @@
-"""The model of Redis as processes of this machine."""
+"""Tests the Redis model with its nodes running as local processes."""
 
 from __future__ import annotations
 
