@@ -1,4 +1,4 @@
-"""The repository itself: sizes, banned calls, and documents that must match the code."""
+"""Repository conventions: function length, banned calls, and documents that match the code."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ BANNED = {
     "random.seed": "a random stream that is passed in",
     "os.urandom": "a random stream that is passed in",
 }
-# A name bound at import would use the real clock in a simulated run. Only the progress line may.
+# `from time import time` binds the real function at import, which bypasses the simulator's patches.
+# These modules must be imported whole, except in the progress display.
 NOT_BOUND = ("time", "random", "uuid", "secrets")
 PROGRESS = "harness/cli/output/text.py"
 # Result folders are named by wall-clock time, even for simulated runs, and reports of finished runs
@@ -94,7 +95,8 @@ def test_each_rule_for_source_files_reports_its_violation() -> None:
 def test_entry_points_are_those_of_the_project_file() -> None:
     declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]
     declared.pop("harness.compat")
-    declared.pop("pytest11")  # other packages have some, too; the plugin has a test of its own
+    # Other packages also register pytest plugins. The harness's plugin is tested separately.
+    declared.pop("pytest11")
     for group, entries in declared.items():
         found = {e.name: e.value for e in entry_points(group=group)}
         assert found == entries
@@ -113,7 +115,7 @@ def command_of(name: str) -> click.Command:
 
 
 def test_the_help_of_a_command_is_its_docstring() -> None:
-    """The list repeats the docstrings, so that it is printed without importing the commands."""
+    """`COMMANDS` repeats the docstrings, so that `--help` need not import the commands."""
     for name, (_, text) in COMMANDS.items():
         help = command_of(name).help or ""
         assert help.split("\n\n")[0].replace("\n", " ") == text, name
@@ -142,7 +144,7 @@ def test_files_that_tests_leave_are_noticed_and_those_of_tools_are_not(tmp_path:
 
 
 def test_no_generated_file_is_committed() -> None:
-    """Only a git checkout is checked."""
+    """Outside a git checkout, this test checks nothing."""
     require(shutil.which("git"), "no git: apt install git")
     done = subprocess.run(
         ["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False

@@ -1,4 +1,4 @@
-"""What the documents tell a newcomer to do, in a fresh Debian without a compiler."""
+"""The tutorial and the CI instructions work on a fresh Debian system without a compiler."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
 
 
 def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, wheel: Path) -> None:
-    """Each command as it stands, in one shell."""
+    """Runs each command of the tour verbatim, in one shell."""
     clean = system(tmp_path / "system", wheel, "redis-server")
     shutil.copy(wheel, clean.home)
     tour = (ROOT / "docs/tour.md").read_text()
@@ -43,7 +43,7 @@ def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, w
     script = "\n".join(f'{each}\necho "exit code $?"' for each in commands)
     told = clean.run(f"set +e\n{script}", alone=True)
     codes = [int(code) for code in re.findall("^exit code (.*)", told.stdout, re.MULTILINE)]
-    # Four runs find a violation; the last one is on the Redis of one's own.
+    # Four runs find a violation. The last of them tests a Redis that the reader started.
     assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0], told.stdout + told.stderr
     assert (
         "the target's settings allow data loss when a node is killed"

@@ -38,7 +38,7 @@ def address(results: Path) -> Iterator[str]:
 
 
 def press(browser: webdriver.Chrome, button: str) -> None:
-    """Submit a form and wait until its page is gone: a click returns before the next one loads."""
+    """Click a button and wait for the old page to unload, since `click` returns earlier."""
     pressed = browser.find_element(By.XPATH, f"//button[.='{button}']")
     pressed.click()
     # Chromium reports a node of a page that is just being replaced as an unspecific error.
@@ -61,7 +61,7 @@ def test_runs_are_found_by_text_and_by_verdict(browser: webdriver.Chrome, addres
     press(browser, "Show")
     (row,) = rows(browser, 1)
     assert "redis queue" in row
-    assert EVIL in row, "shown, not run"
+    assert EVIL in row, "the script is displayed as text"
     browser.find_element(By.NAME, "q").clear()
     Select(browser.find_element(By.NAME, "target")).select_by_visible_text("valkey")
     press(browser, "Show")
@@ -100,7 +100,7 @@ def test_a_run_in_progress_is_followed(
             assert run.poll() is None
         first = growth(browser)
         wait.until(lambda _: growth(browser) not in (first, None))
-        run.terminate()  # it is judged all the same
+        run.terminate()  # an interrupted run is still checked
         run.wait(60)
         wait.until(lambda _: not growth(browser))
         assert "unknown\tredis-model set" in rows(browser, 4)[0]

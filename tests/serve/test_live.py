@@ -26,7 +26,7 @@ from tests.stored.test_runs import SAMPLES, unpack_archive
 
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory: pytest.TempPathFactory) -> Run:
-    """A simulated run with its verdict."""
+    """A finished simulated run, with its verdict and report."""
     run = Run(tmp_path_factory.mktemp("whole") / "test" / "run")
     spec = Spec(target="redis-model", environment="simulated", workload="register", seed=1,
                 nemesis="partition,failover", time_limit_s=8, rate=200)  # fmt: skip
@@ -54,7 +54,7 @@ def news(client: TestClient, since: int) -> dict:
 
 
 def test_an_update_has_only_new_operations(client: TestClient, run: Run, whole: Run) -> None:
-    """An update also has all faults, which are few, and the operations that were in flight."""
+    """An update also repeats all faults, which are few, and the operations that were in flight."""
     lines = whole.history.read_bytes().splitlines(keepends=True)
     ops = [msgspec.json.decode(line) for line in lines]
     assert news(client, 0)["table"]["count"] == 0
@@ -104,7 +104,7 @@ def test_a_report_of_another_release_is_regenerated(
     assert "as it was judged then" in page
     assert run.report.read_text() == foreign
     run.results.write_text("{}")
-    assert client.get("/runs/test/run/report.html").text == foreign, "better than nothing"
+    assert client.get("/runs/test/run/report.html").text == foreign, "falls back to the old report"
 
 
 def test_a_report_of_this_release_is_sent_as_it_is(
@@ -116,7 +116,8 @@ def test_a_report_of_this_release_is_sent_as_it_is(
 
 
 def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
-    data = '<template id="document"'  # integers of results.json may be floats there
+    # The embedded data is not compared: integers from results.json may become floats.
+    data = '<template id="document"'
     there = whole.report.read_text()
     root = whole.path.parents[1]
     whole.report.write_text("old")
@@ -134,7 +135,7 @@ def test_reports_of_all_releases_are_shown_with_their_verdicts(tmp_path: Path) -
         page = client.get(f"/runs/{name}/report.html").text
         verdict = VERDICT_NAMES[msgspec.json.decode(before)["valid"]]
         assert f"<title>{verdict}: " in page, name
-        assert Run(root / name).results.read_bytes() == before, "it is not judged again"
+        assert Run(root / name).results.read_bytes() == before, "the run is not checked again"
 
 
 @pytest.fixture

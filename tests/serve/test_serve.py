@@ -25,7 +25,7 @@ EVIL = "<script>alert(1)</script>"
 def add(
     folder: Path, name: str, *, valid: object = True, why: str = "fine", **spec: object
 ) -> Path:
-    """Write the files of a run, as far as the pages read them."""
+    """Write the files of a run, with only the fields that the pages read."""
     whole = {"target": "redis", "workload": "set", "nemesis": "kill", "seed": 1, **spec}
     run = folder / f"{whole['target']}-{whole['workload']}-{whole['nemesis']}" / name
     run.mkdir(parents=True)
@@ -81,9 +81,9 @@ def test_runs_with_the_same_failure_share_a_line(results: Path, client: TestClie
     for i in range(60):
         add(results, f"run{i + 10}", valid=False, why=f"lost {i}", workload="queue")
     page = client.get("/").text
-    assert page.count("<tbody") == 4, "of 64 runs"
+    assert page.count("<tbody") == 4, "64 runs form 4 groups"
     assert "and 60 more with the same failure" in page
-    assert page.count('name="run"') == 53, "those that unfold are not too many"
+    assert page.count('name="run"') == 53, "an expanded group lists a limited number of runs"
     assert client.get("/?like=redis+queue%3A+set").text.count("<tbody") == 61
 
 
@@ -112,7 +112,7 @@ def test_keys_and_values_are_found_in_histories(results: Path, client: TestClien
     assert not found("18")
     assert not found("n")
     page = client.get("/?q=a%22b").text
-    assert "searched 6 of 6 runs" in page, "as no line has it"
+    assert "searched 6 of 6 runs" in page, "histories are searched if no listed run matches"
 
 
 def test_a_search_reports_how_many_histories_it_covered(results: Path) -> None:
@@ -179,7 +179,7 @@ def test_many_requests_at_once(client: TestClient) -> None:
 def test_a_restarted_server_reads_only_new_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """This keeps the list of thousands of runs fast."""
+    """The cached index keeps the listing fast when there are thousands of runs."""
     for i in range(5):
         add(tmp_path, f"run{i}", seed=i)
     Index(tmp_path).entries()

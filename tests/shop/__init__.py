@@ -1,4 +1,5 @@
-"""A small shop, whose data is in Redis: an application as people write them, with redis-py.
+"""An example application: a small shop that stores its data in Redis through redis-py.
 
-Nothing here knows the harness. It is what `harness run --application 'pytest tests/shop'` runs.
+The package does not depend on the harness. Run it with `harness run --application 'pytest
+tests/shop'`.
 """

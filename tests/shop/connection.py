@@ -1,4 +1,4 @@
-"""The connection of the shop, made from environment variables alone."""
+"""Creates the shop's Redis client from environment variables."""
 
 from __future__ import annotations
 

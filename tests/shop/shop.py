@@ -9,12 +9,13 @@ SESSION_S = 600
 
 
 class SoldOut(Exception):
-    """There is nothing left of an article."""
+    """The article is out of stock."""
 
 
 class Shop:
-    """A shop on a Redis client. An article's keys share a hash tag, for transactions in a
-    cluster.
+    """A shop that stores its data through a Redis client.
+
+    The keys of an article share a hash tag, so that transactions on them work in a cluster.
     """
 
     def __init__(self, redis: Any) -> None:
@@ -46,7 +47,7 @@ class Shop:
         return number
 
     def pack(self, article: str) -> str | None:
-        """Pack the oldest order; return its number, None if there is none."""
+        """Pack the oldest order and return its number, or None if no order is waiting."""
         number = self._redis.rpop(f"to-pack:{{{article}}}")
         if number is not None:
             self._redis.hset(f"order:{{{article}}}:{number}", "is", "packed")
@@ -57,4 +58,5 @@ class Shop:
         return self._redis.hget(f"order:{{{article}}}:{number}", "is")
 
     def left(self, article: str) -> int:
+        """Return the remaining stock of an article."""
         return int(self._redis.get(f"stock:{{{article}}}") or 0)

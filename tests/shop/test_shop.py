@@ -87,7 +87,8 @@ def test_what_customers_were_told_holds(shop: Shop) -> None:
     sold = sum(
         STOCK - with_retries(lambda article=article: shop.left(article)) for article in ARTICLES
     )
-    confirmed = len(orders)  # pytest explains a name in one line, an expression in several
+    # A variable keeps pytest's assertion output to one line; an expression would take several.
+    confirmed = len(orders)
     assert not lost, f"{len(lost)} of {confirmed} confirmed orders are lost: {lost[:3]}"
     assert not gone, f"{gone} must log in again"
     assert confirmed <= sold <= confirmed + failed, f"{confirmed} confirmed, sold {sold}"

@@ -27,7 +27,7 @@ def contents(disk: SimulatedDisk) -> Files:
 def power_cut_outcomes(
     pattern: Callable[[SimulatedDisk], Awaitable[None]], cuts: int = CUTS
 ) -> Counter:
-    """Count the contents that a power cut leaves after a pattern, over `cuts` seeds."""
+    """Count the disk states that a power cut leaves after `pattern`, over `cuts` seeds."""
     w = world()
     seen: Counter = Counter()
 
@@ -195,7 +195,7 @@ async def sync_after_failed_fsync(disk: SimulatedDisk) -> None:
     with pytest.raises(OSError, match="Input/output error") as e:
         await disk.fsync("f")
     assert e.value.errno == errno.EIO
-    assert disk.read("f") == b"abcd", "the page cache still has it"
+    assert disk.read("f") == b"abcd", "the page cache still has the data"
     disk.append("f", b"ef")
     await disk.fsync("f")
 

@@ -88,7 +88,7 @@ def test_clocks_count_nanoseconds_and_advance_during_sleep(run: Run) -> None:
         await asyncio.sleep(0.05)
         assert 45_000_000 < host.wall_ns() - wall < 45 * 10**9
         assert 45_000_000 < host.lease_ns() - lease < 45 * 10**9
-        assert wall > 1_700_000_000 * 10**9, "since 1970"
+        assert wall > 1_700_000_000 * 10**9, "the wall clock counts from the Unix epoch"
 
     run(main)
 

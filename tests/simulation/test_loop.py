@@ -1,4 +1,4 @@
-"""Virtual time, order, deadlock and livelock."""
+"""The simulator's event loop: virtual time, scheduling order, deadlock and livelock."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ def test_time_that_stands_still_is_a_livelock() -> None:
 
 
 def test_process_that_hangs_in_one_call_is_terminated(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process that works equally long in many short steps keeps running."""
+    """A process that uses as much CPU time in many short steps is not terminated."""
     monkeypatch.setattr("harness.simulation.sandbox.HANG_TIMEOUT_S", 0.05)
     w, said = world(), []
     w.on_log = lambda process, text: said.append((process.name, text))
