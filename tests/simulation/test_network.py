@@ -1,4 +1,4 @@
-"""Simulated TCP: order, cuts, resets, timeouts, and shaped links."""
+"""Simulated TCP: ordering, partitions, resets, timeouts and traffic shaping."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ def test_after_a_power_cut_peers_receive_nothing_until_the_machine_is_back() -> 
         assert quiet.lost == talking.lost == []
         start(w, "a", server(Echo, []))
         await asyncio.sleep(1)
-        assert isinstance(talking.lost[0], ConnectionResetError), "the new kernel does not know it"
+        assert isinstance(talking.lost[0], ConnectionResetError), "the rebooted peer sends RST"
         assert quiet.lost == [], "half open: nothing has been sent on it"
         quiet.transport.write(b"hello?")
         await asyncio.sleep(1)
@@ -353,7 +353,7 @@ def test_writers_wait_for_a_cut_and_for_a_reader_that_does_not_read() -> None:
         await asyncio.sleep(5)
         assert events == ["pause", "resume"] * 2
         assert len(made[0].data) == 400_000
-        w.cut([("a", "c1")])  # the acknowledgements
+        w.cut([("a", "c1")])  # blocks only the TCP acknowledgements
         client.transport.write(b"x" * 200_000)
         await asyncio.sleep(5)
         assert events[4:] == ["pause"]
@@ -701,7 +701,7 @@ def test_slow_network_delivers_large_writes_gradually() -> None:
         await asyncio.sleep(0.1)
         client = await connect(w)
         client.transport.write(b"x" * 500_000)
-        for _ in range(4):  # the whole takes half a second
+        for _ in range(4):  # the transfer takes half a second
             before = len(client.data)
             await asyncio.sleep(0.15)
             assert len(client.data) > before

@@ -1,4 +1,4 @@
-"""Simulated processes: starts, ends, pauses, power, clocks, and the duration of commands."""
+"""Simulated processes: start, exit, pause, power loss, clocks and command service time."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start,
 
 
 def process_with_cleanup(seen: list[str]):
+    """Return a main function that appends to `seen` whenever any of its cleanup code runs."""
+
     class Guard:
         async def __aenter__(self) -> None:
             return None

@@ -51,8 +51,8 @@ def test_randomness_and_time_depend_on_the_seed() -> None:
     one, other = sample_randomness_and_time(1), sample_randomness_and_time(2)
     assert one[0] != other[0]
     half = len(one) // 2
-    assert one[half] != other[half], "the host's own stream"
-    assert one[0] != one[half + 1], "the harness draws from another stream"
+    assert one[half] != other[half], "`host.rng` depends on the seed"
+    assert one[0] != one[half + 1], "the harness has its own random stream"
 
 
 def test_a_process_reads_the_clock_of_its_machine() -> None:

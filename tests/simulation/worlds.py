@@ -1,4 +1,4 @@
-"""Small simulated worlds for tests."""
+"""Helpers that build small simulations, with echo servers and clients, for tests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 
 
 def world(*machines: str, seed: object = 1, **given: Any) -> World:
-    """Return a world of machines (default: a and b) and a client host c1; the latency is 1 ms."""
+    """Return a simulation with the given machines (default: a and b) and client host c1.
+
+    The latency is 1 ms, unless `delays` is passed.
+    """
     made = World(seed, delays=given.pop("delays", FIXED), **given)
     for name in machines or ("a", "b"):
         made.add_machine(name)
@@ -23,16 +26,17 @@ def world(*machines: str, seed: object = 1, **given: Any) -> World:
 
 
 def start(w: World, name: str, main: Callable[[Any], Coroutine[Any, Any, None]]) -> Process:
+    """Start `main` as a process on the machine of the same name."""
     return w.start(name, w.machines[name], main)
 
 
 def seconds(w: World) -> float:
-    """Return the virtual time since the start of the world."""
+    """Return the virtual time since the simulation started, in seconds."""
     return (w.loop.now_ns - 1000 * 10**9) / 1e9
 
 
 class Echo(asyncio.Protocol):
-    """Echoes every byte, and records what it received and how it ended."""
+    """Echoes every byte, and records the received data and how the connection ended."""
 
     made: list[Echo]
 
@@ -57,7 +61,7 @@ class Echo(asyncio.Protocol):
 
 
 class Sink(Echo):
-    """Reads bytes and answers nothing."""
+    """Records the received bytes without replying."""
 
     def data_received(self, data: bytes) -> None:
         self.data += data
@@ -79,6 +83,6 @@ def server(protocol: type[Echo], made: list[Echo]) -> Callable[[Any], Coroutine[
 async def connect(
     w: World, protocol: type[Echo] = Sink, name: str = "a", source: str = "c1"
 ) -> Any:
-    """Connect from the harness, and return the protocol."""
+    """Connect from host `source` to process `name`, and return the client's protocol object."""
     _, made = await w.loop.create_connection(protocol, f"{name}@{source}", 6379)
     return made

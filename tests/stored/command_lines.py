@@ -1,10 +1,10 @@
-"""Freeze the command lines in the documents of a release, and what that release made of them:
+"""Snapshot the command lines in a release's documents, and how that release resolved them.
 
     cd TREE && its/bin/python path/to/command_lines.py RELEASE
 
-TREE is a checkout of the release, and its Python has that release installed. The result goes to
-`command-lines-RELEASE.json`, beside this file. `resolve_command_line` works with every release and
-with today's code, and never runs a command.
+TREE is a checkout of the release, and its Python has that release installed. The result is written
+to `command-lines-RELEASE.json` in this folder. `resolve_command_line` works with every release and
+with the current code, and never runs a command.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ CALL = re.compile(r"(?:^|[ /(])harness ([a-z]+\b(?:[^)'\"`|;>&#]|'[^']*'|\"[^\"]
 
 
 class LaunchIntercepted(BaseException):
-    """Stops a command where it would start something. The argument is what it would start."""
+    """Aborts a command just before it starts a run. Carries the arguments of that call."""
 
 
 def documented_commands(root: Path) -> Iterator[str]:
@@ -65,8 +65,11 @@ def documented_commands(root: Path) -> Iterator[str]:
 
 
 def resolve_command_line(arguments: list[str]) -> dict[str, Any]:
-    """Return the specifications of the runs that a command line starts, under "specs", and the
-    values of its other options, by flag. The working directory needs `write_files`."""
+    """Return what a command line would do, without running it.
+
+    The result has the specifications of the runs under "specs", and the values of the other options
+    by flag. The working directory must have been prepared with `write_files`.
+    """
     name, *options = arguments
     group = cli.make_context("harness", [name])
     command = cli.get_command(group, name)
@@ -89,7 +92,7 @@ def resolve_command_line(arguments: list[str]) -> dict[str, Any]:
 
 
 def _intercept_launch(context: click.Context) -> dict[str, Any]:
-    """Run a command up to the call that would start something, and return what that is."""
+    """Run a command until it would start its runs, and return their specifications."""
 
     def stop(*arguments: Any, **_: Any) -> NoReturn:
         raise LaunchIntercepted(arguments)
@@ -127,6 +130,7 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
 
 
 def write_files(folder: Path) -> None:
+    """Create the files and folders that documented command lines refer to."""
     for name, text in FILES.items():
         (folder / name).write_text(text)
     for name in FOLDERS:

@@ -33,7 +33,7 @@ HUNT = ("--target", "redis-model", "--bug", "commands-lost-by-replicas", "--work
 
 
 def arguments(commit: str) -> list[tuple[str, ...]]:
-    """Return the arguments of each run, in addition to SMALL."""
+    """Return the arguments of each sample run of a release, except `SMALL_RUN_OPTIONS`."""
     runs: list[tuple[str, ...]] = []
     for workload in WORKLOADS[commit]:
         quiet = ("--target", "memorydb", "--workload", workload, "--time-limit", "2")
@@ -42,7 +42,7 @@ def arguments(commit: str) -> list[tuple[str, ...]]:
         # The third release has the format of the second, which has fault-free samples already.
         if commit != "c9740fa9" or workload in ("set", "messages", "dialogues"):
             runs.append((*quiet, "--env", "simulated"))
-        if workload != "dialogues":  # which needs commands that redis-model lacks
+        if workload != "dialogues":  # redis-model lacks commands that `dialogues` needs
             runs.append((*faulty, "--env", "simulated"))
     memorydb = ("--target", "memorydb", "--env", "simulated", "--time-limit", "6")
     return [
@@ -90,6 +90,6 @@ def make_hunt(commit: str, harness: str) -> None:
 
 if __name__ == "__main__":
     release, program = sys.argv[1], str(Path(sys.argv[2]).absolute())
-    if release not in ("d120ed1", "8f14c01"):  # which have no `harness hunt`
+    if release not in ("d120ed1", "8f14c01"):  # these releases have no `harness hunt`
         make_hunt(release, program)
     make_runs(release, program)

@@ -1,10 +1,10 @@
-"""Data directories of the reference, as each release wrote them.
+"""Data directories of the reference MemoryDB, as each release wrote them.
 
-An archive `reference-RELEASE.tar.xz` has two folders, `whole` (a log from its beginning) and
-`trimmed` (the rest of a log, and the snapshots that it needs). Each has the folders of the AZs,
+An archive `reference-RELEASE.tar.xz` has two folders, `whole` (a complete log) and `trimmed` (a log
+whose beginning was dropped, and the snapshots that it needs). Each contains the folders of the AZs,
 `objects` with the snapshots, and `digests.json`, a digest of every key. From c9740fa9 on, a third
-folder, `functions`, is like `trimmed` but has a library of functions (snapshot format 3). To make
-an archive, pass a Python in which that release is installed:
+folder, `functions`, is like `trimmed` but has a function library (snapshot format 3). To create an
+archive, pass a Python in which that release is installed:
 
     python -m tests.stored.reference_data .../bin/python tests/stored/reference-RELEASE.tar.xz
 """
@@ -38,7 +38,8 @@ AZS = ("az1", "az2", "az3")
 SNAPSHOT_INTERVAL = 40  # entries between snapshots
 LIBRARY = "#!lua name=stored\nredis.register_function('answer', function() return 42 end)"
 YEAR_2100_MS = 4_102_444_800_000
-READS: dict[bytes, tuple[str, ...]] = {  # by type; the key comes after the first word
+# The command that reads a key of each type. The key is inserted after the command name.
+READS: dict[bytes, tuple[str, ...]] = {
     b"string": ("GET",), b"hash": ("HGETALL",), b"list": ("LRANGE", "0", "-1"),
     b"set": ("SMEMBERS",), b"zset": ("ZRANGE", "0", "-1", "WITHSCORES"),
     b"stream": ("XRANGE", "-", "+"),
@@ -82,7 +83,12 @@ class Cluster:
     """
 
     def __init__(self, folder: Path, python: str, every: int = SNAPSHOT_INTERVAL) -> None:
-        """`every`: entries between snapshots; 0: there are none."""
+        """Reserve ports for the processes, without starting them.
+
+        Args:
+            python: The interpreter that runs the processes, which selects the release.
+            every: The number of log entries between snapshots, or 0 to disable snapshots.
+        """
         self.folder = folder
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self._python = python
@@ -91,7 +97,7 @@ class Cluster:
         self._port = {name: self._ports.take() for name in (*AZS, "n1", "snapshotter")}
 
     def start(self, *names: str, create: bool = False) -> None:
-        """Start these processes, or all."""
+        """Start the named processes, or all processes if no names are given."""
         for name in names or self._port:
             if name in AZS:
                 self._run("az", name, "--dir", str(self.folder / name), *["--create"] * create)
@@ -115,7 +121,7 @@ class Cluster:
             )
 
     def kill(self, *names: str) -> None:
-        """End these processes, or all, by SIGKILL."""
+        """Send SIGKILL to the named processes, or to all processes if no names are given."""
         ending = [self.processes.pop(name) for name in names or list(self.processes)]
         for process in ending:
             process.kill()
@@ -127,8 +133,10 @@ class Cluster:
         self._ports.close()
 
     def client(self, timeout_s: float = 5.0) -> redis.Redis:
-        """Return a client whose replies are as the server sends them, and that sends nothing
-        again by itself: what had no answer may have been executed."""
+        """Return a client that returns raw replies and never retries.
+
+        A command without a reply may have been executed, so a retry could apply it twice.
+        """
         client = redis.Redis(
             port=self._port["n1"], socket_timeout=timeout_s, protocol=2, retry=Retry(NoBackoff(), 0)
         )
@@ -136,7 +144,7 @@ class Cluster:
         return client
 
     def wait(self, within_s: float = 60.0) -> None:
-        """Wait until the node serves."""
+        """Wait until the node accepts writes."""
         end = time.monotonic() + within_s
         while time.monotonic() < end and all(p.poll() is None for p in self.processes.values()):
             try:

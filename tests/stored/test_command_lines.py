@@ -1,4 +1,4 @@
-"""Every command line in the documents of a release means today what it meant in that release."""
+"""Every command line in the documents of a release still has the same meaning."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def with_known_changes(release: str, line: str, old: dict[str, Any]) -> dict[str
             assert line == SWARM
             del spec["nodes"], spec["interval_s"], spec["world"]
     if release == "8f14c01" and "budget" in old:
-        old["budget"] *= 60  # the same time, which is parsed into seconds instead of minutes
+        old["budget"] *= 60  # the same duration, now parsed into seconds instead of minutes
     if release == "c9740fa9" and old.get("simulated") and old["specs"][0]["target"] == "redis":
         # 0.3 chose the simulator, which cannot run a real Redis server.
         old["simulated"], old["specs"][0]["environment"] = False, "local"

@@ -76,7 +76,10 @@ def test_malformed_record_is_rejected_with_its_location(content: dict, tmp_path:
 
 
 def test_verdict_inputs_are_read_from_legacy_fields(tmp_path: Path) -> None:
-    """Release ecc1e04 used separate fields. They are read even for classes that were removed."""
+    """Release ecc1e04 stored the inputs of the verdict in separate fields of `test.json`.
+
+    These fields are read even if the run's target and workload classes no longer exist.
+    """
     spec = {"target": "no:Such", "workload": "no:Such"}
     info = {"target": {"target": "such", "version": "1"}, "environment": {"environment": "local"}}
     wrote = {"promises": ["log"], "minimum": {"read": 5}, "harms": {"no:Fault": ["disks"]}}

@@ -1,4 +1,4 @@
-"""A hunt folder that c9740fa9 wrote (see `make_runs.py`) can be resumed and reproduced."""
+"""A hunt stored by release c9740fa9 (see `make_runs.py`) can be resumed and reproduced."""
 
 from __future__ import annotations
 
