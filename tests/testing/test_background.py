@@ -34,7 +34,10 @@ Harness = Callable[..., subprocess.CompletedProcess[str]]
 
 @pytest.fixture
 def harness(nothing_left: Path) -> Iterator[Harness]:
-    """The command line in a folder `shop`. Databases that a test leaves running are stopped."""
+    """Yield a function that runs the command line in a folder named `shop`.
+
+    Databases that the test leaves running are stopped afterwards.
+    """
     folder = nothing_left / "shop"
     folder.mkdir()
     env = {**os.environ, "XDG_STATE_HOME": str(nothing_left / "state")}
@@ -66,7 +69,7 @@ def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
     again = harness("up")
     assert again.returncode == 254
     assert "database 'shop' is already running" in again.stderr
-    assert harness("up", "--export").stdout == "false\n", "which `eval` fails by"
+    assert harness("up", "--export").stdout == "false\n", "the output must make `eval` fail"
     exported = harness("up", "--reuse", "--export").stdout
     assert f"export REDIS_URL={told['variables']['REDIS_URL']}\n" in exported
     assert harness("fault", "kill", "primary").stdout == "1  kill: n1, the primary, was killed\n"
@@ -74,9 +77,9 @@ def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
         client.get("stock")
     refused = harness("fault", "kill", "primary")
     assert refused.returncode == 254
-    assert "no node is known to be the primary" in refused.stderr, "not the replica in its place"
+    assert "no node is known to be the primary" in refused.stderr, "must not kill the replica"
     assert harness("heal").stdout.startswith("1  kill healed: the process died")
-    assert client.get("stock") is None, "it had no persistence"
+    assert client.get("stock") is None, "the node runs without persistence"
     down = harness("down")
     assert down.returncode == 1
     assert re.search(r"invalid +kept-writes: .*SET stock 7", down.stdout)
@@ -144,7 +147,7 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
         assert first.wait() == 130
     finally:
         os.kill(keeper, signal.SIGCONT)
-    assert "unknown  redis application, faults pause" in harness("down").stdout, "nothing was said"
+    assert "unknown  redis application, faults pause" in harness("down").stdout, "no commands ran"
 
 
 @pytest.mark.real
@@ -220,7 +223,7 @@ def test_every_name_has_a_file_of_its_own(
 def test_a_database_is_found_from_the_folders_around_it_only(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Someone else may be using the only running database."""
+    """Even a sole running database is not the default elsewhere: someone else may be using it."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     entry = StateFile("shop")
     assert entry.claim()
@@ -250,7 +253,7 @@ def test_a_reboot_is_distinguished_from_a_killed_process(
         entry.write(
             DatabaseState(run=str(tmp_path / "run"), url="http://127.0.0.1:1", boot=started)
         )
-        os.close(entry._locked_fd)  # as the system does
+        os.close(entry._locked_fd)  # releases the lock, as the OS does when a process dies
         with pytest.raises(Unreachable, match=why):
             stop_background_database(StateFile("shop"))
     assert not (tmp_path / "run" / "data").exists()

@@ -1,4 +1,4 @@
-"""Faults requested at arbitrary times, by requests that may be cancelled."""
+"""Tests the fault controller under requests that arrive at any time and may be cancelled."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ __all__ = ["system"]
 
 
 class SlowNemesis:
-    """A fault that only takes time."""
+    """A fake nemesis whose faults have no effect, take a random time, and sometimes fail."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -52,7 +52,7 @@ class SlowNemesis:
 
 
 class FakeRecorder(History):
-    """Stands in for the recorder."""
+    """An in-memory history with the interface of the history recorder."""
 
     @property
     def index(self) -> int:
@@ -95,7 +95,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
         await database.close()
         written = len(recorder)
         await asyncio.sleep(0.02)
-        assert len(recorder) == written, "nothing goes on after the end"
+        assert len(recorder) == written, "nothing may be recorded after close()"
 
     asyncio.run(play())
     pairs = recorder.nemesis_pairs()

@@ -1,4 +1,4 @@
-"""Authentication and validation of requests to a database."""
+"""Tests authentication and request validation in the HTTP API of a test database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads that go where something wrong may be seen for a moment only."""
+"""Tests that workloads read the keys on which a short-lived anomaly is most likely to show."""
 
 from __future__ import annotations
 

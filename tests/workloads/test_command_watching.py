@@ -1,4 +1,7 @@
-"""What a transaction on a watched key found is what its first command had left."""
+"""Tests the WATCH operation of the `commands` workload.
+
+Its transaction may run only if the watched key is still as the operation's first command left it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from tests.support.generated_commands import InProcessConnection
 
 
 class Interrupted(InProcessConnection):
-    """Another client sends a command just before this one watches its key."""
+    """A connection that runs another client's command just before each WATCH."""
 
     def __init__(self, other: tuple[str, ...]) -> None:
         super().__init__()
@@ -34,7 +37,11 @@ class Interrupted(InProcessConnection):
 def test_a_key_that_another_client_changed_before_it_was_watched_is_left_alone(
     before: tuple[str, ...], other: tuple[str, ...]
 ) -> None:
-    """A right server was accused of executing the transaction although its key had expired."""
+    """Regression test for a false positive.
+
+    A correct server was reported for executing the transaction although the watched key had
+    expired.
+    """
     asked = [WATCH, "k", ["PEXPIRE", "k", "30"], ["SETRANGE", "k", "0", "7"]]
 
     async def sent() -> tuple[Any, Any]:

@@ -1,4 +1,4 @@
-"""Which commands may have changed something if nobody heard their reply."""
+"""Tests the `commands` workload: command generation, classification and bug detection."""
 
 from __future__ import annotations
 
@@ -28,15 +28,17 @@ from tests.support.generated_commands import InProcessConnection, model_mismatch
 
 
 def test_a_read_that_stores_what_it_found_counts_as_a_write() -> None:
-    """A PFCOUNT without a reply was taken for one that had changed nothing, and the right answer of
-    a later GETEX, with the count in it, for a violation: commands, partition-acks, seed 109 on
-    2026-12-20."""
+    """PFCOUNT stores the count in its key, so a PFCOUNT without a reply may have changed it.
+
+    Regression test for a false positive: a later GETEX correctly returned the value with the stored
+    count (workload `commands`, nemesis `partition-acks`, seed 109, on 2026-12-20).
+    """
     assert kind_of(["PFCOUNT", "k"], reads=True) == "write"
     assert kind_of(["GET", "k"], reads=True) == "read"
 
 
 def test_a_server_older_than_the_model_is_refused_not_accused() -> None:
-    """Redis 5.0.6 was accused of errors for options that came later."""
+    """Regression test: Redis 5.0.6 was reported for rejecting options of later versions."""
 
     class Old:
         async def call(self, *command: Any) -> str:
@@ -48,6 +50,7 @@ def test_a_server_older_than_the_model_is_refused_not_accused() -> None:
         asyncio.run(workload.prepare(Old()))  # type: ignore[arg-type]
 
 
+# Injected bugs, by name: the affected command, and a function that alters its arguments.
 LIES: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
     "inserts after": (
         b"LINSERT", lambda c: tuple(b"AFTER" if w == b"BEFORE" else w for w in c)
@@ -60,7 +63,7 @@ LIES: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
 }  # fmt: skip
 
 
-# By lie: commands of which the last one shows it.
+# For each bug, a sequence of commands whose last reply exposes the bug.
 EXPOSING = {
     "inserts after": ["RPUSH k a", "LINSERT k BEFORE a b", "LRANGE k 0 -1"],
     "adds whole numbers": ["HINCRBYFLOAT k f 1.5"],
@@ -98,15 +101,18 @@ def test_a_lie_of_one_command_is_found(lie: str) -> None:
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
 @pytest.mark.parametrize("lie", LIES)
 def test_generated_commands_find_a_lie(lie: str, seed: int) -> None:
-    """A random search, in sessions with as many operations as a run of six seconds. Each bug was
-    found in all of 5 or 6 measured sessions, so its hit rate is above 0.54 with 95% confidence, and
-    ten sessions miss it less than once in 2,000 nights."""
+    """Searches randomly, in sessions with as many operations as a run of six seconds.
+
+    Each bug was found in all of 5 or 6 measured sessions, so its hit rate is above 0.54 with 95%
+    confidence. Ten sessions therefore miss it in fewer than one of 2,000 nightly runs.
+    """
     sessions = (world().run(operations(lying(lie), "redis 7.0", seed + n, 3000)) for n in range(10))
     assert any(model_mismatches(ops, "redis 7.0") for ops in sessions)
 
 
 @pytest.fixture(scope="module")
 def honest() -> list[Op]:
+    """The completed operations of 2,500 generated requests to an engine without bugs."""
     return world().run(operations(Timed(), "redis 7.0", 2, 2500))
 
 
@@ -117,8 +123,11 @@ def test_the_same_engine_without_a_lie_is_explained(honest: list[Op]) -> None:
 def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
     honest: list[Op],
 ) -> None:
-    """Otherwise a client can see the first command's effect on an unwatched key before EXEC, and a
-    correct server is not linearizable against a model that executes both at once."""
+    """A client could otherwise see the first command's effect on an unwatched key before EXEC.
+
+    A correct server would then not be linearizable against the model, which executes the first
+    command and the transaction in one step.
+    """
     watched = [op.value[1][0] for op in honest if op.f == "watched"]
     several = [words for words in watched if len(set(CommandModel().keys_of(words))) > 1]
     assert several
@@ -126,7 +135,10 @@ def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
 
 
 def test_commands_that_had_few_effects_are_drawn_until_they_have_more(honest: list[Op]) -> None:
-    """In 2,500 operations, a sixth of a run's: without it XACK and others had none."""
+    """Without this bias, XACK and other commands had no effect in 2,500 operations.
+
+    That is a sixth of the operations of a run.
+    """
     found = count_command_effects(recorded(honest), CommandModel())
     assert len(found) > 150
     assert min(found.values()) > 1
@@ -147,7 +159,7 @@ def test_an_error_is_followed_by_a_read_of_the_key(honest: list[Op]) -> None:
 
 
 def test_of_wrong_calls_the_one_with_the_rarest_outcome_is_taken(honest: list[Op]) -> None:
-    """137 pairs of command and error; with the first wrong call that is found, 93."""
+    """The preference yields 137 distinct (command, error) pairs, compared with 93 without it."""
     model = CommandModel()
     errors = {
         (model.name_of(words), error_in(seen))
@@ -161,7 +173,10 @@ def test_of_wrong_calls_the_one_with_the_rarest_outcome_is_taken(honest: list[Op
 def test_a_reply_of_no_known_kind_is_a_violation_where_the_server_has_the_models_engine(
     server: str, valid: bool
 ) -> None:
-    """It was left out, as on servers that may know more than their model."""
+    """Other servers may support more than the model does, so their unknown replies are skipped.
+
+    Regression test: such replies were also skipped for the reference.
+    """
     replies: list[tuple[list[str], Any]] = [
         (["RPUSH", "k", "a"], 1), (["LLEN", "k"], "one"), (["LRANGE", "k", "0", "-1"], ["a"]),
     ]  # fmt: skip
@@ -172,7 +187,7 @@ def test_a_reply_of_no_known_kind_is_a_violation_where_the_server_has_the_models
 
 
 def recorded(ops: Sequence[Op]) -> Recorded:
-    """Return a history of operations, one after the other."""
+    """Return a history in which the operations run one after the other."""
     history = History()
     for i, op in enumerate(ops):
         words = op.value[1][0]
@@ -182,7 +197,7 @@ def recorded(ops: Sequence[Op]) -> Recorded:
 
 
 def test_a_look_that_is_refused_is_not_followed_by_another_one() -> None:
-    """A client that took a list for a sorted set read nothing else for the rest of the run."""
+    """Regression test: a client mistook a list for a sorted set, and repeated that read forever."""
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0"))
     asked = []
 
@@ -212,7 +227,10 @@ def test_a_look_that_is_refused_is_not_followed_by_another_one() -> None:
                           ("WRONGTYPE Operation against a key", "replica")],
 )  # fmt: skip
 def test_a_wrong_number_of_arguments_is_refused_by_any_node(refusal: str, role: str | None) -> None:
-    """A replica that refused one was accused of answering in the place of the primary."""
+    """Any node may reject a wrong number of arguments.
+
+    Regression test: a replica that did so was reported for replying in place of the primary.
+    """
 
     class Replica:
         fenced = False
@@ -226,7 +244,7 @@ def test_a_wrong_number_of_arguments_is_refused_by_any_node(refusal: str, role: 
 
 
 def test_when_another_node_answers_all_that_the_keys_held_is_looked_at() -> None:
-    """What a failover has lost is seen only by who reads it."""
+    """Data that a failover has lost is detected only if a client reads it."""
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0"))
     expected: list[Any] = []
     seen = []

@@ -1,5 +1,7 @@
-"""The commands that the workload draws, one after the other on real servers: the model of each
-version explains every reply."""
+"""Sends generated commands sequentially to real servers, and compares replies with the model.
+
+The model of each server version must predict every reply.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Dialogues in whole runs: right servers are explained, and deliberate bugs are not."""
+"""Tests the `dialogues` workload (multi-connection scenarios) in complete runs.
+
+Correct servers must pass, and deliberate bugs must be detected.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,8 @@ def run(folder: Path, **given) -> Results:
 
 
 KEY = "{d}a"
-# By bug: the violation, the fault, and the steps of a dialogue: [connection, commands, delay].
+# For each bug: the expected violation, the fault, and the steps of a dialogue that exposes the bug.
+# A step is [connection, commands, delay].
 BUGS = {
     # Slow disks lose nothing, so only the time of the reply shows this bug.
     "deletions-not-tracked": (
@@ -76,8 +80,8 @@ def test_a_bug_is_found_and_its_absence_too(tmp_path: Path, bug: str, seed: int)
 def test_generated_dialogues_find_a_bug(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, seed: int
 ) -> None:
-    # A script with a loop gets the primary a long lease. If it is partitioned then, the shard has
-    # no primary for ten seconds, and the remaining faults are skipped.
+    # A script with a loop makes the primary request a long lease. If the primary is then
+    # partitioned, the shard has no primary for ten seconds, and the remaining faults are skipped.
     monkeypatch.setattr("harness.redis.workloads.dialogues.LOOPING", range(0))
     kind, planned, _ = BUGS[bug]
     faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
@@ -104,8 +108,10 @@ def test_generated_dialogues_are_explained_across_a_failover(tmp_path: Path, see
 def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
     timeout_s: float, is_reused: bool
 ) -> None:
-    """A client that was slow to connect timed out within a transaction. The next dialogue got its
-    connection, and Valkey was reported for refusing the nested MULTI."""
+    """Regression test: a client that was slow to connect timed out inside a transaction.
+
+    The next dialogue reused its connection, and Valkey was reported for refusing the nested MULTI.
+    """
     connection = AsyncMock(**{"receive.return_value": "OK"})
     lender = Mock(lend=AsyncMock(return_value=connection))
     lender.topology().of_keys.return_value = SimpleNamespace(primary="n1")
@@ -125,7 +131,10 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
 
 
 def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
-    """It took 80 ms in dialogues, all, seed 401815, and right replies to PTTL were called wrong."""
+    """Regression test: a reply to TIME took 80 ms, and correct PTTL replies were then reported.
+
+    Seen with workload `dialogues`, nemesis `all`, seed 401815.
+    """
 
     class Far:
         def __init__(self) -> None:
@@ -145,7 +154,7 @@ def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
 def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With one, no other node could take over for the rest of a short run."""
+    """During a long lease, no other node could take over for the rest of a short run."""
     events: list[int | str] = []  # the numbers of generated dialogues, and the marks reached
     draw = Dialogues._generate_steps
 
@@ -175,7 +184,8 @@ def test_a_real_server_is_explained(tmp_path: Path, any_server: Path) -> None:
 def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     """No primary can hold a lease while every node is partitioned from the log."""
     steps = [["r", [["GET", KEY]], AWAIT_REPLY], ["a", [["GET", KEY]], AWAIT_REPLY]]
-    # The number selects the replica. These avoid the former primary, which closes connections.
+    # A dialogue's number selects its replica. These numbers avoid the former primary, which closes
+    # connections.
     dialogues = [operation(0.1 * n, 0, "dialogue", [3 * n + 1, steps]) for n in range(1, 14)]
     grudge = {node: list(AZS) for node in ("n1", "n2", "n3")}
     done = simulate(

@@ -1,4 +1,4 @@
-"""Questions about all keys of a node."""
+"""Tests the `keyspace` workload, whose reads cover all keys of a node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from harness.workloads.base import WorkloadOptions
 @pytest.mark.parametrize("f", ["read", "size", "any"])
 def test_a_node_that_imports_a_slot_is_not_asked_for_all_keys(f: str) -> None:
     connection = RedisConnection(("127.0.0.1", 1), Credentials(), 0.1)
-    connection.asking = True  # after an ASK
+    connection.asking = True  # as after an ASK redirect
     workload = Keyspace(WorkloadOptions(nodes=("n1", "n2"), concurrency=1))
     with pytest.raises(rx.ResponseError) as raised:
         asyncio.run(workload.apply(connection, Op(0, 0, "invoke", 0, f, [0, None])))

@@ -1,4 +1,4 @@
-"""What a subscriber notes when its node does not answer as usual: nothing that accuses it."""
+"""Tests that a subscriber records no false evidence when its node replies unusually."""
 
 from __future__ import annotations
 
@@ -18,8 +18,12 @@ TOLD = ["sunsubscribe", "ka", 0]
 
 
 class Node:
-    """A connection. `answers`: by command and channel, what comes back each time that it is sent,
-    in place of its confirmation, which None stands for."""
+    """A fake subscriber connection with scripted replies.
+
+    Args:
+        answers: Maps "COMMAND channel" to the replies for each successive time that the command is
+            sent. None, or no entry, means the normal confirmation.
+    """
 
     def __init__(self, answers: dict[str, list[list[Any] | None]]) -> None:
         self._answers = answers
@@ -72,7 +76,7 @@ def test_nobody_knows_how_long_one_stood_whose_end_was_not_confirmed(
 def test_a_subscription_that_is_taken_once_more_hears_nothing_late(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A node ends those of its shard when that gets another primary."""
+    """A node ends its sharded subscriptions when its shard gets a new primary."""
     taken, message = ["ssubscribe", "ka", 1], ["smessage", "ka", "2"]
     found = listen(Node({"SSUBSCRIBE ka": [[taken, TOLD], [taken, message]]}), monkeypatch)
     assert (found[SHARDED].late, found[SHARDED].until) == ([], None)

@@ -1,4 +1,4 @@
-"""Messages of channels: a right target is valid, and one that lies is not."""
+"""Tests the pub/sub workload `messages`: the reference passes, and injected bugs are detected."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.scripted import fault, operation, simulate
 SCENARIOS = {
     "none": ([], 3, 1),
     "cut-and-kill": ([fault("cut-and-kill", 0.4, 0.7, victim="primary")], 3, 1),
-    # Healing comes before the slots can move back.
+    # The fault is healed before the slots can migrate back.
     "move-slots": ([fault("move-slots", 0.4, 0.42, slot=0, count=8192, to=0, aimed=True)], 4, 2),
 }
 
@@ -48,7 +48,7 @@ def too_early(right: Callable[..., int], self: Execution, session: Any, outcome:
 
 
 def but_to_one(right: Callable[..., None], self: Channels, messages: Any) -> None:
-    """Leave out the first of three subscribers of a channel."""
+    """Deliver messages to all but the first subscriber, if a channel has three or more."""
     for message in messages:
         its = self.listeners[b"s" if message.sharded else b""].get(message.channel, {})
         first = dict(list(its.items())[:1]) if len(its) > 2 else {}
@@ -59,7 +59,7 @@ def but_to_one(right: Callable[..., None], self: Channels, messages: Any) -> Non
 
 
 def untold(right: Callable[..., None], self: Channels, name: bytes) -> None:
-    """Keep the subscribers of a slot that has moved."""
+    """Do nothing, so that subscribers stay subscribed after their slot has migrated."""
 
 
 def script(nodes: int) -> list[PlannedOperation]:

@@ -74,7 +74,11 @@ def workload_of(name: str) -> Any:
 
 
 def verdicts(name: str, seed: int, *, wipe_at: int | None = None) -> dict[str, Verdict]:
-    """Run a workload sequentially. `wipe_at`: the operation before which all data is lost."""
+    """Run a workload sequentially on a `Store`; return the verdict of each check.
+
+    Args:
+        wipe_at: The index of the operation before which the store loses all data.
+    """
     workload, store, rng, rows = workload_of(name), Store(name), random.Random(seed), []
     generator, everyone = workload.generator(), (1 << WORKERS) - 1
     for i in range(OPERATIONS):

@@ -1,4 +1,4 @@
-"""Keys that are written once and read until the end."""
+"""Tests cold keys, which a run writes once and then reads until its end."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ def keys_of(keys: int, **options: object) -> ColdKeys:
 
 
 def test_each_batch_is_written_once_and_all_are_read() -> None:
-    """The log tells a failed write from a later one only if they write different things."""
+    """The log audit can distinguish a failed write from a later write only if their data
+    differs."""
     done = played(keys_of(200).mix_into(Nothing()))
     assert [op.value[0] for op in done if op.f == "write"] == [FIRST_BATCH + i for i in range(4)]
     assert {op.value[0] for op in done if op.f == "read"} == {FIRST_BATCH + i for i in range(4)}

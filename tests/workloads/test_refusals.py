@@ -1,4 +1,4 @@
-"""Operations of several commands, of which a right server refuses some."""
+"""Tests multi-command operations in which a correct server refuses some of the commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ REFUSED = rx.NoPermissionError("this user has no permissions")
 
 
 class Answering(RedisConnection):
-    """A connection whose replies are given by the names of commands; others are answered OK."""
+    """A connection with a scripted reply for each command name; other commands get OK."""
 
     def __init__(self, **replies: Any) -> None:
         super().__init__(("nowhere.invalid", 1), Credentials(), 1.0)

@@ -1,4 +1,4 @@
-"""The scripts that workloads send are short work, and a server can tell."""
+"""Tests that the reference estimates the scripts of the workloads as short-running."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from tests.support.scripted import simulate
 def test_no_script_lets_a_primary_renew_for_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str
 ) -> None:
-    """A primary that takes a script for long work renews its lease for seconds. When it is killed
-    then, nobody serves for as long, and the run tests hardly anything."""
+    """A primary that expects a script to run long requests a lease of several seconds.
+
+    If that primary is then killed, no node serves until the lease ends, and the run tests very
+    little.
+    """
     sizes, measured = [], cost_estimate._script_work
 
     def script_work(*given) -> int:

@@ -1,5 +1,8 @@
-"""Workloads on a server that runs already: it is left as it was, and not accused of what it refuses
-to its user."""
+"""Tests workloads on an existing server.
+
+A run must leave no keys behind, and commands that the server's ACL denies must not count as
+violations.
+"""
 
 from __future__ import annotations
 
