@@ -1,4 +1,7 @@
-"""What clients of `rw-register` and `list-append` send finds servers that break transactions."""
+"""Tests that the transactional workloads detect servers that break the rules of transactions.
+
+The workloads are `rw-register` and `list-append`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from tests.support.generated_commands import InProcessConnection
 from tests.support.scripted import operation, simulate
 
 HELD = "held for 100 ms"
-# One scenario for each rule of transactions, each on a group of keys of its own.
+# One scenario for each rule of transactions. Each scenario uses its own group of keys.
 SCRIPT = [
     operation(0.1, 0, "script", [0, [["w", 0, 1]]], how="error"),
     operation(0.2, 0, "txn", [1, [["w", 0, 1], ["w", 1, 2]]], how=WITH_ERROR),
@@ -84,6 +87,8 @@ def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> No
 
 
 def failed_scripts_are_not_logged(right: Callable[..., int]) -> Callable[..., int]:
+    """Wrap `Execution.settle` so that the effects of a script that fails are dropped."""
+
     def settle(execution: Execution, session: Any, outcome: Outcome) -> int:
         if isinstance(outcome.reply, Error):
             outcome.effects = []
@@ -93,6 +98,8 @@ def failed_scripts_are_not_logged(right: Callable[..., int]) -> Callable[..., in
 
 
 def nothing_is_logged_after_an_error(right: Callable[..., None]) -> Callable[..., None]:
+    """Wrap `Outcome.add` so that a transaction's effects are dropped from its first error on."""
+
     def add(whole: Outcome, other: Outcome) -> None:
         whole.reply = whole.reply or isinstance(other.reply, Error)
         if whole.reply is not True:
@@ -120,6 +127,8 @@ def keys_stay_watched_after_discard(right: Callable[..., None]) -> Callable[...,
 
 
 def a_rename_is_no_change(right: Callable[..., None]) -> Callable[..., None]:
+    """Wrap `Transactions.touch` so that RENAME does not abort transactions that watch its keys."""
+
     def touch(transactions: Transactions, keys: Any) -> None:
         names = list(keys)
         if len(names) == 1 or not any(name.endswith(b"-") for name in names):
@@ -129,6 +138,8 @@ def a_rename_is_no_change(right: Callable[..., None]) -> Callable[..., None]:
 
 
 def any_write_ends_every_watch(right: Callable[..., None]) -> Callable[..., None]:
+    """Wrap `Transactions.touch` so that any write aborts every transaction that watches a key."""
+
     def touch(transactions: Transactions, keys: Any) -> None:
         right(transactions, list(transactions.watchers))
 
@@ -157,7 +168,11 @@ def test_a_server_that_breaks_a_rule_of_transactions_is_found(
 
 
 class Mixed(InProcessConnection):
-    """A connection on which two replies change places. `first`: the earlier one, from the end."""
+    """A connection that swaps two adjacent replies of a pipeline.
+
+    Args:
+        first: The position of the earlier reply, counted from the end. None swaps nothing.
+    """
 
     def __init__(self, first: int | None) -> None:
         super().__init__()

@@ -1,4 +1,7 @@
-"""The bytes that stand for numbers: each is mapped back, and no other text is."""
+"""Tests the encoding of numbers as stored values.
+
+Each value must decode to its number, and a damaged value must not.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ LONG = next(n for n in range(PERIOD) if len(str(VALUES.stored(n))) > 10_000)
 
 
 def reply(values: Values, number: int) -> str:
-    """Return what a server answers that has a number's value."""
+    """Return the reply of a server that stores the value for `number`."""
     stored = values.stored(number)
     return str(stored) if isinstance(stored, int) else stored.decode("latin-1")
 

@@ -1,4 +1,4 @@
-"""WAIT for the replicas of the shard that has a key."""
+"""Tests the checks of WAIT, which counts the replicas of a key's shard that have a write."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_writes_that_all_replicas_of_a_shard_have_are_judged(tmp_path: Path, wor
 
 
 def forgets(settle: Any, is_forgotten: Callable[[Outcome], bool]) -> Any:
-    """Return `Execution.settle` of a node whose WAIT does not count some writes of a client."""
+    """Wrap `Execution.settle` so that WAIT ignores the writes that `is_forgotten` selects."""
 
     def settled(execution: Execution, session: Any, outcome: Outcome) -> int:
         before = None if session is None else session.written
@@ -51,7 +51,7 @@ def forgets(settle: Any, is_forgotten: Callable[[Outcome], bool]) -> Any:
 @pytest.mark.parametrize(
     ("workload", "write", "is_forgotten"),
     [("wait", operation(0.35, 0, "write", [0, 1], how=EXEC),
-      lambda outcome: outcome.reply is None),  # a transaction, whose replies are apart
+      lambda outcome: outcome.reply is None),  # a transaction: its replies are not in `outcome`
      ("sessions", operation(0.35, 0, "append", [0, MOVED], how=WOKEN),
       lambda outcome: b"MOVE" in outcome.effects[0][0])],
     ids=["EXEC", "BLMOVE"],
@@ -63,7 +63,8 @@ def test_a_wait_that_forgets_a_write_is_found(
     """A client waits for all replicas while one is partitioned, and then reads from each node."""
     cut = partition("one", 0.3, 0.8, "replica 1", ["primary", "replica 2"])
     reads = [operation(at, 0, "read", [0, None], node=node) for at in (0.2, 0.4) for node in NODES]
-    script = [operation(0.1, 0, write.f, [0, 3]), write, *reads]  # the first reaches all replicas
+    # The first write reaches all replicas, because it precedes the partition.
+    script = [operation(0.1, 0, write.f, [0, 3]), write, *reads]
     given = {"operations": script, "workload": workload, "time_limit_s": 1, "seed": seed}
     assert simulate(tmp_path, cut, **given).results.claims["waited"].valid is True
     monkeypatch.setattr(Execution, "settle", forgets(Execution.settle, is_forgotten))

@@ -1,4 +1,4 @@
-"""Where a workload has several ways to do something, every run uses each of them."""
+"""Tests that every run uses all variants of a workload's operations, such as KEYS and SCAN."""
 
 from __future__ import annotations
 
