@@ -1,4 +1,4 @@
-"""What aborts a WATCH, and what a reply implies about a key: the model against a live Redis 7.0."""
+"""Compares the model with a live Redis 7.0 on WATCH aborts and on state inferred from replies."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ pytestmark = [pytest.mark.real, pytest.mark.smoke]
 
 MODEL = RecordedCommands.of("redis 7.0")
 NOW = 1_800_000_000_000
-# For each setup of the keys k and o: the commands of another connection while k is watched.
+# Maps the commands that set up the keys k and o to the commands that another connection sends while
+# k is watched.
 CASES = {
     ("SET k 5",): [
         "SET k 5", "SET k 6 NX", "SETNX k 1", "GET k", "GETEX k", "INCRBY k 0", "PERSIST k",
@@ -65,13 +66,17 @@ def port(tmp_path_factory):
 
 
 class Both:
-    """A server, and the model of the commands recorded on it."""
+    """A connection to a live server, and a model that follows the commands sent on it."""
 
     def __init__(self, port, unknown=()):
         self.redis = Redis(port)
         self.keyspace = MODEL.keyspace(unknown)
 
     def say(self, words, *, told=True):
+        """Send a command and return its reply.
+
+        If `record` is true, the model must accept the reply.
+        """
         reply = decode(self.redis.call(*words))
         if told:
             seen = freeze(MODEL.reply_to("write", words, to_resp2_shape(words[0].encode(), reply)))
@@ -83,6 +88,7 @@ class Both:
 @pytest.mark.parametrize("first", ["known", "unknown", "read", "script"])
 @pytest.mark.parametrize("setup", CASES, ids=lambda setup: setup[0].split()[0])
 def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
+    """`first` selects how the model learns the keys' state, or runs the command in a script."""
     for command in CASES[setup]:
         both = Both(port, [b"k", b"o", b"z"] if first in ("unknown", "read") else ())
         both.redis.call("FLUSHDB")
@@ -103,6 +109,8 @@ def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
         succeeded = watcher.call("EXEC") != b"*-1\r\n"
         value = ("EXEC", ("1",), (("GET", "other"),)), (None,), NOW, NOW + 1
         allowed = both.keyspace.execute("exec", value, True)
+        # The model may allow an EXEC that Redis aborts, but must never reject an EXEC that Redis
+        # executes.
         assert allowed or not succeeded, command
         if first == "known" and command.split()[0] not in GUESSED:
             assert allowed == succeeded, command

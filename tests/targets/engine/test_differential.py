@@ -1,8 +1,8 @@
-"""Every command of the table, with valid and invalid arguments, compared with a live Redis 7.0.
+"""Compares every engine command, with valid and invalid arguments, with a live Redis 7.0.
 
-`python -m pytest -m soak tests/targets/engine/test_differential.py` runs 200,000 commands, each
-command of the table at least 100 times with success and 100 times with an error, and prints the
-counts.
+`python -m pytest -m soak tests/targets/engine/test_differential.py` runs 200,000 commands and
+prints the counts. Each command must succeed at least 100 times and return an error at least 100
+times.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ LEAST = 100
 NEVER_WRONG: set[str] = {"ECHO"} & set(SHAPES)
 SCRIPTS = ("return redis.call('GET', KEYS[1])", "return {ARGV[1], #KEYS}",
            "return redis.call('RPUSH', KEYS[1], ARGV[1])")  # fmt: skip
-# Replies that depend on randomness or on a value's encoding: only type and length are compared.
+# Argument templates of the commands whose replies depend on randomness, time or a value's encoding.
+# Only the type and length of these replies are compared.
 ROUGHLY = {
     "SPOP": "set ?small", "SRANDMEMBER": "set ?small", "HRANDFIELD": "hash ?small ?WITHVALUES",
     "ZRANDMEMBER": "zset ?small ?WITHSCORES", "RANDOMKEY": "", "TIME": "", "DUMP": "any",
@@ -39,7 +40,11 @@ EXACTLY = LEFT_OUT - set(ROUGHLY) - HELP
 
 
 class Wider(RandomCommands):
-    """Generates every command of the table. `dumped` returns a payload of DUMP, for RESTORE."""
+    """Generates every engine command, including those that `SHAPES` omits.
+
+    Args:
+        dumped: Returns a DUMP payload for use in RESTORE.
+    """
 
     def __init__(
         self, rng: random.Random, now_ms: Callable[[], int], dumped: Callable[[], bytes]
@@ -77,7 +82,7 @@ class Wider(RandomCommands):
         return [*name.split("|")]
 
     def wrong(self, name: str) -> list[str | bytes]:
-        """Return such a command with one or two arguments added, removed or replaced."""
+        """Return a generated command with one or two arguments added, removed or replaced."""
         rng, least = self._rng, 1 + name.count("|")
         words = self.right(name)
         for _ in range(rng.randint(1, 2)):
@@ -95,8 +100,10 @@ class Wider(RandomCommands):
 
 
 def kind_and_length(reply: bytes) -> bytes:
-    """Return the type and length of a reply that depends on randomness; errors are returned
-    whole."""
+    """Return the type of a nondeterministic reply, with its length if it is an aggregate.
+
+    Errors and nil replies are returned unchanged.
+    """
     line = reply.partition(b"\r\n")[0]
     if line[:1] == b"-" or line in (b"$-1", b"*-1", b"_"):
         return line
@@ -104,6 +111,7 @@ def kind_and_length(reply: bytes) -> bytes:
 
 
 def compare(port: int, seed: int, count: int, right: Counter[str], wrong: Counter[str]) -> None:
+    """Compare up to `count` commands with Redis, and count successes and errors by command."""
     both = Comparison(port, seed)
     rng = random.Random(f"{seed}/wider")
     names = sorted({*SHAPES, *LEFT_OUT} - HELP)
@@ -117,6 +125,7 @@ def compare(port: int, seed: int, count: int, right: Counter[str], wrong: Counte
     for _ in range(count):
         breaks = rng.random() < 0.4
         counts = wrong if breaks else right
+        # Prefer commands with low counts, so that every command reaches the required minimum.
         name = min(rng.sample(names, 4), key=lambda n: counts[n])
         if name.startswith("FLUSH") and not breaks and rng.random() < 0.95:
             continue  # otherwise the data set would stay small
@@ -138,7 +147,7 @@ def step(both: Comparison, name: str, command: Sequence[str | bytes]) -> bytes:
     assert kind_and_length(reply) == kind_and_length(got), (command, reply, got)
     assert len(effects) == len(ours), (command, effects, ours)
     if name == "SPOP" and reply[:1] != b"-":
-        both.step(["DEL", command[1]])  # the two may have removed different members
+        both.step(["DEL", command[1]])  # Redis and the engine may have popped different members
     return reply
 
 

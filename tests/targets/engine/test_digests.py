@@ -1,4 +1,4 @@
-"""The model decides IFDEQ and IFDNE by the digest of a value."""
+"""Tests the value digests that the model uses to evaluate IFDEQ and IFDNE."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from targets.engine.models.digests import MAX_LENGTH, digest
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.version import Version
 
-# What DIGEST returns on Redis 8.8.0 for the bytes 0, 1, 2, …, by their number.
+# The reply of Redis 8.8.0 to DIGEST for the value `bytes(range(n))`, by n.
 DIGESTS = {
     0: "2d06800538d394c2", 2: "d6645fc3051a9457", 7: "0cd2084a62406b69", 12: "5ace6a511c10894b",
     17: "9ef341a99de37328", 100: "004e4f921a64bd1c", 150: "6ce36f04dce72352",

@@ -1,4 +1,4 @@
-"""The engine compared with a live Redis 7.0: the same replies, effects and command table."""
+"""Tests that the engine has the same replies, effects and command table as a live Redis 7.0."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def redis(shared_port: int) -> Iterator[Redis]:
 
 
 class Stream:
-    """A replication stream, read as a replica of the server."""
+    """Connects to a server as a replica, and reads its replication stream."""
 
     def __init__(self, port: int) -> None:
         self._redis = Redis(port)
@@ -89,6 +89,7 @@ class Stream:
 
 
 def same_reply(command: list[str], one: bytes, other: bytes) -> bool:
+    """Return whether two RESP replies are equal, apart from unspecified order and timing."""
     name = command[0].upper()
     unordered = "nosort" in command or ("BY" in command and "ALPHA" in command)
     if one == other:
@@ -98,7 +99,7 @@ def same_reply(command: list[str], one: bytes, other: bytes) -> bool:
         complete = one.startswith(ALL_AT_ONCE) and other.startswith(ALL_AT_ONCE)
         if invented_cursor or not complete:  # the order of iteration is unspecified
             return one[:1] == other[:1]
-    if name == "XINFO":  # radix tree nodes, and a consumer's idle time
+    if name == "XINFO":  # ignore radix tree statistics and consumers' idle times
         varying = re.compile(rb"(radix-tree-[a-z]+|idle)\r\n:[0-9]+")
         return varying.sub(b"", one) == varying.sub(b"", other)
     if name == "XPENDING":
@@ -117,7 +118,11 @@ def same_reply(command: list[str], one: bytes, other: bytes) -> bool:
 
 
 def same_effects(one: list[tuple[bytes, ...]], other: list[tuple[bytes, ...]]) -> bool:
-    """Compare effects. Timestamps may differ by the two times of execution, names by case."""
+    """Return whether two lists of replicated commands are equivalent.
+
+    Command names may differ in case. Timestamps may differ by less than 2 s, because Redis and the
+    engine execute a command at different times.
+    """
 
     def close(a: bytes, b: bytes) -> bool:
         return a == b or (
@@ -131,9 +136,12 @@ def same_effects(one: list[tuple[bytes, ...]], other: list[tuple[bytes, ...]]) -
 
 
 def comparable(command: list[str], effects: list[tuple[bytes, ...]]) -> list[tuple[bytes, ...]]:
-    """Return the engine's effects without its XGROUP SETID, which replicates a group's position;
-    Redis does not propagate that. Of positions that are stored the engine propagates the scores,
-    which machines might compute differently, and Redis the command."""
+    """Convert the engine's effects to the form that Redis propagates.
+
+    After XREADGROUP, the engine also propagates XGROUP SETID to replicate the group's position,
+    which Redis does not. For a geo search that stores its result, Redis propagates the command. The
+    engine propagates the resulting scores, because machines might compute them differently.
+    """
     if command[0].upper() in ("GEOSEARCHSTORE", "GEORADIUS", "GEORADIUSBYMEMBER") and effects:
         return [tuple(word.encode() for word in command)]
     if command[0].upper() != "XREADGROUP" or "NOACK" in command:
@@ -166,14 +174,16 @@ def test_every_command_has_a_shape_or_is_left_out() -> None:
     assert known == set(SHAPES) | LEFT_OUT, known ^ (set(SHAPES) | LEFT_OUT)
 
 
-# SORT of Redis 7.0 tests errno after strtod without clearing it before. So it rejects valid numbers
-# after any earlier command has overflowed one. This command clears errno and changes nothing.
+# SORT in Redis 7.0 checks errno after strtod without clearing it first, so it rejects valid numbers
+# after an earlier command has overflowed. This command clears errno and changes no data.
 CLEAR_ERRNO = ("ZADD", "absent key", "XX", "1.5", "member")
 
 
 class Comparison:
-    """One sequence of commands executed by a live Redis and by the engine, whose effects are also
-    replayed into a third state."""
+    """Executes the same commands on a live Redis and on the engine, and compares the results.
+
+    The engine's effects are also replayed into a separate state, as on a replica.
+    """
 
     def __init__(self, port: int, seed: int) -> None:
         self.redis, self._stream = Redis(port), Stream(port)
@@ -194,6 +204,7 @@ class Comparison:
         words = tuple(w if isinstance(w, bytes) else w.encode() for w in command)
         done = execute(self.state, words, self.now_ms(), self.rng)
         self._count += 1
+        # PUBLISH is replicated, so it marks the end of this command's effects in the stream.
         self.redis.call("PUBLISH", "m", str(self._count))
         effects = self._stream.until(str(self._count).encode())
         for effect in done.effects:
@@ -211,14 +222,15 @@ class Comparison:
             assert expected in (b"$-1\r\n", b"*-1\r\n", b"_\r\n"), (command, expected, got)
         else:
             assert same_reply(words, expected, got), (command, expected, got)
-        # Redis does not propagate the zero padding of a BITFIELD that fails, nor an XREADGROUP
-        # that delivers entries again: delivery counts and the new consumer.
+        # Redis propagates neither the zero padding of a BITFIELD that fails, nor the changes of an
+        # XREADGROUP that redelivers entries (delivery counts and a new consumer).
         omitted = not effects and ("FAIL" in words if name == "BITFIELD" else name == "XREADGROUP")
         assert omitted or same_effects(effects, comparable(words, ours)), (command, effects, ours)
         return expected
 
     def end(self) -> None:
-        """Redis, the engine and the replayed state must have equal contents."""
+        """Assert that Redis, the engine and the replayed state have equal contents, and
+        disconnect."""
         redis, state, replayed = self.redis, self.state, self.replayed
         assert int(redis.call("DBSIZE")[1:]) == len(state.values)
         assert digest(state) == digest(replayed)
@@ -238,7 +250,7 @@ class Comparison:
 @pytest.mark.real
 @pytest.mark.parametrize("seed", seeds(2))
 def test_replies_effects_and_state_match_redis(port: int, seed: int) -> None:
-    """The engine's effects are what Redis puts on its replication stream."""
+    """The engine's effects must equal the commands on the replication stream of Redis."""
     both = Comparison(port, seed)
     shapes = RandomCommands(random.Random(f"{seed}/shapes"), both.now_ms)
     for _ in range(COMMANDS):
@@ -294,7 +306,7 @@ def test_edge_cases_get_the_replies_of_redis(redis: Redis) -> None:
 
 
 def _flat(docs: Any) -> dict[str, Any]:
-    """Return hiredis' lists of documentation as dicts by name, subcommands included."""
+    """Convert a COMMAND DOCS reply from hiredis to dicts by command name, with subcommands."""
     found = {}
     for name, doc in zip(docs[::2], docs[1::2], strict=True):
         fields = dict(zip(doc[::2], doc[1::2], strict=True))
@@ -320,8 +332,10 @@ def _bare(argument: Any) -> dict[str, Any]:
 @pytest.mark.real
 @pytest.mark.smoke
 def test_command_docs_match_redis(redis: Redis) -> None:
-    """The arguments in COMMAND DOCS; XINFO STREAM, whose block is documented in a simpler form, is
-    excluded."""
+    """Compare the documented arguments of each command.
+
+    XINFO STREAM is excluded, because its argument block is documented in a simpler form.
+    """
     reader = hiredis.Reader(encoding="utf-8")
     reader.feed(redis.call("COMMAND", "DOCS"))
     docs = _flat(reader.gets())

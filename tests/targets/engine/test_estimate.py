@@ -1,4 +1,4 @@
-"""How long commands may take, estimated before they are executed."""
+"""Tests the engine's estimates of a command's cost, which are made before it executes."""
 
 from __future__ import annotations
 

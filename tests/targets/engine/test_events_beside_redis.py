@@ -23,6 +23,7 @@ def parsed(raw):
 
 def heard(listener):
     """Return (event, key) for each notification that a subscriber has received."""
+    # The reply to PING follows all earlier notifications, so it marks their end.
     listener.send("PING")
     found = []
     while (message := parsed(listener.read()))[0] != b"pong":
@@ -47,7 +48,8 @@ def test_commands_cause_the_same_events_as_in_redis(tmp_path):
                 continue
             outcome = engine.execute(command, Context(now_ms, rng))
             ours = [(event.name, event.key) for event in outcome.events]
-            redis.call("MULTI")  # so that nothing blocks, and no key lives to expire
+            # Inside MULTI nothing blocks, and PERSIST takes effect before a key can expire.
+            redis.call("MULTI")
             redis.call(*command)
             for key in outcome.writes:
                 redis.call("PERSIST", key)
@@ -55,7 +57,8 @@ def test_commands_cause_the_same_events_as_in_redis(tmp_path):
             redis.call("EXEC")
             theirs = [each for each in heard(listener) if each[0] != b"persist" or each in ours]
             seen.update(event for event, _ in theirs)
-            if ours != list(dict.fromkeys(theirs)):  # MSET has one event for a key
+            # the engine emits one event for a key that MSET repeats
+            if ours != list(dict.fromkeys(theirs)):
                 wrong[name] = command, ours, theirs
         redis.close()
         listener.close()

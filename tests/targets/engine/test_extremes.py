@@ -1,5 +1,4 @@
-"""Arguments at the limits of their ranges must leave effects that can be replayed and a state that
-can be saved."""
+"""Tests that extreme arguments still produce replayable effects and a state that can be saved."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pattern matcher written in Lua, compared with Lua's built-in one."""
+"""Compares the pattern matcher in `patterns.lua` with Lua's built-in matcher."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def lua() -> Any:
 
 
 def both(lua: Any, code: str, text: str, pattern: str) -> tuple[Any, Any]:
-    """Return the results of some code with Lua's own `find` and `match`, and with ours."""
+    """Run `code` with the built-in matcher and with `patterns.lua`, and return both results."""
     run = lua.eval(
         "function(text, pattern, find, match)"
         f"  local results = {{pcall(function() {code} end)}}"

@@ -1,4 +1,4 @@
-"""Commands generated from COMMAND DOCS, and the model that executes them with the engine."""
+"""Tests commands generated from COMMAND DOCS, and the model that runs them on the engine."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def test_a_transaction_must_not_happen_if_its_key_was_touched() -> None:
 
     assert after(expire, (1, (2,))) is INCONSISTENT
     assert after(expire, (1, None)) is not INCONSISTENT
-    assert after(look, ("a", None)) == state  # another client touched it
+    assert after(look, ("a", None)) == state  # an abort is allowed: another client may write k
     assert after(look, ("b", (2,))) is INCONSISTENT
     done = after(look, ("a", (2,)))
     assert model.step(done, "read", (look, "ab"), True) == done
@@ -201,12 +201,14 @@ def test_a_numeric_sort_may_fail_on_a_stale_errno(
 
 
 def test_a_new_expiry_time_may_equal_the_latest_previous_one() -> None:
-    """Confusing the new expiry time with the old one would reject this correct Valkey 9.1.2 reply:
-    commands without faults, seed 4 on 2026-12-21."""
+    """Confusing the new expiry time with the old one would reject a correct reply.
+
+    Valkey 9.1.2 sent this reply in the `commands` workload without faults (seed 4, 2026-12-21).
+    """
     model = CommandModel(slack_ms=20)
     state = model.init()
     for words, reply, *times in (
-        (("PSETEX", "k", "100000", "a"), "OK", 5000, 5010),  # ends at 105,030 at the latest
+        (("PSETEX", "k", "100000", "a"), "OK", 5000, 5010),  # expires by 105,030 ms
         (("PSETEX", "k", "100000", "b"), "OK", 5030, 5050),
         (("PEXPIRETIME", "k"), 105_045, 5060, 5070),
     ):
@@ -268,13 +270,13 @@ def test_a_geo_search_lists_equidistant_members_in_any_order(
 
 
 def test_a_group_may_be_given_entries() -> None:
-    """Otherwise a correct reply would count as unexplained, and be left out."""
+    """Otherwise a correct reply would count as unexplained and be excluded from the check."""
     words = ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "k", ">")
     assert CommandModel().is_possible_reply_kind(words, (("k", (("1-1", ("a", "1")),)),))
 
 
 def test_group_state_that_a_restart_loses_is_not_compared() -> None:
-    """XREADGROUP is logged with the entries that it delivers, and nothing else."""
+    """Only the entries that XREADGROUP delivers are logged, so other group state can be lost."""
     words = ("XINFO", "GROUPS", "k")
 
     def reply(consumers: int, pending: int, last: str, read: int | None) -> Any:
@@ -289,7 +291,7 @@ def test_group_state_that_a_restart_loses_is_not_compared() -> None:
 
 
 def test_a_bitfield_of_which_everything_may_fail_is_not_sent() -> None:
-    """Servers pad the string in that case, but do not propagate it (Redis issue 15599)."""
+    """If all operations fail, servers pad the string without propagating it (Redis issue 15599)."""
     model = CommandModel()
     for overflow, followed in (("WRAP", True), ("SAT", True), ("FAIL", False), ("fail", False)):
         words = ("BITFIELD", "k", "OVERFLOW", overflow, "SET", "u8", "8", "300")

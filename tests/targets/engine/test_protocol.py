@@ -1,4 +1,4 @@
-"""The Python engine by its protocol alone, and tables of commands."""
+"""Tests the Python engine through the `Engine` protocol, and tests command tables."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_an_outcome_has_effects_reads_and_writes() -> None:
     assert (list(done.reads), list(done.writes)) == ([b"a"], [b"a"])
     first, reads = done.effects, done.reads
     assert engine.execute(words("MGET a b"), context()).reply == [b"1", None]
-    assert first == [(b"SET", b"a", b"1", b"PXAT", b"%d" % (NOW + 10))], "it is the caller's"
+    assert first == [(b"SET", b"a", b"1", b"PXAT", b"%d" % (NOW + 10))], "the list was reused"
     assert list(reads) == [b"a"]
     assert engine.execute(words("DBSIZE"), context()).whole
 

@@ -20,7 +20,7 @@ from tests.support.engine import execute
 from tests.support.exploration import amount, seeds
 from tests.support.live import Redis, redis_server
 
-BIG = 3000  # members: more than any compact encoding stores
+BIG = 3000  # a member count above the limit of every compact encoding
 READS = {
     b"string": "GET {}", b"list": "LRANGE {} 0 -1", b"set": "SORT {} ALPHA",
     b"hash": "HGETALL {}", b"zset": "ZRANGE {} 0 -1 WITHSCORES",
@@ -42,6 +42,8 @@ def now_ms() -> int:
 
 
 def ours(state: State) -> Ask:
+    """Return a function that executes a command on `state` and returns the raw RESP reply."""
+
     def ask(*words: str | bytes) -> bytes:
         command = tuple(w if isinstance(w, bytes) else w.encode() for w in words)
         return encode(execute(state, command, now_ms(), random.Random(0)).reply)
@@ -50,7 +52,7 @@ def ours(state: State) -> Ask:
 
 
 def fill(ask: Ask, seed: int) -> None:
-    """Create keys of every type, small and large, with and without a time to live."""
+    """Create keys of every type, small and large, with and without a TTL."""
     shapes = RandomCommands(random.Random(seed), now_ms)
     for _ in range(1500):
         command = shapes.draw()
@@ -71,7 +73,7 @@ def fill(ask: Ask, seed: int) -> None:
         ask("XADD", "big:stream", f"{i // 3 + 1}-{i % 3 * 500}", "field", str(i), *other)
     ask("XDEL", "big:stream", "1-0", "50-500", "40-0")
     for of in ("1-9223372036854775809", "2-0", "2-18446744073709551615", "18446744073709551615-1"):
-        ask("XADD", "wide:stream", of, "f", "v")  # differences overflow a signed 64-bit integer
+        ask("XADD", "wide:stream", of, "f", "v")  # the differences between these IDs overflow int64
     ask("XGROUP", "CREATE", "big:stream", "g", "0")
     ask("XREADGROUP", "GROUP", "g", "alice", "COUNT", "50", "STREAMS", "big:stream", ">")
     ask("XREADGROUP", "GROUP", "g", "bob", "COUNT", "20", "STREAMS", "big:stream", ">")
@@ -89,7 +91,7 @@ def shown(ask: Ask) -> dict[bytes, tuple[bytes, ...]]:
     keys = ask("KEYS", "*").split(b"\r\n")[2::2]
     for key in sorted(keys):
         kind = ask("TYPE", key)[1:-2]
-        if kind == b"none":  # it has expired since
+        if kind == b"none":  # the key expired after KEYS returned it
             continue
         read = [w.encode() if w != "{}" else key for w in READS[kind].split()]
         value = ask(*read)
@@ -174,6 +176,7 @@ def test_a_damaged_payload_is_refused_or_gives_a_usable_value(seed: int) -> None
         for _ in range(amount(20 if key.startswith("big") else 60)):
             at = rng.randrange(len(payload) - 10)
             data = payload[:at] + bytes([rng.randrange(256)]) + payload[at + 1 : -8]
+            # Recompute the checksum, so that the damage reaches the parser.
             data += crc64(data).to_bytes(8, "little")
             reply = sink("RESTORE", "k", "0", data, "REPLACE")
             assert reply in (b"+OK\r\n", b"-ERR Bad data format\r\n"), reply
