@@ -1,5 +1,8 @@
-"""The model of an application beside live servers: it accepts every correct reply, also when other
-replies are missing, and the final read contradicts a lost write."""
+"""Tests the model of an application's recorded commands against live servers.
+
+The model must accept every correct reply, even when other replies are missing, and must detect a
+lost write in the final read.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,13 @@ from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import seeds
 from tests.support.live import Redis, redis_server
 
-# Alternatives are {a|b}. ID is an id that the server has returned, N a small number.
+# Command templates. {a|b} picks one alternative, ID is a stream ID that the server has returned,
+# and N is a small number.
 STREAMS = [
     *["XADD k * f N"] * 4,
     "XADD k {|NOMKSTREAM} {|KEEPREF} {MAXLEN ~ N|MAXLEN 9|MINID ~ ID} * f N",
-    # Not with ~: Redis 8.8.0 replicates "DELREF MINID ~" with a wrong bound.
+    # Approximate trimming (~) is omitted here, because Redis 8.8.0 replicates "DELREF MINID ~" with
+    # a wrong bound.
     "XADD k {|DELREF|ACKED} MAXLEN 9 * f N",
     "XADD k {MAXLEN ~ N|MINID ID|IDMP p N|IDMPAUTO p|MAXLEN ~ N LIMIT 3} * f N",
     "XADD k {ID|1-*} f N",
@@ -111,7 +116,7 @@ FINAL_READ = [
 
 @pytest.fixture(scope="module", params=["redis-7.0", "valkey-9.1"])
 def server(request, tmp_path_factory):
-    """Yield a primary, its name and version, and its replica."""
+    """Yield a connection to a primary, its version string, and a connection to its replica."""
 
     def start(*options):
         options += ("--stream-node-max-entries", "2", "--repl-diskless-sync-delay", "0")
@@ -131,7 +136,7 @@ def now_ms():
 
 
 class Recording:
-    """An empty server, and the model of the commands that were sent to it."""
+    """An initially empty server, and a model that follows the commands sent to that server."""
 
     def __init__(self, server):
         self.redis, name, self.replica = server
@@ -142,7 +147,10 @@ class Recording:
         self.ids = ["1-1"]
 
     def send(self, command, *, answered=True):
-        """Return whether the model accepts the reply."""
+        """Send a command, and return whether the model accepts the reply.
+
+        If `answered` is false, the model is given the command without its reply.
+        """
         words = tuple(command.split()) if isinstance(command, str) else command
         called = now_ms()
         data = self.redis.call(*words)
@@ -191,7 +199,8 @@ def test_correct_replies_are_accepted(server, templates):
                 assert both.send(f"DEL {key.decode()}")
         if not may_diverge:
             assert both.redis.call("WAIT", "1", "9000") == b":1\r\n"
-            both.redis = both.replica  # which lacks what a failover may forget
+            # Read from the replica, which lacks the state that a failover may lose.
+            both.redis = both.replica
         assert all(map(both.send, FINAL_READ)), "\n".join([f"seed {seed}", *both.log])
 
 

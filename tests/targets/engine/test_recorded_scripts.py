@@ -1,4 +1,4 @@
-"""How the model interprets the recorded scripts of an application."""
+"""Tests how the model interprets the Lua scripts that an application sends."""
 
 from __future__ import annotations
 
@@ -94,6 +94,7 @@ def test_a_command_with_an_option_that_the_model_lacks_may_have_written():
     assert fits(keyspace, "read", ("GET", "k"), "new")
 
 
+# Lua expressions whose values the model cannot predict.
 UNDETERMINED = [
     "redis.call('SMEMBERS', 's')[1]",
     "redis.call('HKEYS', 'h')[1]",

@@ -76,8 +76,8 @@ BOMBS = {
     "byte": "return #{string.byte(string.rep('x', 1e8), 1, -1)}",
     "upper": "local s=string.rep('x',2^25) for i=1,1e6 do s:upper() end return 1",
 }
-# These reach their expensive step at once, so a tenth of the limits tests the same. At night they
-# run with the full limits.
+# These scripts reach their expensive step immediately, so a tenth of the limits is an equally good
+# test. The nightly run uses the full limits.
 IMMEDIATE = {
     "find", "find, options", "match", "gmatch", "gsub", "gsub, replacement", "gfind", "pcall",
     "xpcall", "loadstring", "bit", "redis.call", "rep, nan", "map, shared", "foreach",
@@ -111,15 +111,15 @@ def test_a_script_stops_within_its_limits(
     reply = run(engine, BOMBS[name])
     assert isinstance(reply, Error), reply
     assert any(text in str(reply) for text in LONG), reply
-    # Some scripts end at a limit on sizes, whose cost the divisor does not reduce.
+    # Some scripts stop at a size limit, which the divisor does not scale, so allow the full time.
     assert time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
-    # Its garbage must not count against the next script.
+    # The failed script's garbage must not count against the next script's memory limit.
     assert run(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
 
 
 def test_a_script_also_has_a_time_limit() -> None:
-    now = iter(range(0, 10**18, 10**8))  # a tenth of a second for each look at the clock
+    now = iter(range(0, 10**18, 10**8))  # each clock read advances the time by 0.1 s
     engine = PythonEngine(clock=lambda: next(now))
     assert "too long" in str(run(engine, "for i=1,1e5 do local s = i..'' end return 1"))
     assert "too long" in str(run(engine, "for i=1,100 do redis.call('GET', 'x') end return 1"))
@@ -127,10 +127,10 @@ def test_a_script_also_has_a_time_limit() -> None:
 
 
 def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> None:
-    """At other times Lua cannot raise an error, and would abort the process."""
+    """Outside a script, Lua cannot raise an error, so hitting the limit would abort the process."""
     big = "x" * (MAX_MEMORY_BYTES // 2 + 1)
     assert run(engine, "return #ARGV[1]", big) == len(big)
-    run(engine, "return #ARGV", big, big)  # an error or not
+    run(engine, "return #ARGV", big, big)  # may return an error, but must not abort the process
     assert run(engine, "return 1") == 1
 
 

@@ -15,7 +15,7 @@ from targets.engine.version import REFERENCE
 
 
 class Interrupted(Call):
-    """A call that is interrupted while a script has called a command."""
+    """A call that raises KeyboardInterrupt when a script executes a command."""
 
     def run(self, command: Any) -> Any:
         if self.in_script:

@@ -1,4 +1,4 @@
-"""Lua scripts: the same replies as a live Redis 7.0, and the sandbox."""
+"""Tests that Lua scripts reply as on a live Redis 7.0, and cannot escape the sandbox."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ SOURCES = ("targets/memorydb_py", "targets/servers", "targets/engine", "harness/
 
 
 def places(path: Path, tree: ast.Module) -> Iterator[tuple[str, ast.AST]]:
-    """Yield the functions and constants of a module, by their full names."""
+    """Yield (dotted name, node) for each function, class and constant of a module."""
 
     def walk(node: ast.AST, name: str) -> Iterator[tuple[str, ast.AST]]:
         for child in ast.iter_child_nodes(node):
@@ -41,8 +41,10 @@ def sources() -> dict[Path, str]:
 
 
 def broken(mutant: Mutant) -> tuple[Path, ast.Module]:
-    """Return the file that a mutant changes, and its changed syntax tree. Raises ValueError unless
-    place and expression are found exactly once."""
+    """Return the file that a mutant changes, and its mutated syntax tree.
+
+    Raises ValueError unless both the mutant's definition and its old code are found exactly once.
+    """
     found = []
     for path, text in sources().items():
         # Parsing every file would take longer than most of the tests that a mutant names.
@@ -63,7 +65,7 @@ def broken(mutant: Mutant) -> tuple[Path, ast.Module]:
 
 
 def replace(place: ast.AST, old: list[ast.stmt], new: list[ast.stmt]) -> int:
-    """Replace an expression, or statements, within a place; return the number of replacements."""
+    """Replace an expression or statements in a definition. Return the number of replacements."""
     expression = isinstance(old[0], ast.Expr) and len(old) == 1 and isinstance(new[0], ast.Expr)
     if expression and len(new) == 1:
         return _replace_expression(place, old[0].value, new[0].value)  # type: ignore[attr-defined]
@@ -96,7 +98,7 @@ def _replace_expression(place: ast.AST, old: ast.expr, new: ast.expr) -> int:
 
 
 class _Broken(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Import hook that loads one module from its changed syntax tree."""
+    """An import hook that loads one module from its mutated syntax tree."""
 
     def __init__(self, path: Path, tree: ast.Module) -> None:
         self._path, self._tree = path, tree

@@ -17,14 +17,14 @@ from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, NodeConnectio
 
 
 class ReplyLost(Exception):
-    """No reply came: the outcome of the command is not known."""
+    """The command got no reply, so its outcome is unknown."""
 
 
 class Client:
-    """A cluster client: it follows MOVED, and tries another node when one does not serve."""
+    """A cluster client that follows MOVED, and tries another node if a node is unavailable."""
 
     def __init__(self, cluster: Cluster, patience_s: float = 20.0) -> None:
-        """`patience_s`: how long it waits for a reply."""
+        """Create a client that waits `patience_s` seconds for each connection and reply."""
         self._cluster = cluster
         self._patience_s = patience_s
         self._talks: dict[str, NodeConnection] = {}
@@ -54,10 +54,10 @@ class Client:
                 await self._try_another()
             else:
                 return reply
-        raise AssertionError(f"nobody executes {command}")
+        raise AssertionError(f"no node executes {command}")
 
     async def read(self, command: str) -> Any:
-        """Like `ask`, but try again without a reply."""
+        """Send a command like `ask`, but retry if the reply is lost."""
         while True:
             try:
                 return await self.ask(command)
@@ -71,7 +71,7 @@ class Client:
 
 
 class Cluster(Shards):
-    """Shards s1, s2, ...: node i belongs to shard i modulo their number."""
+    """A simulated cluster with shards s1, s2, ..., to which nodes are assigned round-robin."""
 
     def __init__(
         self, seed: object, shards: int = 2, nodes: int = 4, options: dict[str, str] = SHORT
@@ -88,6 +88,7 @@ class Cluster(Shards):
     def start_node(self, name: str, **options: str) -> None:
         shard = self.shard_of(name)
         first, last = split_slots(len(self.names_of_logs))[self.names_of_logs.index(shard)]
+        # List the node's own AZ first.
         near = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
@@ -108,7 +109,7 @@ class Cluster(Shards):
         super().run(scenario, begin=begin)
 
     async def primary_of(self, shard: str) -> str:
-        """Wait until a node of a shard serves; return it."""
+        """Wait until the shard has a serving primary, and return the primary's name."""
         async with asyncio.timeout(30):
             while not (found := [n for n in self.serving() if self.shard_of(n) == shard]):
                 await asyncio.sleep(0.005)
@@ -116,7 +117,7 @@ class Cluster(Shards):
         return name
 
     async def settled(self) -> None:
-        """Wait until every shard has a primary, whose replicas have applied what it has."""
+        """Wait until every shard has a primary, and its running replicas have caught up."""
         for shard in self.names_of_logs:
             last = self.nodes[await self.primary_of(shard)].shard
             async with asyncio.timeout(30):
@@ -131,10 +132,10 @@ class Cluster(Shards):
                 ):
                     await asyncio.sleep(0.01)
 
-    # --- moves
+    # --- slot migration
 
     async def move(self, first: int, last: int, target: str) -> str:
-        """Begin to move slots from the shard that owns them; return that shard."""
+        """Start migrating the slots `first` to `last` to `target`, and return the source shard."""
         for shard in self.names_of_logs:
             node = await self.primary_of(shard)
             if self.nodes[node].shard.slots.owns(first):
@@ -144,10 +145,10 @@ class Cluster(Shards):
                                        f"{ids.decode()}")  # fmt: skip
                 assert reply == b"OK", reply
                 return shard
-        raise AssertionError(f"nobody owns {first}")
+        raise AssertionError(f"no shard owns slot {first}")
 
     async def moved(self, first: int, last: int, target: str, within: float = 30.0) -> None:
-        """Wait until a shard owns some slots, and every other one knows that."""
+        """Wait until every running node reports `target` as the owner of the slot range."""
         async with asyncio.timeout(within):
             while not all(
                 owners_of(self.nodes[n], first, upto) == {target}
@@ -158,8 +159,10 @@ class Cluster(Shards):
                 await asyncio.sleep(0.01)
 
     async def wait_for_agreed_owner(self, first: int, last: int, within: float = 30.0) -> str:
-        """Wait until every running node names the same one owner of some slots, and no move is
-        under way; return the owner."""
+        """Wait until all running nodes agree on one owner of the slot range, and return that shard.
+
+        No slot migration may be in progress.
+        """
         async with asyncio.timeout(within):
             while True:
                 running = [n for n in self.names if self.processes[n].state == "running"]
@@ -174,13 +177,13 @@ class Cluster(Shards):
 
 
 def owners_of(node: Node, first: int, last: int) -> set[str | None]:
-    """Return the shards that own some slots, as a node says; None for slots without an owner."""
+    """Return the shards that own a slot range according to `node`. None stands for no owner."""
     found = map(node.cluster.owner_of, range(first, last + 1))
     return {None if shard is None else shard.shard for shard in found}
 
 
 def keys_in(first: int, last: int, count: int, prefix: str = "k") -> list[str]:
-    """Return as many keys whose slots are in a range."""
+    """Return `count` keys whose slots are in the range `first` to `last`."""
     found, i = [], 0
     while len(found) < count:
         key = f"{prefix}{i}"

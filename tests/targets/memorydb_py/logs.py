@@ -1,4 +1,4 @@
-"""A transaction log in the simulation, and processes that only use it."""
+"""A simulated transaction log with client processes, for tests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ MS = 1_000_000
 
 
 class Logs:
-    """Three AZs on machines m1 to m3; users u1, u2, ... on machines w1, w2, ... of their own."""
+    """A simulated log with three AZs and some log clients.
+
+    The AZs run on the machines m1 to m3. The clients ("users") u1, u2, ... run on w1, w2, ....
+    """
 
     names_of_logs: Sequence[str] = ("s1",)
 
@@ -39,6 +42,8 @@ class Logs:
             self.world.add_machine(f"w{i + 1}")
 
     def run(self, scenario: Callable[[Logs], Awaitable[None]], *, begin: bool = True) -> None:
+        """Run a scenario in the simulator. With `begin`, first start the AZs and the clients."""
+
         async def main() -> None:
             if begin:
                 for az in AZS:
@@ -57,7 +62,7 @@ class Logs:
         self.azs[az] = self.world.start(az, machine, main)
 
     async def user(self, name: str, machine: str) -> LogClient:
-        """Start a process that has only a client of the log; return the client."""
+        """Start a process that runs only a log client, and return that client."""
 
         async def main(host: Any) -> None:
             self.clients[name] = LogClient(host, AZS)
@@ -69,8 +74,12 @@ class Logs:
         return self.clients[name]
 
     async def lose_azs(self, rng: random.Random, rounds: int, ways: Sequence[str]) -> None:
-        """Fail one AZ at a time and restore it, by a random choice of `ways`: `kill`, `wipe`,
-        `power`, `cut`, or `half` (one other AZ does not receive what it sends)."""
+        """Fail and restore one random AZ in each round.
+
+        Args:
+            ways: The failures to choose from: `kill`, `wipe` (kill and erase the disk), `power`
+                (power loss), `cut` (isolate the AZ) or `half` (block its messages to one other AZ).
+        """
         for _ in range(rounds):
             await asyncio.sleep(rng.random())
             az, way = rng.choice(AZS), rng.choice(ways)
@@ -95,7 +104,7 @@ class Logs:
         return self.world.loop.now_ns / MS
 
     def leader(self) -> str:
-        """Return the AZ that was the last to log that it leads the log."""
+        """Return the AZ that most recently logged that it became the leader."""
         leaders = [line.split()[0] for line in self.lines if "leads the log" in line]
         return leaders[-1]
 
@@ -104,7 +113,7 @@ class Logs:
         self.world.disk(az).wipe()
 
     def cut(self, *names: str) -> None:
-        """Cut these off from all AZs and users, in both directions; every other cut is healed."""
+        """Isolate the named processes from all AZs and clients, and heal all other partitions."""
         everybody = [*AZS, *self.clients]
         self.world.cut(
             pair
@@ -121,7 +130,7 @@ def fail_if_trimmed(n: int) -> None:
 
 
 def leadership_entry(after: Id, payload: bytes) -> Batch:
-    """Return a leadership entry."""
+    """Return a batch with the leadership entry that starts a new epoch after the ID `after`."""
     return Batch(after.n + 1, after.n + 1, after.n + 1, payload)
 
 

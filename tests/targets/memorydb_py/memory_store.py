@@ -1,4 +1,4 @@
-"""An object store for tests, whose contents they can see and change."""
+"""An in-memory object store whose contents tests can inspect and modify."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import asyncio
 
 
 class MemoryStore:
-    """An object store in memory for the processes of one simulated world. It never fails; every
-    call takes `MOMENT_S`."""
+    """An in-memory object store for simulated processes. It never fails.
+
+    Every call takes `LATENCY_S` seconds.
+    """
 
     MOMENT_S = 0.01
 

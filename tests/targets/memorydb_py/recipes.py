@@ -1,8 +1,7 @@
-"""The anomaly scenarios of vanilla Redis (tests/support/anomaly_scenarios.py), played on the
-reference.
+"""The anomaly scenarios of Redis (tests/support/anomaly_scenarios.py), adapted to the reference.
 
-Each ends with the same check: every acknowledged write is present, and no value that was read is
-lost.
+Each scenario ends with the same check: every acknowledged write is present, and no value that was
+read is lost.
 """
 
 from __future__ import annotations
@@ -21,8 +20,12 @@ GONE = (rx.ConnectionError, OSError)
 
 
 class ScenarioDriver:
-    """A shard, and operations on it. `acknowledged`, `seen`: the largest number at key A that was
-    acknowledged, or read."""
+    """A shard of the reference, and the actions that a scenario performs on it.
+
+    Attributes:
+        acknowledged: The largest number whose write to key A was acknowledged.
+        seen: The largest number that was read from key A.
+    """
 
     def __init__(self, env: Any, target: Any) -> None:
         self.env, self.target = env, target
@@ -31,7 +34,8 @@ class ScenarioDriver:
         self._opened: list[Any] = []
 
     async def primary(self, but: str | None = None) -> str:
-        """Return the node that reports the role of primary, once there is one other than `but`."""
+        """Wait until a node other than `but` reports that it is the primary, and return that
+        node."""
         async with asyncio.timeout(20):
             while True:
                 for node in self.env.nodes:
@@ -52,8 +56,10 @@ class ScenarioDriver:
             await connection.close()
 
     def ask(self, connection: Any, *command: Any) -> asyncio.Task[Any]:
-        """Execute a command in the background. The task's result is its reply, `NOTHING` if it was
-        disconnected, or an error. Values acknowledged or read are noted."""
+        """Send a command in the background, and update `acknowledged` or `seen` from its reply.
+
+        The task's result is the reply, the Redis error, or `NO_REPLY` if the connection was closed.
+        """
 
         async def act() -> Any:
             try:
@@ -72,15 +78,17 @@ class ScenarioDriver:
         return self._asked[-1]
 
     async def cut(self, node: str, *others: str, one_way: bool = False) -> None:
-        """Cut a process off from others; `one_way`: drop only what the others send to it."""
+        """Partition `node` from `others`. With `one_way`, block only their messages to `node`."""
         grudge = {node: frozenset(others)}
         if not one_way:
             grudge |= {other: frozenset({node}) for other in others}
         await self.env.network.apply(grudge)
 
     async def write_for(self, seconds: float, client: str = "c1", but: str | None = None) -> int:
-        """Write ascending numbers, one at a time, at the current primary; return how many were
-        acknowledged."""
+        """Write increasing numbers to the current primary, one at a time, for `seconds`.
+
+        Return the number of acknowledged writes.
+        """
         count, deadline = 0, self.env.now() + int(seconds * 1e9)
         connection = None
         while self.env.now() < deadline:
@@ -118,7 +126,7 @@ Recipe = Callable[[ScenarioDriver], Awaitable[None]]
 
 
 async def play(env: Any, target: Any, recipe: Recipe) -> None:
-    """Start the target, write 1, play the recipe, check the final state, stop the target."""
+    """Start the target, write A=1, run the scenario, check the final state and stop the target."""
     stage = ScenarioDriver(env, target)
     try:
         await env.open()
@@ -134,8 +142,10 @@ async def play(env: Any, target: Any, recipe: Recipe) -> None:
 
 
 async def an_uncommitted_write_is_not_visible(w: ScenarioDriver) -> None:
-    """A read of a write that is not in the log waits with it; the primary dies, and neither gets a
-    reply."""
+    """A read of an uncommitted write blocks along with the write.
+
+    When the primary is killed, neither command gets a reply, and the write is gone.
+    """
     primary = await w.primary()
     a, b = await w.open(primary), await w.open(primary, "c2")
     await w.cut(primary, *AZS)
@@ -151,8 +161,11 @@ async def an_uncommitted_write_is_not_visible(w: ScenarioDriver) -> None:
 
 
 async def a_write_whose_acknowledgement_is_lost_is_not_answered(w: ScenarioDriver) -> None:
-    """The same, but the log has the write and its acknowledgement is lost: both clients are
-    disconnected, and the write is found afterwards."""
+    """The log commits a write, but its acknowledgement never reaches the primary.
+
+    The writer and a reader are both disconnected without a reply, and the next primary has the
+    write.
+    """
     primary = await w.primary()
     a, b = await w.open(primary), await w.open(primary, "c2")
     await w.cut(primary, *AZS, one_way=True)
@@ -168,7 +181,7 @@ async def a_write_whose_acknowledgement_is_lost_is_not_answered(w: ScenarioDrive
 
 
 async def a_paused_log_blocks_reads_and_writes(w: ScenarioDriver) -> None:
-    """Two AZs are paused instead of cut off, so what is in their sockets may still be appended."""
+    """Two AZs are paused, not partitioned, so they may later append the data in their sockets."""
     primary = await w.primary()
     a, b = await w.open(primary), await w.open(primary, "c2")
     await w.env.pause("az1")
@@ -186,8 +199,7 @@ async def a_paused_log_blocks_reads_and_writes(w: ScenarioDriver) -> None:
 
 
 async def a_lagging_replica_does_not_lead(w: ScenarioDriver) -> None:
-    """A lagging replica does not lead before it has applied the whole log, even if it is the only
-    node left."""
+    """A lagging replica must apply the whole log before it leads, even as the only node left."""
     primary = await w.primary()
     lags, other = [n for n in w.env.nodes if n != primary]
     a = await w.open(primary)
@@ -205,8 +217,10 @@ async def a_lagging_replica_does_not_lead(w: ScenarioDriver) -> None:
 
 
 async def a_partitioned_primary_stops_serving(w: ScenarioDriver) -> None:
-    """Split brain: the primary is cut off with its AZ and a client for seconds, while the others
-    elect a new primary."""
+    """The primary, its AZ and a client are partitioned while the others elect a new primary.
+
+    The old primary must stop serving, so that there is no split brain.
+    """
     primary = await w.primary()
     az = f"az{primary[1:]}"
     others = [p for p in w.env.processes if p not in (primary, az)]
@@ -227,7 +241,7 @@ async def a_partitioned_primary_stops_serving(w: ScenarioDriver) -> None:
 
 
 async def a_failover_without_a_fault_loses_nothing(w: ScenarioDriver) -> None:
-    """Hand-overs while a client writes."""
+    """Three planned failovers happen while a client writes."""
     writing = asyncio.get_running_loop().create_task(w.write_for(4))
     for _ in range(3):
         await asyncio.sleep(1)
@@ -254,7 +268,7 @@ async def replicas_may_differ_and_the_primary_does_not(w: ScenarioDriver) -> Non
 
 
 async def a_wait_that_times_out_loses_no_write(w: ScenarioDriver) -> None:
-    """WAIT times out while both replicas are cut off; the write is committed all the same."""
+    """WAIT times out while both replicas are partitioned, but the write is still committed."""
     primary = await w.primary()
     replicas = [n for n in w.env.nodes if n != primary]
     await w.env.network.apply({n: frozenset(AZS) for n in replicas})
@@ -265,7 +279,7 @@ async def a_wait_that_times_out_loses_no_write(w: ScenarioDriver) -> None:
 
 
 async def a_restarted_node_recovers_every_acknowledged_write(w: ScenarioDriver) -> None:
-    """All nodes are killed; one that is restarted recovers every acknowledged write."""
+    """After all nodes are killed, a single restarted node recovers every acknowledged write."""
     assert await w.write_for(1) > 10
     for node in w.env.nodes:
         await w.env.kill(node)
@@ -274,8 +288,7 @@ async def a_restarted_node_recovers_every_acknowledged_write(w: ScenarioDriver) 
 
 
 async def a_resumed_primary_executes_no_queued_request(w: ScenarioDriver) -> None:
-    """Requests queue on the sockets of a paused primary while another takes over; it must not
-    execute them."""
+    """A resumed primary must not execute requests that queued up while another node took over."""
     primary = await w.primary()
     clients = [await w.open(primary, f"c{1 + i % 3}") for i in range(6)]
     await w.env.pause(primary)
@@ -283,7 +296,9 @@ async def a_resumed_primary_executes_no_queued_request(w: ScenarioDriver) -> Non
         w.ask(c, *(("GET", "A") if i % 2 else ("SET", "A", 7_000))) for i, c in enumerate(clients)
     ]
     await asyncio.sleep(0.1)
-    await w.primary(primary)  # a takeover may use up the time for writes on a busy machine
+    # Wait for the new primary first, because on a busy machine the takeover could use up the time
+    # for writes.
+    await w.primary(primary)
     assert await w.write_for(2.5, "c2", but=primary) > 50
     await w.env.resume(primary)
     for task in asked:
