@@ -1,4 +1,4 @@
-"""A shard in the simulation: a log, nodes, and clients that see every byte."""
+"""A simulated shard for tests: a transaction log, nodes, and raw client connections."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, Snapshot
 from tests.support.exploration import amount
 from tests.targets.memorydb_py.logs import AZS, Logs, fail_if_trimmed
 
-# LONG: leases that outlast a test's withheld acknowledgements. SHORT: leases that end in a test.
+# Node options. Long leases survive while a test withholds acknowledgements; short leases expire
+# during a test.
 LONG = {"lease-ms": "8000", "backoff-ms": "8100", "drift-percent": "0"}
 SHORT = {"lease-ms": "300", "backoff-ms": "500"}
-ROUNDS = amount(3, 24)  # how often a test of timing repeats its scenario
+ROUNDS = amount(3, 24)  # how often a timing-sensitive test repeats its scenario
 QUIET = "nothing came"
 CLOSED = "the connection was closed"
 
 
 class NodeConnection(asyncio.Protocol):
-    """A connection to a node. Replies are hiredis' values; error replies are returned, not
-    raised."""
+    """A connection to a node. Replies are parsed by hiredis; errors are returned, not raised."""
 
     def __init__(self) -> None:
         self._parser = hiredis.Reader(replyError=hiredis.ReplyError)
@@ -51,7 +51,7 @@ class NodeConnection(asyncio.Protocol):
         self._something.set()
 
     def send(self, *commands: str | tuple[Any, ...]) -> None:
-        """Send commands, each a string of words separated by blanks, or a tuple."""
+        """Send commands, each as a string of space-separated arguments or as a tuple."""
         data = b""
         for command in commands:
             words = command.split() if isinstance(command, str) else command
@@ -66,12 +66,11 @@ class NodeConnection(asyncio.Protocol):
         self._transport.pause_reading()
 
     def resume(self) -> None:
-        """Read again."""
+        """Resume reading from the socket."""
         self._transport.resume_reading()
 
     async def reply(self, within: float = 20.0) -> Any:
-        """Return the next reply; QUIET if none arrives in time, CLOSED if the connection was
-        closed."""
+        """Return the next reply, `TIMED_OUT` if none arrives in time, or `CLOSED` on disconnect."""
         try:
             async with asyncio.timeout(within):
                 while (reply := self._parser.gets()) is False:
@@ -88,6 +87,7 @@ class NodeConnection(asyncio.Protocol):
         return await self.reply(within)
 
     async def asks(self, *commands: str | tuple[Any, ...]) -> list[Any]:
+        """Send the commands as a pipeline, and return their replies."""
         self.send(*commands)
         return [await self.reply() for _ in commands]
 
@@ -96,8 +96,13 @@ class NodeConnection(asyncio.Protocol):
 
 
 class Shards(Logs):
-    """A log with nodes n1, n2, ...: node i runs on the machine of AZ i, if there is one. `objects`:
-    the store of snapshots."""
+    """A simulated shard: a log and the nodes n1, n2, ....
+
+    Node i shares the machine of AZ i, if that AZ exists.
+
+    Args:
+        objects: The object store for snapshots.
+    """
 
     def __init__(
         self,
@@ -128,6 +133,7 @@ class Shards(Logs):
 
     def start_node(self, name: str, **options: str) -> None:
         nodes = {n: (n, 6379) for n in self.names}
+        # List the node's own AZ first.
         near = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
@@ -157,7 +163,7 @@ class Shards(Logs):
             self.world.kill(self.processes[name])
 
     def restart_nodes(self, *names: str) -> None:
-        """Kill these nodes, or all, at once, and start them."""
+        """Kill the named nodes (by default all nodes) at once, and start them again."""
         self.kill(*(names or self.names))
         for name in names or self.names:
             self.start_node(name)
@@ -175,7 +181,7 @@ class Shards(Logs):
         ]
 
     async def primary(self, within: float = 30.0) -> str:
-        """Wait until a node serves; return it."""
+        """Wait until a node serves as the primary, and return its name."""
         async with asyncio.timeout(within):
             while not self.serving():
                 await asyncio.sleep(0.005)
@@ -187,7 +193,7 @@ class Shards(Logs):
         return [n for n in self.names if n != primary]
 
     async def settled(self) -> None:
-        """Wait until every running node is ready and has applied what the primary has."""
+        """Wait until every running node is ready and has caught up with the primary."""
         primary = await self.primary()
         async with asyncio.timeout(30):
             while True:
@@ -201,7 +207,7 @@ class Shards(Logs):
                 await asyncio.sleep(0.01)
 
     async def connect(self, name: str, *first: str) -> NodeConnection:
-        """Connect as an outside client. `first`: commands that must be answered OK."""
+        """Connect to a node as an external client. Each command in `first` must return OK."""
         loop = asyncio.get_running_loop()
         _, talk = await loop.create_connection(NodeConnection, f"{name}@operator", 6379)
         for command in first:
@@ -217,17 +223,19 @@ class Shards(Logs):
     # --- the log
 
     def hold(self, *names: str) -> None:
-        """Withhold what the AZs send to these nodes, acknowledgements included."""
+        """Hold back the messages from the AZs to these nodes, including acknowledgements."""
         self.world.cut([(az, name) for name in names for az in AZS])
 
     def cut_from_log(self, *names: str) -> None:
-        """Cut these nodes off from the log, in both directions."""
+        """Partition these nodes from the log, in both directions."""
         self.world.cut([pair for name in names for az in AZS for pair in ((az, name), (name, az))])
 
     def slow(self, source: str, sink: str, delay_s: float) -> None:
+        """Delay the messages from `source` to `sink`."""
         self.world.network.link(source, sink).shape(delay_s, 0, 0)
 
     def release(self) -> None:
+        """Heal all partitions, which delivers the messages that were held back."""
         self.world.cut(())
 
     async def log(self) -> list[Batch]:
@@ -252,7 +260,7 @@ class Shards(Logs):
         ]
 
     def roles(self, what: str) -> list[str]:
-        """Return the log lines in which nodes report a change of role."""
+        """Return the log lines in which a node reports that it changed to the role `what`."""
         return [line for line in self.lines if f"role: {what}" in line and line[0] == "n"]
 
 

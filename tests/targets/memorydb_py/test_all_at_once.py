@@ -1,4 +1,4 @@
-"""Every machine loses power at once, under load: no acknowledged write is lost or duplicated."""
+"""Tests that a power loss on all machines under load loses or duplicates no acknowledged write."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""All processes of the reference, run as real processes, are killed at once under load: no
-acknowledged write is lost or duplicated."""
+"""Tests that killing all real processes under load loses or duplicates no acknowledged write."""
 
 from __future__ import annotations
 
@@ -59,7 +58,8 @@ def test_every_process_is_killed_at_once(nothing_left: Path, seed: int) -> None:
             await env.open()
             await target.start()
             writers = [asyncio.create_task(write(target, i)) for i in range(WRITERS)]
-            async with asyncio.timeout(60):  # until recovery needs a snapshot
+            # wait until the log is trimmed, so that recovery needs a snapshot
+            async with asyncio.timeout(60):
                 while not await target.auditor.logs["s1"].collector.read_all():
                     await asyncio.sleep(0.1)
             for _ in range(ROUNDS):

@@ -1,6 +1,7 @@
-"""Every workload under every fault, in the simulation: the reference keeps its guarantees.
+"""Tests that the simulated reference keeps its guarantees for every workload and fault.
 
-`test_scenarios` reproduces what single seeds have found.
+A "cell" is one combination of a workload and a nemesis. `test_scenarios` reproduces the failures
+that individual seeds have found.
 
 `python -m pytest -m soak tests/targets/memorydb_py/test_cells.py` runs every cell.
 """
@@ -26,11 +27,11 @@ WORKLOADS = ("register", "wait", "replica-reads", "set", "counter", "rw-register
 NEMESES = ("partition", "kill", "pause", "failover", "all")
 # Shorter leases than the defaults, for more elections.
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
-SETTLE_MS = 5000  # bound on the time until the shard has recovered, in any seed's network
+SETTLE_MS = 5000  # the maximum recovery time of the shard, for any seed's network delays
 
 
 def check(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.CheckedRun:
-    """Run a cell, which must be valid and recover in time."""
+    """Execute a run, and assert that it is valid and that the shard recovers in time."""
     made = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, made, plan=plan)
     done = pipeline.judge(made)
@@ -80,7 +81,7 @@ def test_every_workload_across_a_change_of_primary(
 def test_a_cell_under_random_faults(tmp_path: Path, workload: str, nemesis: str, seed: int) -> None:
     spec = cell(
         workload,
-        100 * seed + WORKLOADS.index(workload),  # other faults for each workload
+        100 * seed + WORKLOADS.index(workload),  # different faults for each workload
         nemesis=nemesis,
         time_limit_s=20.0 if nemesis == "all" else 8.0,
         interval_s=0.8 if nemesis == "all" else 0.4,

@@ -1,4 +1,4 @@
-"""Third-party clients on the reference, as real processes."""
+"""Tests third-party clients against real processes of the reference."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.real
 
 @pytest.mark.smoke
 def test_the_cluster_client_of_redis_py_works_and_follows_a_hand_over(nothing_left: Path) -> None:
-    """Discovery, redirects, reads of replicas, pipelines and a failover."""
+    """Covers topology discovery, redirects, replica reads, pipelines and a failover."""
 
     async def scenario() -> None:
         env = LocalEnvironment(EnvironmentOptions(nodes=2, run_dir=nothing_left))

@@ -18,7 +18,7 @@ from tests.support.exploration import soak
 
 
 def started(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
-    """Return how a process ended that was to end at once."""
+    """Run a process of the reference that is expected to exit at once, and return its result."""
     words = [sys.executable, "-m", "targets.memorydb_py", *argv]
     return subprocess.run(
         words, env=os.environ | env, capture_output=True, text=True, timeout=30, check=False
@@ -81,7 +81,7 @@ def test_unsafe_configuration_is_refused_with_one_line_error(
 
 @pytest.fixture
 def mounted(tmp_path: Path) -> Iterator[Callable[[str], Path]]:
-    """Mounts a small disk with options, and returns a folder on it."""
+    """Yield a function that mounts a small full or read-only disk and returns a folder on it."""
     disk = tmp_path / "disk"
     disk.mkdir()
 
@@ -111,13 +111,14 @@ def mounted(tmp_path: Path) -> Iterator[Callable[[str], Path]]:
 
 @pytest.fixture
 def azs() -> Iterator[list[str]]:
-    """Three AZs at ports that are locked for this test, and on which nothing listens."""
+    """Yield --az arguments for three reserved ports on which nothing listens."""
     ports = Ports()
     yield [word for n in (1, 2, 3) for word in ("--az", f"az{n}=127.0.0.1:{ports.take()}")]
     ports.close()
 
 
-NEEDS = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"}  # to write there
+# The option that names the folder to which each role writes.
+NEEDS = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"}
 
 
 @pytest.mark.real
@@ -157,7 +158,7 @@ def test_unwritable_directory_exits_with_one_line_error(
 def test_node_missing_snapshots_exits_with_one_line_error(
     tmp_path: Path, mounted: Callable[[str], Path], azs: list[str]
 ) -> None:
-    """It would take the shard for a new one."""
+    """If the node started without its snapshots, it would mistake the shard for a new one."""
     folder = mounted("read-only") / "mistyped"
     argv = ["--name", "n1", "--listen", "127.0.0.1:0", *azs, "--dir", str(tmp_path)]
     done = started("node", *argv, "--snapshots", str(folder))

@@ -1,6 +1,6 @@
-"""Any changed byte of a segment, and of a snapshot, is detected, logged and recovered from.
+"""Tests that a corrupt byte in a log segment or a snapshot is detected, logged and repaired.
 
-`python -m pytest -m soak tests/targets/memorydb_py/test_corruption.py` changes every byte instead
+`python -m pytest -m soak tests/targets/memorydb_py/test_corruption.py` corrupts every byte instead
 of a sample.
 """
 
@@ -26,9 +26,14 @@ ENTRIES = 12
 
 
 def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, int]:
-    """Change bytes of an AZ's store, one at a time, each after the AZ has recovered from the last.
-    Every change must be detected, logged and recovered from. Return (the size of the store, the
-    number of changes)."""
+    """Corrupt bytes of an AZ's store one at a time, and assert that the AZ recovers each time.
+
+    Return the size of the store and the number of corruptions.
+
+    Args:
+        bits: The mask of the bits to flip.
+        positions: Byte offsets into the concatenated files of the store.
+    """
     size = seen = 0
 
     async def scenario(logs: Logs) -> None:
@@ -54,7 +59,7 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
             assert any("damaged" in line or "the trailer" in line for line in reports), (
                 names[0], at, reports,
             )  # fmt: skip
-            # It is readmitted as a member and has copied the log.
+            # The AZ must be readmitted as a member and copy the log from the others.
             async with asyncio.timeout(5):
                 while not await inspect.is_member(az, (f"{az}@operator", 6379)):
                     await asyncio.sleep(0.05)
@@ -88,9 +93,11 @@ def test_every_changed_byte_of_a_store(bits: int, seed: int) -> None:
 
 
 def corrupt_a_snapshot(seed: int, which: Sequence[int] | None, bits: int) -> int:
-    """Change one byte of the newest snapshot and restart a node, which must log the damage and
-    restore the older snapshot. Repeat this for each position in `which`, or for every position if
-    it is None. Return the number of changes."""
+    """Corrupt bytes of the newest snapshot one at a time, and restart a node each time.
+
+    The node must log the damage and restore the older snapshot. If `positions` is None, every byte
+    is corrupted in turn. Return the number of corruptions.
+    """
     seen = 0
 
     async def scenario(shards: Shards) -> None:
@@ -101,7 +108,7 @@ def corrupt_a_snapshot(seed: int, which: Sequence[int] | None, bits: int) -> int
         for round in range(2):
             await fill(shards, 250, seed=round)
             talk = await shards.to_primary()
-            for i in range(12):  # some of every type, which are not deleted later
+            for i in range(12):  # keys of every type that are never deleted
                 await talk.asks(
                     f"SET {{t}}key{i} value{i}", f"RPUSH {{t}}list element{i}",
                     f"SADD {{t}}set member{i}", f"HSET {{t}}hash field{i} {i}",
@@ -131,7 +138,8 @@ def corrupt_a_snapshot(seed: int, which: Sequence[int] | None, bits: int) -> int
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_changed_byte_of_a_snapshot(seed: int) -> None:
     rng = random.Random(seed)
-    which = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]  # 250 bytes: the header
+    # Half of the positions are in the header, which is about the first 250 bytes.
+    which = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]
     assert corrupt_a_snapshot(seed, which, 1) == len(which)
 
 

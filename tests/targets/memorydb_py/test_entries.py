@@ -1,4 +1,5 @@
-"""Entries of the log: they are decoded as they were encoded, or not at all."""
+"""Tests that log entries round-trip through their encoding, and that malformed ones are
+rejected."""
 
 from __future__ import annotations
 
@@ -54,7 +55,7 @@ def test_malformed_entry_is_rejected(payload: bytes) -> None:
 
 
 def test_undecodable_entry_exits_with_one_line_error() -> None:
-    """To go on without it would lose what it holds."""
+    """A node that skipped the entry would lose the writes in it."""
 
     async def story(shards: Shards) -> None:
         primary = await shards.primary()

@@ -21,7 +21,8 @@ from tests.support.live import Redis
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")]
 
-# What depends on the time, waits, or takes long is left out.
+# Commands whose names contain one of these fragments are excluded, to avoid commands that depend on
+# the time, block or run long.
 TIMED = ("EXPIRE", "TTL", "SETEX", "GETEX", "X", "B", "LCS")
 NAMES = sorted(
     name for name in SHAPES if not any(part in name[:7] for part in TIMED) and name != "SET"
@@ -36,7 +37,7 @@ def node(folder, *options):
 
 
 def requests(seed, count):
-    """Yield bytes as a client may send them: single commands, pipelines, and parts of both."""
+    """Yield chunks of bytes as a client sends them: commands, pipelines, and parts of both."""
     rng = random.Random(seed)
     shapes = RandomCommands(rng, lambda: 10**12)
 
@@ -61,7 +62,7 @@ def requests(seed, count):
 
 
 def played(port, seed, protocol):
-    """Return all that a node answers to them. Some are sent before the last reply has come."""
+    """Send random requests without waiting for replies, and return all reply bytes."""
     rng = random.Random(seed)
     with socket.create_connection(("127.0.0.1", port)) as own, ThreadPoolExecutor(1) as pool:
         own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -110,7 +111,7 @@ def server(shared_node):
 
 @pytest.fixture
 def resting():
-    """Returns connections whose next requests the front takes."""
+    """Yield a function that opens idle connections, whose next requests use the fast path."""
     made = []
 
     def connect(server, count):
@@ -144,7 +145,7 @@ def test_fast_path_hides_uncommitted_writes(resting, server):
     assert is_quiet(writer)
     reader.send("GET", "a")
     assert is_quiet(reader)
-    writer.send("GET", "b")  # behind a reply that is held
+    writer.send("GET", "b")  # this reply must queue behind the held reply to SET
     assert other.call("GET", "b") == b"$-1\r\n"
     assert is_quiet(writer)
     for az in server.processes[:3]:
@@ -159,7 +160,8 @@ def test_fast_path_stops_replying_and_drops_held_replies_without_lease(resting, 
         for az in server.processes[:3]:
             az.send_signal(signal.SIGSTOP)
         writer.send("SET", "a", "1")
-        # The lease expires by time alone. Polling would accept replies after its end.
+        # Sleep instead of polling: the lease expires by time alone, and polling would tolerate
+        # replies after it has expired.
         time.sleep(1.2)
         assert reader.call("GET", "b").startswith(b"-CLUSTERDOWN")
         assert writer.line() == b""
@@ -175,7 +177,7 @@ def test_a_reply_that_the_front_holds_counts_like_any_other(resting, tmp_path):
             time.sleep(0.05)
         assert late.call("GET", "a").startswith(b"-TRYAGAIN")
         assert late.call("CLIENT", "LIST").count(b"parked=1") == 3
-        assert late.line() == b""  # it alone is idle
+        assert late.line() == b""  # only this client is idle, so only it times out
         for az in server.processes[:3]:
             az.send_signal(signal.SIGCONT)
         assert [each.read() for each in waiting] == [b"+OK\r\n", b"$1\r\n1\r\n", b":1\r\n"]
@@ -247,7 +249,11 @@ def test_a_client_that_does_not_read_gets_everything_later_and_holds_up_nobody(r
 
 
 def test_batched_sets_have_same_effects_as_individual_sets(resting, tmp_path):
-    """They are one entry. Watchers, caches, times to live and the last of two must not notice."""
+    """The fast path batches several SETs into one log entry.
+
+    WATCH, client-side cache invalidation, TTL removal and the order of two SETs to one key must all
+    behave as they do without batching.
+    """
     with node(tmp_path) as server:
         watcher, cache, *writers = resting(server, 102)
         cache.call("SET", "k1", "old", "EX", "999")
@@ -256,6 +262,7 @@ def test_batched_sets_have_same_effects_as_individual_sets(resting, tmp_path):
         cache.call("GET", "k2")
         watcher.call("WATCH", "k3")
         for turn in range(3):
+            # Pause the node so that the requests of all writers arrive together and are batched.
             server.processes[-1].send_signal(signal.SIGSTOP)
             for i, writer in enumerate(writers):
                 writer.send(

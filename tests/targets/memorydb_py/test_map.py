@@ -16,6 +16,6 @@ def test_the_map_has_every_file_and_folder_and_no_other() -> None:
     whole = {name.partition("/")[0] for name in named}
     there = {path.name for path in SOURCE.iterdir() if path.name[:2] != "__"} | {"__main__.py"}
     assert whole == there
-    for folder in ("audit", "snapshots"):  # which it has file by file
+    for folder in ("audit", "snapshots"):  # the map lists each file of these folders
         files = {f"{folder}/{path.name}" for path in (SOURCE / folder).glob("[a-z]*.py")}
         assert files <= named

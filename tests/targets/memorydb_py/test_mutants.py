@@ -1,6 +1,6 @@
-"""Each mutant of the reference makes the test that `mutants` names for it fail.
+"""Tests that each mutant of the reference is detected by the test that the mutant names.
 
-`python -m pytest -m soak tests/targets/memorydb_py/test_mutants.py` runs every one of them.
+`python -m pytest -m soak tests/targets/memorydb_py/test_mutants.py` runs all mutants.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ def test_a_mutant_fails_its_test(name: str) -> None:
         [sys.executable, "-m", "pytest", "-q", "-x", "-p", "tests.targets.memorydb_py.broken",
          "--timeout", "60", f"tests/targets/memorydb_py/{file}", "-k", test],
         cwd=ROOT,
-        # The fixed seeds of the gate must detect the mutant, at night too.
+        # Always use the fixed seeds, even in a nightly run, because the regular test run must
+        # detect the mutant.
         env=os.environ | {"HARNESS_MUTANT": name, "HARNESS_SEED": ""},
         capture_output=True,
         text=True,

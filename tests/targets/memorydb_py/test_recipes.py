@@ -1,4 +1,4 @@
-"""The anomaly scenarios of vanilla Redis, played on the reference in a simulated world."""
+"""Runs the anomaly scenarios of Redis on the simulated reference."""
 
 from __future__ import annotations
 

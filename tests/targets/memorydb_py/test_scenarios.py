@@ -1,8 +1,10 @@
-"""Regression tests for failures that single seeds have found. Each injects the faults explicitly,
-so it does not depend on what the seed draws today.
+"""Regression tests for failures that individual seeds have found.
 
-Found by other seeds and tested elsewhere: 1004 of `register, all` in
-`test_protocol::test_azs_that_are_far_apart_keep_their_leader`; 1018 of `set, all` in
+Each test injects its faults explicitly, so it does not depend on the faults that the seed generates
+today. A "cell" is a combination of a workload and a nemesis, such as `register, all`.
+
+Two more failures are tested elsewhere: seed 1004 of `register, all` in
+`test_protocol::test_azs_that_are_far_apart_keep_their_leader`, and seed 1018 of `set, all` in
 `nemesis/test_faults::test_failover_is_not_combined_with_total_power_loss`.
 """
 
@@ -57,7 +59,7 @@ def played(
 
 
 def test_planned_failover_in_single_node_shard_does_nothing(tmp_path: Path) -> None:
-    """The nemesis may aim at a node just before it becomes the primary."""
+    """The nemesis may choose a node as the successor just before that node becomes the primary."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path, seed=1))
     target = MemoryDB(env, TargetOptions())
 
@@ -73,13 +75,14 @@ def test_planned_failover_in_single_node_shard_does_nothing(tmp_path: Path) -> N
     env.run(scenario())
 
 
-# --- a hand-over requested of a paused primary
+# --- a planned failover while a node is paused
 
 
 @pytest.mark.parametrize(("nodes", "victim"), [(3, "primary"), (2, "primary"), (2, "replica 1")])
 def test_a_hand_over_while_a_node_is_stopped(tmp_path: Path, nodes: int, victim: str) -> None:
-    """If the primary is paused, its successor hands over instead; if no node can take over, the
-    primary stops serving all the same.
+    """If the primary is paused, its successor performs the planned failover instead.
+
+    If no node can take over, the primary still stops serving.
 
     Found in the cell `wait, all`, seed 2013 (two nodes): the failover had no effect. Fixed in
     ed77409 and in fc7d266, which waits for a primary.
@@ -98,7 +101,7 @@ def test_a_hand_over_while_a_node_is_stopped(tmp_path: Path, nodes: int, victim:
 
 @pytest.mark.parametrize("seed", seeds(20))
 def test_no_other_fault_targets_primary_during_planned_failover(tmp_path: Path, seed: int) -> None:
-    """If a cycle contains a failover, its other faults are not drawn for the primary (ed77409)."""
+    """If a cycle contains a failover, its other faults never target the primary (ed77409)."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     system = System(env, MemoryDB(env, TargetOptions()))
     together = [catalogue.fault(name) for name in ("kill", "failover")]
@@ -125,7 +128,7 @@ def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
         assert primary is not None
         await env.kill("az1")
         assert await target.control.ask(primary, "SET", "k", "v") == "OK"
-        env.world.disk("az1").fsync_ns = (500 * MS, 500 * MS)  # opening its store takes long
+        env.world.disk("az1").fsync_ns = (500 * MS, 500 * MS)  # slow down opening the store
         await target.restart("az1")
         assert await env.state("az1") == "running"
         await target.settle(20)
@@ -139,12 +142,11 @@ def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
     env.run(main())
 
 
-# --- a status request to an AZ that installs a base
+# --- a status request to an AZ that is installing a log base
 
 
 def test_az_responds_while_installing_log_base() -> None:
-    """Everything up to the base is committed, even if the AZ has received no commit index that
-    high.
+    """All entries up to the log's base are committed, even if the AZ's commit index is lower.
 
     Found in the cell `lock, all`, seed 60006: the AZ dropped the connection of a status request.
     Fixed in 769c7dc (`Replica.commit`).
@@ -161,14 +163,14 @@ def test_az_responds_while_installing_log_base() -> None:
         logs.start(away)
         statuses: list[int] = []
         while not statuses:
-            with contextlib.suppress(ConnectionRefusedError):  # still opening its store
+            with contextlib.suppress(ConnectionRefusedError):  # the AZ is still opening its store
                 statuses.append(await kept_after(away))
             await asyncio.sleep(0.005)
         while not any(f"{away} s1 log: begins after" in line for line in logs.lines):
             statuses.append(await kept_after(away))
             await asyncio.sleep(0.005)
         assert statuses[0] == 0
-        assert len([n for n in statuses if n > 20]) > 5, "not asked during the installation"
+        assert len([n for n in statuses if n > 20]) > 5, "not queried during the installation"
         assert not any("Traceback" in line for line in logs.lines)
 
     Logs(0).run(scenario)
@@ -179,12 +181,11 @@ def test_az_responds_while_installing_log_base() -> None:
 
 @pytest.mark.parametrize("other", ["trim", "base"])
 def test_a_trim_that_another_overtakes(monkeypatch: pytest.MonkeyPatch, other: str) -> None:
-    """While a trim is being made durable, another trim or a base moves the log's beginning further.
-    Each logs its own position.
+    """While a trim is being synced, another trim or a new base advances the log's start further.
 
     Found in the cell `lock, all`, seed 60008: the first trim looked up an entry that had been
-    removed. Fixed in 769c7dc; since f8831e3 the trims of an AZ are serialized, and a base may still
-    come between.
+    removed. Fixed in 769c7dc. Since f8831e3 the trims of an AZ are serialized, but a base can still
+    be installed during a trim.
     """
 
     async def scenario(logs: Logs, store: Store) -> None:
@@ -216,11 +217,12 @@ def test_a_trim_that_another_overtakes(monkeypatch: pytest.MonkeyPatch, other: s
 
 
 def test_a_trim_after_the_last_segment_was_emptied(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A trim ends the last segment, which has no committed record yet; then all its records are
-    truncated. It is used again, as the next one would have its name.
+    """A trim closes the last segment, whose uncommitted records are then all truncated.
 
-    Found by the unmodified reference in `queue, split-and-kill`, seed 880: the store had the name
-    twice, and the AZ ended when a later trim removed the file twice.
+    The store must reuse the empty segment, because the next segment would have the same name.
+
+    Found on the unmodified reference in `queue, split-and-kill`, seed 880: the store listed the
+    name twice, and the AZ crashed when a later trim removed the file twice.
     """
 
     async def scenario(logs: Logs, store: Store) -> None:
@@ -259,7 +261,7 @@ def test_an_az_that_does_not_respond_delays_no_other(tmp_path: Path) -> None:
         await target.start()
         primary = target.topology().shards[0].primary
         assert primary is not None
-        await env.network.shape("az1", OPERATOR, delay_s=2)  # slow to answer the audit only
+        await env.network.shape("az1", OPERATOR, delay_s=2)  # delays only the replies to the audit
         for n in range(600):
             assert await target.control.ask(primary, "SET", "k", n) == "OK"
             await asyncio.sleep(0.01)
@@ -279,9 +281,11 @@ def test_an_az_that_does_not_respond_delays_no_other(tmp_path: Path) -> None:
 
 
 def test_an_az_is_readmitted_although_another_lacked_the_log_of_a_new_shard(tmp_path: Path) -> None:
-    """az3 is paused while a shard is founded, and never got its log. So az1, which loses its disk
-    when that shard has been removed again, was readmitted by none, and the fault could not be
-    healed. A reader found it."""
+    """az3 is paused while a shard is created, so it misses the creation of that shard's log.
+
+    The shard is removed again, and az1 loses its disk. In the bug that this test covers, which was
+    found by reading the code, no AZ readmitted az1, so the fault could not be healed.
+    """
     done = played(
         tmp_path, 6,
         fault(1.0, "pause", 3.0, victim="az3"),

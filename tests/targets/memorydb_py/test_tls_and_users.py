@@ -1,4 +1,4 @@
-"""A node that is started by hand with a certificate and a file of users."""
+"""Tests a manually started node with a TLS certificate and an ACL file."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ USERS = (
 
 @pytest.fixture
 def files(tmp_path):
-    """Make a certificate that is its own authority, its key, and a file of users."""
+    """Create a self-signed certificate, its key and an ACL file, and return their paths."""
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
          "-nodes", "-subj", "/CN=n1", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "key",

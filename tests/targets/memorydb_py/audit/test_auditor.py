@@ -33,7 +33,7 @@ from tests.targets.memorydb_py.memory_store import MemoryStore
 
 
 class Shard:
-    """A log, and nodes with data of their own, as an audit sees them."""
+    """An in-memory log, snapshot store and two nodes, with the interface that an audit uses."""
 
     def __init__(self, *commands: str) -> None:
         self.log = LogStorage()
@@ -44,18 +44,18 @@ class Shard:
             self.write(command)
 
     def write(self, command: str, *nodes: str) -> None:
-        """Append a command to the log, and have some nodes apply it, all by default."""
+        """Append a command to the log, and apply it on the named nodes (by default on all)."""
         n, effect = self.log.tail.n + 1, command.encode().split()
         self.log.batches.append(Batch(1, n, n, entries.encode([[effect]])))
         for name in nodes or self.nodes:
             self.only(name, command)
 
     def only(self, name: str, command: str) -> None:
-        """Change the data of a node alone."""
+        """Apply a command on one node only, without appending it to the log."""
         check(self.nodes[name].apply([command.encode().split()]))
 
     def snapshot(self, n: int, data: PythonEngine) -> str:
-        """Store a snapshot of position n."""
+        """Store `data` as the snapshot at log position n, and return the snapshot's name."""
         made = assemble(data.rdb(), Id(1, n), 0, None, 1, b"")
         self.store.objects[f"s1-{name_of(made.id)}"] = made.file
         return f"s1-{name_of(made.id)}"
@@ -133,7 +133,7 @@ def test_difference_report_fits_on_one_line() -> None:
 
 @pytest.mark.usefixtures("two_polls")
 def test_node_that_converges_late_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A key expires on it before the log is read for the last time."""
+    """The node applies a logged deletion only after the audit has compared the digests."""
     shard = Shard("SET a 1", "SET b 1")
     shard.write("DEL a", "n1")
     keys = shard.keys
@@ -165,7 +165,7 @@ def test_node_that_refuses_key_listing_is_reported_by_digest(
 
 
 def test_primary_and_replicas_show_all_their_keys(tmp_path: Path) -> None:
-    """Their keys have every type, times to live, and any bytes in their names."""
+    """The keys cover every type, TTLs and binary names."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0))
 
@@ -202,7 +202,7 @@ def test_primary_and_replicas_show_all_their_keys(tmp_path: Path) -> None:
 def test_nodes_snapshotter_and_audit_have_the_same_engine(
     nothing_left: Path, place: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log has a command that only this engine knows."""
+    """The log contains the command TRIPLE, which only the target's custom engine implements."""
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).resolve().parents[3]))
     env = place(EnvironmentOptions(nodes=2, run_dir=nothing_left))
     target = TripleDB(env, TargetOptions(options={"snapshots": "20"}, timeout_s=5.0))
