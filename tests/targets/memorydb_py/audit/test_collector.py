@@ -1,4 +1,4 @@
-"""Copies of a log that are read while their AZs trim them."""
+"""Tests merging and comparing the AZs' copies of a log while the AZs trim them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def test_copies_that_agree_make_one_log() -> None:
     copies.add_batches("az1", 0, batches(1, 5))
     copies.add_batches("az2", 0, batches(1, 3))
     copies.add_batches("az2", 3, batches(4, 8))
-    copies.add_batches("az3", 6, batches(7, 8))  # it has trimmed the earlier entries
+    copies.add_batches("az3", 6, batches(7, 8))  # az3 has trimmed the earlier entries
     assert [b.last for b in copies.log] == list(range(1, 9))
     assert [copies.entries(az) for az in ("az1", "az2", "az3")] == [5, 8, 2]
     assert (copies.count_compared_entries(), copies.differing) == (7, [])

@@ -28,7 +28,7 @@ def engine(*commands: str | tuple[bytes, ...]) -> PythonEngine:
 
 
 def describe_differences(held: PythonEngine, logged: PythonEngine) -> list[tuple[str, str, str]]:
-    """Return (key, what it is in the one, and in the other) of each key that differs."""
+    """Return (key, value in `held`, value in `logged`) for each key that differs."""
     differences, its = Differences(logged, PythonEngine), engine_contents(held)
     found = [differences.describe_difference("n1", key, its) for key in differences.keys(its)]
     return [(each.key, each.held, each.logged) for each in found]
@@ -87,7 +87,7 @@ def test_the_order_in_which_members_came_is_no_difference(one: str, other: str) 
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_data_with_equal_digests_have_no_key_that_differs(seed: int) -> None:
-    """Whatever commands made them, and in whatever order."""
+    """One dataset comes from random commands; the other recreates its keys in reverse order."""
     rng, now = random.Random(seed), 10**12
     shapes, context = RandomCommands(rng, lambda: now), Context(now, rng)
     made = PythonEngine()

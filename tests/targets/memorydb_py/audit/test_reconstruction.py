@@ -46,7 +46,7 @@ def test_migration_exports_and_imports_the_same_keys() -> None:
         ).taken
 
     assert taken((True, [copied]), (False, [again])) == given
-    same = [b"SET", b"{a}", b"10"]  # nothing shows in the data that this write was added
+    same = [b"SET", b"{a}", b"10"]  # an extra write that leaves the data unchanged
     for wrong in ([], [(False, [again])] * 2, [(False, [again]), (False, [same])]):
         assert taken((True, [copied]), *wrong)["m"] != given["m"]
 
@@ -81,7 +81,7 @@ def test_aborted_migration_exports_no_keys() -> None:
 def test_migrations_that_change_keys_are_reported(
     given: dict[str, str | None], changed: str
 ) -> None:
-    """The log of a source that was read too early does not have the end of the move."""
+    """In the last case, the source's log was read before the end of the migration was logged."""
     found = changed_by_moves({"s1": Replayed(given=given), "s2": Replayed(taken={"m": "e"})})
     assert found["s1"] == []
     assert bool(found["s2"]) == bool(changed)

@@ -1,4 +1,4 @@
-"""A disk that fails for some calls, and then works again."""
+"""A disk wrapper that fails a range of calls and then works again."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 from collections.abc import Collection
 from typing import Any
 
-CRASH = 0  # instead of an error: the process ends there
+CRASH = 0  # pass this instead of an errno to crash the process at the failing call
 CHANGES = ("append", "truncate", "rename", "remove", "fsync", "fsync_dir")
 EVERY = (*CHANGES, "names", "size", "read")
 
@@ -30,6 +30,7 @@ class FailingDisk:
         return self._calls >= self._failing.start
 
     def _fails(self, kind: str) -> bool:
+        """Count a call, and return whether it must fail. With `CRASH`, exit the process instead."""
         self._calls += kind in self._kinds
         fails = kind in self._kinds and self._calls in self._failing
         if fails and self._error == CRASH:
@@ -53,7 +54,7 @@ class FailingDisk:
         return self._disk.read(name, offset, length)
 
     def append(self, name: str, data: bytes) -> None:
-        """A write that fails leaves a part of the data."""
+        """Append data. A failing append writes only a prefix of the data."""
         try:
             self._step("append", name)
         except OSError:

@@ -32,7 +32,11 @@ decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class RawLogConnection(asyncio.Protocol):
-    """A connection that sends what it likes. `got`: the messages received."""
+    """A connection to an AZ that sends arbitrary messages without the normal handshake.
+
+    Attributes:
+        got: The messages received so far.
+    """
 
     def __init__(self) -> None:
         self.got: list[Any] = []
@@ -60,7 +64,7 @@ class RawLogConnection(asyncio.Protocol):
 
 
 class AuthenticatedLogs(Logs):
-    """A log whose AZs ask for a secret."""
+    """A simulated log whose AZs require the shared secret."""
 
     def start(self, az: str, *, create: bool = False) -> None:
         async def main(host: Any) -> None:
@@ -69,6 +73,8 @@ class AuthenticatedLogs(Logs):
         self.azs[az] = self.world.start(az, self.world.machines[f"m{az[2:]}"], main)
 
     async def member(self, name: str, secret: bytes) -> LogClient:
+        """Start a log client that authenticates with `secret`, and return it."""
+
         async def main(host: Any) -> None:
             self.clients[name] = LogClient(host, AZS, secret)
             await asyncio.Event().wait()
@@ -87,7 +93,7 @@ async def connect_raw(az: str) -> RawLogConnection:
 
 
 async def connect_with_proof(az: str, name: str) -> RawLogConnection:
-    """Connect to an AZ and send the proof that is for the AZ `name`."""
+    """Connect to the AZ `az`, and answer its challenge with a proof meant for the AZ `name`."""
     talk = await connect_raw(az)
     while not talk.got:
         await asyncio.sleep(0.001)
@@ -140,7 +146,7 @@ def test_unauthenticated_peer_is_disconnected_at_first_message(message: Message)
                 await talk.closed.wait()
             assert [type(m) for m in talk.got] == [Challenge]
         assert (await member.tail()).n == 1
-        assert logs.lines[lines:] == [], "no election"
+        assert logs.lines[lines:] == [], "the message must not trigger an election"
 
     AuthenticatedLogs(3, users=0).run(scenario)
 
@@ -160,7 +166,7 @@ def test_silent_or_flooding_unauthenticated_peer_is_disconnected() -> None:
 
 
 def test_a_proof_for_one_az_is_of_no_use_at_another() -> None:
-    """Who takes the address of a dead AZ can't pass on another one's challenge to its clients."""
+    """An impostor at a dead AZ's address must not be able to relay another AZ's challenge."""
 
     async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.member("member", SECRET)
@@ -176,7 +182,11 @@ def test_a_proof_for_one_az_is_of_no_use_at_another() -> None:
 
 
 class ImpostorAz(RawLogConnection):
-    """Accepts connections without knowing the secret. `all`: those made."""
+    """A fake AZ that accepts connections without knowing the secret.
+
+    Attributes:
+        all: Every connection accepted so far.
+    """
 
     all: ClassVar[list[ImpostorAz]] = []
 
@@ -201,7 +211,9 @@ def test_impostor_az_receives_no_log_data() -> None:
         logs.world.start("az3", logs.world.machines["m3"], main)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
         await asyncio.sleep(1)
-        tried = ImpostorAz.all[:-3]  # both AZs and the member may be about to try again
+        # Skip the last three connections, whose handshakes may still be in progress: one from each
+        # of the two AZs and one from the client.
+        tried = ImpostorAz.all[:-3]
         assert len(tried) > 3
         for talk in tried:
             assert [type(m) for m in talk.got] == [Proof]
@@ -211,12 +223,12 @@ def test_impostor_az_receives_no_log_data() -> None:
 
 
 def test_az_cannot_impersonate_another_az() -> None:
-    """Messages between AZs are accepted from an AZ, in its own name."""
+    """An AZ accepts peer messages only from a known AZ, and only in that AZ's own name."""
 
     async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.member("member", SECRET)
         await asyncio.sleep(0.1)
-        vote, append = UNASKED[-2:]  # of az2
+        vote, append = UNASKED[-2:]  # both name az2 as their sender
         for peer, message in (("n9", vote), ("az3", vote), ("az3", append)):
             talk = await connect_with_proof("az1", "az1")
             talk.send(Peer(peer))

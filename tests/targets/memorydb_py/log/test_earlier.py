@@ -21,13 +21,13 @@ FIRST_SEGMENT = f"segment-000000-{1:020}"
 
 
 def meta(*more: Any, incarnation: int = 0, term: int = 5) -> bytes:
-    """Return a file `meta`; `more`: the fields after those of format 1."""
+    """Return the contents of a `meta` file. `extra_fields` follow the fields of format 1."""
     body = msgspec.msgpack.encode([incarnation, term, None, int(not incarnation), Base(), *more])
     return zlib.crc32(body).to_bytes(4, "big") + body
 
 
 def encode_format_2(r: Record) -> bytes:
-    """Return a record in formats 1 and 2."""
+    """Encode a record as formats 1 and 2 do."""
     header = FORMAT_2_HEADER.pack(
         0, len(r.payload), r.index, r.term, r.kind, r.epoch, r.first, r.last
     )
@@ -36,7 +36,7 @@ def encode_format_2(r: Record) -> bytes:
 
 
 def segment(count: int, encode: Callable[[Record], bytes] = encode_format_2) -> bytes:
-    """Return the first records of a log."""
+    """Return the contents of a segment with the first `count` records of a log."""
     members = Record(1, 0, MEMBERS, 0, 1, 0, msgspec.msgpack.encode(dict.fromkeys(AZS, 0)))
     rest = (Record(i, 5, ENTRIES, 1, i - 1, i - 1, b"%d" % i) for i in range(2, count + 1))
     return b"".join(map(encode, (members, *rest)))
@@ -44,7 +44,8 @@ def segment(count: int, encode: Callable[[Record], bytes] = encode_format_2) -> 
 
 OLD = {"meta": meta(), FIRST_SEGMENT: segment(7)}
 STORE = {f"s1-{name}": data for name, data in OLD.items()}
-# The metadata of a wiped AZ: d120ed1 erases all files of a folder that has none.
+# The metadata of a wiped AZ. The upgrade leaves it behind, because release d120ed1 erases all files
+# in a folder without `meta`.
 _WIPED = msgspec.msgpack.encode((1, 0, None, 0))
 KEPT_OUT = zlib.crc32(_WIPED).to_bytes(4, "big") + _WIPED
 
@@ -52,7 +53,7 @@ KEPT_OUT = zlib.crc32(_WIPED).to_bytes(4, "big") + _WIPED
 def start_az_with_files(
     files: Mapping[str, bytes], *logs: str, create: bool = False
 ) -> tuple[list[str], dict[str, bytes], list[int]]:
-    """Start an AZ beside some files; return its lines, the files then, and its exit codes."""
+    """Start an AZ on a disk with `files`. Return its log lines, final files and exit codes."""
     world = Logs(0)
     world.names_of_logs = logs or ("s1",)
     then = {}
@@ -75,7 +76,7 @@ def start_az_with_files(
 
 @pytest.mark.parametrize("create", [False, True])
 def test_a_log_of_format_1_becomes_the_first_one(create: bool) -> None:
-    """Also with `--create`: there is one, so none is created."""
+    """`--create` makes no difference, because the log already exists."""
     lines, files, exits = start_az_with_files(OLD, "s1", "s2", create=create)
     assert any("s1 log: 7 records, up to 1.6, term 5" in line for line in lines)
     assert files.keys() >= STORE.keys()
@@ -114,7 +115,7 @@ def test_an_az_whose_logs_have_other_names_says_so() -> None:
 
 
 def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
-    """8f14c01 did not look for format 1, and left such a store beside it."""
+    """Release 8f14c01 ignored format 1 files, and created an empty wiped store next to them."""
     lines, files, exits = start_az_with_files(OLD | {"s1-meta": meta(incarnation=77, term=0)})
     assert any("7 records" in line for line in lines)
     assert files.keys() == {*STORE, "meta"}
@@ -131,7 +132,7 @@ def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
 def test_another_log_beside_format_1_is_opened_and_the_older_one_named(
     beside: Mapping[str, bytes],
 ) -> None:
-    """What the AZ served until now stays."""
+    """The AZ keeps the store that it has been serving, and logs how to open the older log."""
     lines, files, exits = start_az_with_files(OLD | beside)
     assert "to open the older log, move all s1-* files out" in lines[0]
     assert files.items() >= OLD.items()
@@ -140,9 +141,9 @@ def test_another_log_beside_format_1_is_opened_and_the_older_one_named(
 
 
 def test_an_az_removes_no_files_of_others() -> None:
-    """Those of the log `s1-b` begin like those of `s1`."""
+    """The file names of the log `s1-b` also begin with the prefix of the log `s1`."""
     others = {f"s1-b-{name}": data for name, data in OLD.items()} | {"s1-notes": b"mine"}
-    _, others, _ = start_az_with_files(others, "s1-b")  # which converts them
+    _, others, _ = start_az_with_files(others, "s1-b")  # this start converts the format
     assert len(others) == 3
     _, files, exits = start_az_with_files(others, "s1", "s1-b")
     assert files.items() >= others.items()
@@ -152,7 +153,8 @@ def test_an_az_removes_no_files_of_others() -> None:
 @pytest.mark.parametrize("create", [False, True])
 @pytest.mark.parametrize(("name", "missing"), [(FIRST_SEGMENT, "meta is"), ("meta", "records are")])
 def test_half_a_store_is_set_aside(name: str, missing: str, create: bool) -> None:
-    """It is that of a log, so a new one does not take its place, and the AZ has no vote."""
+    """The remaining file shows that a log existed, so no new log is created and the AZ cannot
+    vote."""
     lines, files, exits = start_az_with_files({f"s1-{name}": OLD[name]}, create=create)
     assert any(f"{missing} missing; the store is set aside" in line for line in lines)
     assert files[f"s1-damaged-{name}"] == OLD[name]
@@ -170,14 +172,17 @@ def test_a_store_whose_creation_was_interrupted_is_created(
 
 
 def test_metadata_keep_their_format_at_the_same_place() -> None:
-    """So that every release finds it. The nils keep 8f14c01, which ignores it, from truncating
-    records that it can't decode."""
+    """Every release must find the format number at the same position.
+
+    Release 8f14c01 ignores the format number. The leading nils keep it from truncating records that
+    it cannot decode.
+    """
     _, files, _ = start_az_with_files({}, create=True)
     assert msgspec.msgpack.decode(files["s1-meta"][4:])[:6] == [None] * 5 + [3]
 
 
 def test_empty_az_logs_once_that_it_waits_for_peers() -> None:
-    """Three AZs without data, none of which was to create a log."""
+    """All three AZs start without data and without `--create`."""
     logs = Logs(0, users=1)
 
     async def scenario(_: Logs) -> None:

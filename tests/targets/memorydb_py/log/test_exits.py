@@ -1,5 +1,7 @@
-"""SystemExit raised by a message handler ends the process, also under uvloop, which swallows it in
-a callback."""
+"""Tests that fatal errors in a log process make it exit.
+
+This includes SystemExit from a message handler, which uvloop would swallow in a callback.
+"""
 
 from __future__ import annotations
 
@@ -54,9 +56,9 @@ def test_a_handler_can_end_the_process(loop: str) -> None:
 def test_an_az_that_cannot_write_its_folder_ends_with_a_line(
     create: list[str], tmp_path: Path
 ) -> None:
-    """A folder has the name of a file: that no user, root neither, can write."""
+    """A directory occupies the name of a file that the AZ writes, so even root gets an error."""
     (tmp_path / "s1-meta-new").mkdir()
-    address = "127.0.0.1:1"  # it does not listen before it has a log
+    address = "127.0.0.1:1"  # never bound: an AZ listens only once it has a log
     argv = ["az", "--name", "az1", "--listen", address, "--az", f"az1={address}", *create]
     done = subprocess.run(
         [sys.executable, "-m", "targets.memorydb_py", *argv, "--dir", str(tmp_path)],

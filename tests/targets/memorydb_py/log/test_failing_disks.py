@@ -1,9 +1,10 @@
-"""A disk that fails at any one step, and then works again, costs no acknowledged record or vote.
+"""Tests that a transient disk failure at any step loses no acknowledged record or vote.
 
-Only a failed fsync, and a record that can't be read, end the process, with a line. After any other
-error the store goes on.
+Only a failed fsync or an unreadable record makes the process exit, with a one-line error. After any
+other error the store continues.
 
-A start whose disk fails ends with one line, which says what and where, and exit code 1.
+If the disk fails during startup, the process exits with code 1 and one line that names the error
+and the folder.
 """
 
 from __future__ import annotations
@@ -34,7 +35,12 @@ ENDS = ("a crash", "fsync of", "can't be read", "can't open")
 
 
 class DurableState:
-    """What others may rely on: records {index: term} that were durable, and the last vote."""
+    """The state that a store has reported as durable, and that must survive any failure.
+
+    Attributes:
+        records: The term of each durable record, by index.
+        vote: The term and the candidate of the last saved vote.
+    """
 
     def __init__(self) -> None:
         self.records: dict[int, int] = {}
@@ -50,7 +56,7 @@ class DurableState:
 
 
 class StoreWorkload:
-    """An AZ that does all that changes a store, and tries again what the disk refuses."""
+    """Performs every kind of change to a store, and retries each change after a disk error."""
 
     def __init__(self, store: Store, promises: DurableState) -> None:
         self._store = store
@@ -62,10 +68,10 @@ class StoreWorkload:
                 await change()
                 return
             except OSError:
-                await asyncio.sleep(0.003)  # what was written before is durable then
+                await asyncio.sleep(0.003)  # let earlier writes become durable before retrying
 
     async def grow(self, count: int, term: int) -> None:
-        """Append records. They are durable one by one, or in pairs if the term is even."""
+        """Append `count` records, and wait for a sync after every second record and at the end."""
         store, goal = self._store, self._store.last + count
 
         async def append() -> None:
@@ -117,7 +123,7 @@ class StoreWorkload:
 
 
 async def ended(logs: Logs, main: Any) -> None:
-    """Run a process until it ends, or has done its work."""
+    """Run `main` as the process az1 until it exits, or until `main` returns and is killed."""
     done = asyncio.Event()
 
     async def until_done(host: Any) -> None:
@@ -135,8 +141,13 @@ async def ended(logs: Logs, main: Any) -> None:
 
 
 def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
-    """Live on a disk that fails, end, and open the store again, twice; return whether the disk
-    failed. `power`: whether the machine loses power before each of that."""
+    """Run the workload on a failing disk, then reopen and check the store twice.
+
+    Return whether the workload reached the failing call.
+
+    Args:
+        power: For each of the two restarts, whether the machine loses power before it.
+    """
     logs, promises = Logs(first, users=0), DurableState()
     disk: list[FailingDisk] = []
     last: list[str] = []
@@ -161,7 +172,7 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
         async def again(host: Any) -> None:
             store = Store(host, AZS, lambda: None)
             await store.open(create=False)
-            assert store.meta.incarnation == 0, "it was not set aside"
+            assert store.meta.incarnation == 0, "the store must not be set aside"
             promises.check(store)
             syncing = asyncio.ensure_future(store.keep_synced())
             await StoreWorkload(store, promises).grow(3, 9)
@@ -190,8 +201,9 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
         soak(CRASH, 1, (True, False)),
         soak(errno.ENOSPC, 1, (False, True)),
         (errno.ENOSPC, 1, (True, False)),
-        # The kernel still returns what it could not save. A disk that takes no changes after a
-        # failed fsync is mounted anew before it does again, as after a loss of power.
+        # After a failed fsync, the kernel still returns the unsaved data from its cache. But a disk
+        # that has become read-only must be remounted before it accepts writes, which drops that
+        # data as a power loss does.
         (errno.EROFS, 2, (True, True)),
         soak(errno.EIO, 5, (True, False)),
     ],
@@ -199,7 +211,7 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
 def test_a_disk_that_fails_at_any_step_and_works_again(
     monkeypatch: pytest.MonkeyPatch, error: int, count: int, power: tuple[bool, bool]
 ) -> None:
-    """The first calls that fail are the n-th and those after it, for all n."""
+    """For every n, `count` consecutive disk calls fail, starting with the n-th."""
     monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
     steps = itertools.takewhile(lambda n: fail(n, count, error, power), itertools.count(1))
     assert sum(1 for _ in steps) > 100
@@ -227,7 +239,7 @@ def test_a_partial_write_is_removed_before_the_next_segment_begins() -> None:
 
 
 def start(files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequence[str]) -> bool:
-    """Start an AZ in a folder whose disk fails from a call on; return whether it has started."""
+    """Start an AZ whose disk fails from call number `first` on. Return whether the AZ started."""
     logs = Logs(first, users=0)
 
     async def scenario(_: Logs) -> None:
@@ -260,7 +272,10 @@ def test_disk_failure_at_startup_exits_with_one_line_error(
 
 
 class LogsWithFailingDisks(Logs):
-    """A log whose AZs have disks that refuse some changes, from one of the first `most` on."""
+    """A simulated log in which each AZ's disk fails a few consecutive operations of `kinds`.
+
+    The failures begin at a random call whose number is at most `most`.
+    """
 
     def __init__(self, seed: int, kinds: Sequence[str], most: int) -> None:
         super().__init__(seed)
@@ -282,12 +297,12 @@ class LogsWithFailingDisks(Logs):
 
 @pytest.mark.parametrize(
     ("kinds", "most"),
-    [(CHANGES, 1500), (["truncate"], 1), (["rename"], 2)],  # the first one is that of a new store
+    [(CHANGES, 1500), (["truncate"], 1), (["rename"], 2)],  # the first rename creates the store
     ids=["changes", "truncate", "rename"],
 )
 @pytest.mark.parametrize("seed", seeds(1))
 def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: int) -> None:
-    """Only a failed fsync ends one; no acknowledged entry is lost, and none is there twice."""
+    """Only a failed fsync makes an AZ exit. No acknowledged entry is lost or duplicated."""
     logs = LogsWithFailingDisks(seed, kinds, most)
 
     async def restart() -> None:
@@ -297,7 +312,7 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
                 logs.start(az)
 
     async def split() -> None:
-        """Cut the leader off from the other AZs, so that it has records that are replaced."""
+        """Repeatedly partition the leader from the other AZs, so that its records get replaced."""
         for _ in range(6):
             await asyncio.sleep(0.3)
             leader = logs.leader()
@@ -332,7 +347,8 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
 
 
 def test_a_log_that_cannot_be_created_disturbs_no_other() -> None:
-    """A shard is founded while the disk of an AZ is full, and asks again."""
+    """Creating a new shard's log fails on a full disk, and succeeds on retry once there is
+    space."""
 
     async def scenario(logs: Logs) -> None:
         at = ("az1@operator", 6379)

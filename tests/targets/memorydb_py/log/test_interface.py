@@ -1,4 +1,4 @@
-"""The guarantees of the log's interface, on which nodes rely whatever the implementation."""
+"""Tests the guarantees of the log interface, on which nodes rely in any implementation."""
 
 from __future__ import annotations
 
@@ -57,8 +57,7 @@ def test_of_fifty_appenders_with_one_precondition_one_succeeds() -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_fifty_contenders_make_one_leader(seed: int) -> None:
-    """Of 50 leadership entries with the same precondition one succeeds, also when the log's leader
-    is killed meanwhile."""
+    """All entries have the same precondition. In one round, the log's leader is also killed."""
 
     async def scenario(logs: Logs) -> None:
         users = list(logs.clients.values())
@@ -108,7 +107,7 @@ def test_entries_are_followed_in_order_without_gaps() -> None:
 
 
 def test_a_big_log_is_followed_to_its_end_though_nothing_is_appended() -> None:
-    """The reader follows a follower AZ, over a link so slow that the socket is full at times."""
+    """The reader reads from a follower AZ, over a link so slow that the socket buffer fills up."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
@@ -224,7 +223,7 @@ def test_appends_are_pipelined() -> None:
 
 
 def test_the_tail_is_never_stale() -> None:
-    """An AZ that has been deposed without knowing it does not answer with an old tail."""
+    """A deposed leader that has not noticed its replacement must not report an old tail."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
@@ -248,8 +247,6 @@ def test_the_tail_is_never_stale() -> None:
 
 
 def test_nodes_know_how_far_others_are() -> None:
-    """The log reports the position that each connected node has applied."""
-
     async def scenario(logs: Logs) -> None:
         one, two = logs.clients.values()
         seen = {}

@@ -1,7 +1,7 @@
-"""Each invariant of the log ends a process that breaks it, with a sentence.
+"""Tests that a process that violates an invariant of the log exits with a clear message.
 
-A case changes an expression of the source code, and runs a log under scripted faults until a
-process finds the rule broken.
+Each case mutates an expression in the source code, and runs a log under scripted faults until a
+process detects the violation.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ CASES = {
 
 
 def change(monkeypatch: pytest.MonkeyPatch, place: str, old: str, new: str) -> None:
-    """Change an expression, or a statement, of a method in this process."""
+    """Replace an expression or a statement in the method `place`, for the current test only."""
     path, tree = broken(Mutant(place, old, new, ""))
     module = importlib.import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
     changed: dict[str, Any] = {"__name__": module.__name__}
@@ -129,7 +129,7 @@ async def write(logs: Logs) -> None:
 
 
 def broken_rules(seed: int, faults: Callable[[Logs], Coroutine[Any, Any, None]]) -> list[str]:
-    """Run a log under faults; return the invariants reported as broken, or any other exits."""
+    """Run a log under faults. Return the logged invariant violations, or else any other exits."""
 
     async def scenario(logs: Logs) -> None:
         logs.clients["u2"].follow(0, lambda batch: None, fail_if_trimmed)
@@ -159,7 +159,7 @@ async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
         for source, sink in itertools.permutations(AZS, 2):
             logs.world.network.link(source, sink).shape(delay_s, 0, 0)
 
-    # A split vote: all AZs campaign before the request of another arrives.
+    # Cause a split vote: every AZ campaigns before another AZ's vote request arrives.
     delay(0.03)
     await asyncio.sleep(0.5)
     candidates[:] = AZS
@@ -183,7 +183,7 @@ async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
     await asyncio.sleep(1)
     candidates[:] = AZS
     logs.start("az1")
-    # The writer and the reader lose their AZ, whichever it is.
+    # Kill each AZ in turn, so that the writer and the reader both have to switch AZs.
     for az in AZS:
         await asyncio.sleep(0.5)
         logs.world.kill(logs.azs[az])
