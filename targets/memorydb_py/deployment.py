@@ -50,7 +50,7 @@ class ProcessSpecs:
 
     Attributes:
         settings: The settings of the nodes.
-        simulated: In a simulation, the latest `Node` object of each node.
+        simulated: In a simulation, the most recently started `Node` object, by node name.
     """
 
     def __init__(
@@ -65,7 +65,14 @@ class ProcessSpecs:
         logs: Collection[str],
         bug: Sequence[str],
     ) -> None:
-        """`module` runs as a real process, and `bug` has the arguments that enable a bug in it."""
+        """Create the builder for one run.
+
+        Args:
+            module: The Python module that real processes run with `python -m`.
+            logs: The names of the logs. The collection is read at each start, so a restarted
+                process also serves the shards that were added since.
+            bug: The command-line arguments that enable a deliberate bug, if any.
+        """
         self.settings = configuration.settings
         self._env = env
         self._parts = parts
@@ -80,6 +87,7 @@ class ProcessSpecs:
         self.simulated: dict[str, Node] = {}
 
     def of(self, process: str) -> ProcessSpec:
+        """Return how to start a node, an AZ, the snapshotter or the object store."""
         if process == SNAPSHOTTER:
             return self._snapshotter()
         if process == OBJECTS:
@@ -97,7 +105,7 @@ class ProcessSpecs:
 
     @property
     def folder(self) -> PurePath:
-        """The folder of the snapshots of real processes."""
+        """The directory in which real processes store snapshots."""
         return PurePath(self._env.data_dir(SNAPSHOTTER)).parent / "snapshots"
 
     def _snapshotter(self) -> ProcessSpec:
@@ -124,10 +132,10 @@ class ProcessSpecs:
         return ProcessSpec(name=OBJECTS, node=node, argv=argv, main=main, env=self._secret())
 
     def _az_spec(self, name: str) -> ProcessSpec:
-        """Describe an AZ. Only its first start passes `--create`.
+        """Return how to start an AZ. Only its first start passes `--create`.
 
         A wiped AZ that restarted as an original member would vote without the entries that it had
-        acknowledged, which could lose them.
+        acknowledged, and those entries could be lost.
         """
         create, logs = name not in self._created, list(self._logs)
         self._created.setdefault(name)
@@ -163,6 +171,7 @@ class ProcessSpecs:
         for node, (host, port) in nodes.items():
             argv += ["--node", f"{node}={host}:{port}"]
         for option, value in {**self._given, "engine-version": settings.engine_version}.items():
+            # The password goes into the environment, because every user can see a command line.
             if option != "requirepass":
                 argv += ["--option", f"{option}={value}"]
         env = self._secret()
@@ -170,10 +179,10 @@ class ProcessSpecs:
             env[PASSWORD] = settings.requirepass
         return ProcessSpec(name=name, node=name, argv=argv, main=main, env=env)
 
-    # --- what they share
+    # --- helpers for all kinds of process
 
     def _azs_nearest_first(self, host: str) -> list[str]:
-        """Return the AZs, the one on this host first."""
+        """Return the AZs in order of preference, starting with the AZ that runs on `host`."""
         return sorted(self._azs, key=lambda az: (self._env.processes[az] != host, az))
 
     def _objects(self, process: str) -> ObjectStore | None:
@@ -184,13 +193,14 @@ class ProcessSpecs:
         return RemoteStore(address, self._parts.secret)
 
     def _secret(self) -> dict[str, str]:
-        """Return the secret as an environment variable: all users can see a command line."""
+        """Return the log's secret as an environment variable, because command lines are public."""
         return {SECRET: self._parts.secret.decode()}
 
     def _log_args(self) -> list[str]:
         return [word for shard in self._logs for word in ("--shard", shard)]
 
     def _argv(self, role: str, name: str, azs: Sequence[str]) -> list[str]:
+        """Return the arguments that every role takes: name, addresses and snapshot location."""
         env, (module, bug) = self._env, self._command
         host, port = env.control_address(name)
         argv = [*python_command(module, role, "--name", name, python=self._python), *bug]
@@ -210,9 +220,10 @@ class ProcessSpecs:
 
 
 def declare_auxiliary_processes(env: CanStart, azs: Sequence[str], *, snapshots: bool) -> None:
-    """Declare the auxiliary processes. The AZs run on the nodes' hosts.
+    """Declare the AZs, the snapshotter and the object store to the environment.
 
-    The object store is a process only if the machines share no directory.
+    The AZs run on the nodes' hosts. The object store is a separate process only if the machines
+    share no directory.
     """
     for i, az in enumerate(azs):
         env.declare(az, f"n{i + 1}")
@@ -223,6 +234,7 @@ def declare_auxiliary_processes(env: CanStart, azs: Sequence[str], *, snapshots:
 
 
 async def query_log_position(control: ControlPath, node: str) -> int | None:
+    """Return a node's log position from INFO replication, or None if the query fails."""
     try:
         said = parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
         return int(said["master_repl_offset"])
@@ -247,7 +259,11 @@ class Deployment:
         secret: bytes,
         spec_of: Callable[[str], ProcessSpec] | None = None,
     ) -> None:
-        """`spec_of`: returns how to start a process, by default as this module specifies it."""
+        """Create the deployment.
+
+        Args:
+            spec_of: Returns how to start a process. The default asks `specs`.
+        """
         self._spec_of = spec_of or specs.of
         self.store = OBJECTS if OBJECTS in env.processes else None
         self.trims = SNAPSHOTTER in env.processes
@@ -264,7 +280,7 @@ class Deployment:
             await self.start(process)
 
     async def start(self, process: str) -> None:
-        """Start a process that does not run."""
+        """Start or restart one process."""
         await self._env.start(self._spec_of(process))
 
     def objects(self) -> ObjectStore | None:
@@ -274,7 +290,7 @@ class Deployment:
         return Directory(Path(self._specs.folder)) if self.trims else None
 
     async def known_as(self, node: str, other: str) -> Address:
-        """Return the address by which another node knows a node."""
+        """Return the address under which the node `other` knows `node`."""
         return self._specs.addresses()[node]
 
     async def entries(self, node: str) -> int | None:
@@ -288,7 +304,7 @@ class Deployment:
 
     @property
     def upgradable(self) -> Sequence[str]:
-        """The processes that have a version."""
+        """The processes that have an engine version: the nodes and the snapshotter."""
         return [*self._env.nodes, *([SNAPSHOTTER] if self.trims else [])]
 
     def upgrade(self) -> str:
@@ -300,10 +316,13 @@ class Deployment:
 
 
 class Attachment:
-    """Running processes, with the AZs in containers of the same names. See `Deployment`."""
+    """The counterpart of `Deployment` for processes that were running before the run.
+
+    Each AZ must run in a container that has the AZ's name.
+    """
 
     store: str | None = None
-    trims = True  # assumed, because their configuration is unknown
+    trims = True  # Assume that the logs are trimmed, because the snapshot settings are unknown.
     upgradable: Sequence[str] = ()
 
     def __init__(
@@ -329,6 +348,7 @@ class Attachment:
         return None
 
     async def known_as(self, node: str, other: str) -> Address:
+        """Return the address of `node` in the CLUSTER NODES reply of the node `other`."""
         own = str(await self._control.ask(node, "CLUSTER", "MYID"))
         for line in str(await self._control.ask(other, "CLUSTER", "NODES")).splitlines():
             name, at, *_ = line.split()

@@ -48,7 +48,11 @@ class Renew(NamedTuple):
 
 
 class Release(NamedTuple):
-    """The primary gives up its lease. `successor`: the node that may campaign at once, or None."""
+    """A lease release: the primary has stopped serving.
+
+    Attributes:
+        successor: The node that may campaign without waiting for its backoff, or None.
+    """
 
     successor: str | None
 
@@ -84,7 +88,7 @@ class Abort(NamedTuple):
 
 
 class Closed(NamedTuple):
-    """Source shard: the target shard serves the slots and no longer needs this log."""
+    """Source shard: the target shard serves the slots and no longer needs the source's log."""
 
     move: str
 
@@ -99,7 +103,10 @@ class Import(NamedTuple):
 
 
 class Received(NamedTuple):
-    """Target shard: slot data from the source's log up to entry `upto`; see `encode_parts`."""
+    """Target shard: keys and writes received from the source's log, up to position `upto`.
+
+    `parts` is the result of `encode_parts`.
+    """
 
     move: str
     upto: int
@@ -119,12 +126,15 @@ class Drop(NamedTuple):
 
 
 Effects = Sequence[Sequence[bytes]]
-Part = tuple[bool, Effects]  # whether these effects recreate keys, and the effects
+# A piece of migrated data: (whether the effects recreate copied keys, the effects). Effects that do
+# not recreate keys are forwarded writes.
+Part = tuple[bool, Effects]
 Leadership = Leader | Renew | Release
 Moving = Export | Copied | Commit | Abort | Closed | Import | Received | Own | Drop
 Control = Leadership | Moving
 Entry = Effects | Control
-_TYPES: tuple[type[Control], ...] = (  # numbered from 0
+# An entry's index in this tuple is its type number in the log, so the order must never change.
+_TYPES: tuple[type[Control], ...] = (
     Leader, Renew, Release, Export, Copied, Commit, Abort, Closed, Import, Received, Own, Drop,
 )  # fmt: skip
 _encoder = msgspec.msgpack.Encoder()
@@ -138,7 +148,7 @@ class UndecodableBatch(Exception):
 
 
 def encode(entries: Sequence[Sequence[Any]]) -> bytes:
-    """Encode a batch. Each entry is a list of effects or the result of `fields`."""
+    """Encode a batch. Each entry is a list of effects or the result of `control_fields`."""
     return _encoder.encode(entries)
 
 
@@ -153,22 +163,22 @@ def encode_control(entry: Control) -> bytes:
 
 
 def encode_commands(commands: Effects) -> list[bytes]:
-    """Return the field `commands` of `Copied`."""
+    """Encode commands for the `commands` field of a `Copied` entry."""
     return [_encoder.encode(command) for command in commands]
 
 
 def decode_commands(encoded: Sequence[bytes]) -> Effects:
-    """Invert `encode_commands`."""
+    """Decode the `commands` field of a `Copied` entry."""
     return [_command.decode(each) for each in encoded]
 
 
 def encode_parts(parts: Sequence[Part]) -> list[bytes]:
-    """Return the field `parts` of `Received`."""
+    """Encode copied keys and forwarded writes for the `parts` field of a `Received` entry."""
     return [_encoder.encode(part) for part in parts]
 
 
 def decode_parts(encoded: Sequence[bytes]) -> Sequence[Part]:
-    """Invert `encode_parts`."""
+    """Decode the `parts` field of a `Received` entry."""
     return [_part.decode(each) for each in encoded]
 
 
@@ -199,9 +209,9 @@ def _decode_control(fields: list[Any]) -> Control:
 
 
 # Replay checks that each entry can be applied, and verifies the running checksum. An AZ's checksum
-# on disk covers a record as the AZ received it. It does not show that the primary wrote that
-# record, or that a copy of the shard started from the right snapshot. The running checksum does:
-# the primary appends its own, which covers all earlier batches in order.
+# on disk only covers a record as the AZ received it. It does not show that the primary wrote that
+# record, or that a replica started from the right snapshot. The running checksum shows both: it
+# covers all earlier batches in order, and the primary appends its value with each lease renewal.
 
 
 class InapplicableEntry(Exception):
@@ -209,8 +219,7 @@ class InapplicableEntry(Exception):
 
 
 def check(outcome: Outcome) -> Outcome:
-    """Return the outcome of applying an entry; raises `InapplicableEntry` if its reply is an
-    error."""
+    """Return the outcome of applying an entry, or raise `InapplicableEntry` if it failed."""
     if isinstance(outcome.reply, Error):
         raise InapplicableEntry(f"an effect can't be applied: {outcome.reply}")
     return outcome

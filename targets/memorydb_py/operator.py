@@ -1,7 +1,7 @@
 """Administrative operations: restarts, upgrades, planned failover, migration and membership.
 
-They are requested by commands on the control path. The log decides the outcome, so an operation
-then polls the nodes for it.
+Each operation sends a command over the control path. The log decides the outcome, so the operation
+then polls the nodes until they show the result.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ FORGET_NS = 10**9  # how long a stopped node may still appear connected
 
 
 class OperatorCommands(RedisDatabase):
-    """The administrative methods of the target, which inherits them from this class."""
+    """The administrative methods of the `MemoryDB` target, which inherits from this class."""
 
     control: ControlPath
     shards: Shards
@@ -64,9 +64,9 @@ class OperatorCommands(RedisDatabase):
             await asyncio.sleep(0.01)
             await self.shards.ask()
         nobody = {"old": old, "new": None, "new_offset": None, "old_offset": None}
-        if node == old:  # it has become the primary meanwhile
+        if node == old:  # the chosen node has become the primary meanwhile
             node = next((n for n in roles.nodes if n != old), old)
-        if node == old:  # and is alone in its shard
+        if node == old:  # the shard has no other node to promote
             return nobody
         host, port = await self.deployment.known_as(node, old)
         await self.control.ask(old, "FAILOVER", "TO", host, port)
@@ -144,9 +144,10 @@ class OperatorCommands(RedisDatabase):
             self.shards.remove(roles)
 
     async def _forget(self, node: str, by: str) -> None:
-        """Send CLUSTER FORGET, which is refused until the log notices that the node stopped.
+        """Send CLUSTER FORGET for `node` to the node `by`, retrying until a timeout.
 
-        A node that does not reply keeps listing the other node as failed.
+        The command is refused until the log notices that `node` has stopped. If `by` never replies,
+        it keeps listing `node` as failed.
         """
         deadline = self.env.now() + FORGET_NS
         while self.env.now() < deadline:
@@ -172,7 +173,7 @@ class OperatorCommands(RedisDatabase):
         return shard
 
     async def _new_shard(self, node: str) -> str:
-        """Add a shard, which owns no slots yet, with a node; return its name."""
+        """Create a shard that has one node and no slots; return the shard's name."""
         name = self.shards.new_name()
         try:
             await self.new_logs.create(name)
@@ -183,5 +184,5 @@ class OperatorCommands(RedisDatabase):
         if SNAPSHOTTER in self.env.processes and await self.env.state(SNAPSHOTTER) == "running":
             assert isinstance(self.env, CanKill)
             await self.env.kill(SNAPSHOTTER)
-            await self.restart(SNAPSHOTTER)  # it takes snapshots of the new shard too
+            await self.restart(SNAPSHOTTER)  # the snapshotter learns its list of shards at startup
         return name

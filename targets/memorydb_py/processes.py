@@ -22,8 +22,8 @@ from targets.memorydb_py.snapshots.objects import ObjectStore
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, serve_snapshotters
 
 # Environment variables of real processes.
-PASSWORD = "HARNESS_PASSWORD"  # of clients
-SECRET = "HARNESS_LOG_SECRET"  # of the log
+PASSWORD = "HARNESS_PASSWORD"  # the password that clients must send
+SECRET = "HARNESS_LOG_SECRET"  # the shared secret of the log
 
 
 class Parts:
@@ -80,6 +80,6 @@ class Parts:
         objects: ObjectStore,
         settings: SnapshotSettings,
     ) -> None:
-        """Take snapshots of some shards until the process ends."""
+        """Run the snapshotter for the given shards until the process ends."""
         logs = {shard: self.log(host, azs, shard) for shard in shards}
         await serve_snapshotters(host, logs, objects, settings, partial(self.engine, host))

@@ -1,11 +1,11 @@
 """The reference as a target of the harness: shards of nodes, and the three AZs of their logs.
 
-This class puts the parts together, each of which has one idea:
+The `MemoryDB` class combines these modules:
 
-- `deployment`: which processes there are, and how each is started;
-- `topology`: who is the primary of each shard, and who owns which slots;
-- `operator`: what is done with shards that run;
-- `audit`: what the logs have, read from outside.
+- `deployment`: which processes exist, and how each is started;
+- `topology`: the primary of each shard, and the owner of each slot;
+- `operator`: administrative operations, such as failover and slot migration;
+- `audit`: reads the logs from outside and compares them with nodes and snapshots.
 """
 
 from __future__ import annotations
@@ -61,11 +61,14 @@ START_TIMEOUT_S = 20.0
 class MemoryDB(OperatorCommands):
     """This project's reference implementation of Amazon MemoryDB, with one or more shards.
 
-    It tolerates the loss of one AZ at a time; an AZ that lost its disk is lost until the others
-    have readmitted it as a voting member. Besides the options of a node there is `snapshots`: a
-    snapshot is taken, and the log trimmed, every so many entries; 0: never.
+    It tolerates the loss of one AZ at a time. An AZ that lost its disk counts as lost until the
+    other AZs have readmitted it as a voting member. In addition to the options of a node, it has
+    the option `snapshots`: the number of log entries after which a snapshot is taken and the log is
+    trimmed, or 0 for never.
 
-    `parts`: what its processes are made of. `module`: what runs as a real process.
+    Attributes:
+        parts: The factory for the components of each process.
+        module: The Python module that real processes run with `python -m`.
     """
 
     name = "memorydb"
@@ -74,7 +77,8 @@ class MemoryDB(OperatorCommands):
     depends_on: frozenset[Disturbance] = frozenset(
         {"links", "processes", "disks", "roles", "clock-rate"}
     )
-    monitor_command = "MONITOR-SCRIPTS"  # for the observer of applications
+    # The MONITOR variant for recording the commands of applications.
+    monitor_command = "MONITOR-SCRIPTS"
     hands_over = marks_points = True
     takeover_point = "a replica took over from an earlier primary"
     azs: Sequence[str] = AZS
@@ -141,13 +145,16 @@ class MemoryDB(OperatorCommands):
         return Deployment(env, self.control, specs, self.azs, secret, self.spec)
 
     def spec(self, process: str) -> ProcessSpec:
-        """Return how to start a node, an AZ, the snapshotter or the object store now. Every start
-        and restart calls it, so a subclass can change the command line or the variables."""
+        """Return how to start a node, an AZ, the snapshotter or the object store.
+
+        Every start and restart calls this method, so a subclass can change the command line or the
+        environment variables.
+        """
         assert self.starter is not None, "the harness does not start processes that already run"
         return self._specs.of(process)
 
     def copies(self, shard: str) -> LogCopies:
-        """Return the copies of a shard's log, for the audit."""
+        """Return direct access to each replica of a shard's log, for the audit."""
         return AzCopies(self.azs, self.env.control_address, self.parts.secret, shard)
 
     def _engine(self) -> Engine:
@@ -186,8 +193,11 @@ class MemoryDB(OperatorCommands):
         await self.settle(START_TIMEOUT_S)
 
     async def settle(self, timeout_s: float) -> None:
-        """Wait until every process runs, one node is the primary, the others follow the log, and
-        every AZ is a voting member."""
+        """Wait until the database is healthy.
+
+        All processes must run, each shard must have one primary with all replicas following the
+        log, and every AZ must be a voting member.
+        """
         deadline = self.env.now() + int(timeout_s * 1e9)
         for process in self.env.processes:
             while await self.env.state(process) != "running":
@@ -237,7 +247,7 @@ class MemoryDB(OperatorCommands):
     # --- faults
 
     async def lag(self) -> dict[str, int]:
-        nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
+        nodes = tuple(self.env.nodes)  # a copy, because nodes may join or leave during the awaits
         entries = await asyncio.gather(*map(self.deployment.entries, nodes))
         known = {node: n for node, n in zip(nodes, entries, strict=True) if n is not None}
         return {
@@ -249,7 +259,7 @@ class MemoryDB(OperatorCommands):
         }
 
     def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
-        """Return whether all AZs but one run and reach another AZ."""
+        """Return whether the log keeps a quorum: at least two AZs run and can reach each other."""
         up = [az for az in self.azs if az not in out]
         paired = [
             az
@@ -269,7 +279,8 @@ class MemoryDB(OperatorCommands):
     # --- the logs
 
     async def readmitted(self, process: str) -> bool:
-        await self.new_logs.complete()  # an AZ is readmitted by two others
+        # Readmission needs both other AZs, so they must have every log.
+        await self.new_logs.complete()
         return await self.auditor.have_voter(process, self.shards.by_name)
 
     async def audit(self) -> tuple[list[LogEntry], list[Digests]]:
@@ -279,7 +290,10 @@ class MemoryDB(OperatorCommands):
 
 
 def _with_password(options: TargetOptions, env: Environment) -> TargetOptions:
-    """Return the options with a password if others may reach the addresses of the nodes."""
+    """Add a random password to the options if the nodes are remote and have no password.
+
+    Other people may be able to reach the addresses of remote nodes.
+    """
     if not isinstance(env, Remote) or options.credentials.password:
         return options
     credentials = replace(options.credentials, password=secrets.token_hex(16))
@@ -287,7 +301,7 @@ def _with_password(options: TargetOptions, env: Environment) -> TargetOptions:
 
 
 def _attached_configuration(options: TargetOptions, env: Environment) -> Configuration:
-    """Return the configuration of processes that run already. Raises `UsageError`."""
+    """Return the configuration for attaching to running processes. Raises `UsageError`."""
     if not isinstance(env, CanAdopt):
         raise UsageError(
             "target memorydb can attach to running nodes only in containers; use --env docker, "

@@ -27,8 +27,8 @@ class Roles:
     """The nodes of one shard and their roles.
 
     Attributes:
-        primary: The node that most recently began to claim the role; None if unknown.
-        answers: Whether any node claimed the role in the last poll.
+        primary: The node that most recently began to report itself as primary; None if unknown.
+        answers: Whether any node reported itself as primary in the last poll.
     """
 
     def __init__(self, shard: str, nodes: Sequence[str], slots: Sequence[tuple[int, int]]) -> None:
@@ -58,7 +58,7 @@ class Roles:
             self.primary = None
 
     def settled(self, roles: Mapping[str, list[Any] | None]) -> bool:
-        """Return whether one node is the primary, and every other one follows the log."""
+        """Return whether the ROLE replies show one primary, and all replicas following the log."""
         known = [role for node in self.nodes if (role := roles[node]) is not None]
         replicas = [role for role in known if role_name(role) != "primary"]
         linked = sum(role[3] == "connected" for role in replicas)
@@ -75,12 +75,12 @@ class Roles:
         self._seen = replace(self._seen, nodes=list(self.nodes))
 
     def set_slots(self, slots: Sequence[tuple[int, int]]) -> None:
-        """Note which slots the shard owns."""
+        """Record the slot ranges that the shard owns."""
         if slots != self._seen.slots:
             self._seen = replace(self._seen, slots=slots)
 
     def seen(self) -> Shard:
-        """Return the shard as it is now, as far as it is known."""
+        """Return the shard's last known state. The object is reused until the state changes."""
         if (self._seen.primary, self._seen.rival) != (self.primary, self._rival):
             self._seen = replace(self._seen, primary=self.primary, rival=self._rival)
         return self._seen
@@ -112,7 +112,8 @@ class Owners:
     def update_from_reports(self, said: Mapping[str, Sequence[tuple[int, int]]]) -> None:
         """Update from the slots that each primary reports.
 
-        Unclaimed slots are being transferred. They stay with the last owner, where clients wait.
+        A slot that no primary claims is being migrated. It stays with its last owner, because
+        clients can wait there.
         """
         if said == self._said:
             return
@@ -131,7 +132,11 @@ class Owners:
 
 
 class Shards:
-    """The current shards, in `by_name`. Stale information is refreshed in the background."""
+    """Polls the nodes in the background for each shard's primary and slots.
+
+    Attributes:
+        by_name: The shards that currently exist.
+    """
 
     def __init__(self, env: Environment, control: ControlPath, shards: Sequence[Roles]) -> None:
         self.by_name = {roles.shard: roles for roles in shards}
@@ -143,7 +148,7 @@ class Shards:
         self._answers = PolledValue(env, self._ask_all, ASK_EVERY_NS)
 
     def now(self) -> Topology:
-        """Return the shards, as far as they are known; the same object until something changes."""
+        """Return the last known topology. The object is reused until the topology changes."""
         self._answers.refresh()
         shards = tuple(roles.seen() for roles in self.by_name.values())
         if list(map(id, shards)) != list(map(id, self._seen.shards)):
@@ -162,7 +167,7 @@ class Shards:
         return self._owners.of(slot)
 
     def new_name(self) -> str:
-        """Return a name that no shard has had."""
+        """Return a shard name that has not been used in this run."""
         self._named += 1
         return f"s{self._named}"
 
@@ -186,7 +191,7 @@ class Shards:
         await self._answers.now()
 
     async def role(self, node: str) -> list[Any] | None:
-        """Return a node's reply to ROLE, None if there is none in time."""
+        """Return a node's reply to ROLE, or None if the node does not reply in time."""
         return await self._control.role(node, ASK_TIMEOUT_S)
 
     async def settled(self) -> bool:
@@ -194,17 +199,18 @@ class Shards:
         await self.ask()
         if any(roles.primary is None for roles in self.by_name.values()):
             return False
-        nodes = tuple(self._env.nodes)  # some may join or leave meanwhile
+        nodes = tuple(self._env.nodes)  # a copy, because nodes may join or leave during the awaits
         replies = await asyncio.gather(*map(self.role, nodes))
         answers = dict(zip(nodes, replies, strict=True))
         return all(roles.settled(answers) for roles in self.by_name.values())
 
     async def _ask_all(self) -> Callable[[], None]:
+        """Query the running nodes; return a function that applies their replies to the topology."""
         up = [n for n in self._env.nodes if await self._control.may_run(n)]
         answers = dict(zip(up, await asyncio.gather(*map(self.role, up)), strict=True))
         primaries = [n for n, role in answers.items() if role and role_name(role) == "primary"]
         if len(self.by_name) == 1:
-            primaries = []  # its shard owns all slots
+            primaries = []  # a single shard owns all slots, so there is nothing to query
         owned = dict(
             zip(primaries, await asyncio.gather(*map(self._slots, primaries)), strict=True)
         )

@@ -1,7 +1,7 @@
-"""Compares the copies of a log with its nodes and snapshots, and builds the audit's record.
+"""Compares the replicas of a log with its nodes and snapshots, and builds the audit's record.
 
-Nodes may still be applying the last entries, and keys expire, so the auditor polls until all agree.
-Only if they never do, it determines which keys differ.
+Nodes may still be applying the last entries, and keys expire, so the auditor polls until all
+digests agree. Only if they never agree does it read keys to find the differences.
 """
 
 from __future__ import annotations
@@ -34,10 +34,12 @@ from targets.memorydb_py.snapshots.snapshot import positions, read, restore
 # Limits that keep the record within one line of the history:
 MAX_REPORTED_SNAPSHOTS = 15
 MAX_REPORTED_MIGRATIONS = 3
-MAX_REPORTED_KEYS = 3  # of each node and snapshot
+MAX_REPORTED_KEYS = 3  # per node and per snapshot
+# Also the limit on all listed snapshots once keys are reported.
 SNAPSHOTS_WITH_KEYS = 5
+# Size of the JSON record up to which example keys are added.
 BYTES_WITH_KEYS = 3000
-REASON = 80  # characters of why a node does not show its keys
+REASON = 80  # length of the error that explains why a node's keys are unreadable
 
 
 class StoredSnapshot(NamedTuple):
@@ -49,7 +51,7 @@ class StoredSnapshot(NamedTuple):
 
 
 class ShardObservation(NamedTuple):
-    """One observation of a shard.
+    """The state of a shard's log, nodes and snapshots, as one poll of the audit found it.
 
     Attributes:
         trimmed: The last entry that every replica of the log has trimmed.
@@ -75,7 +77,12 @@ class ShardObservation(NamedTuple):
 
 
 class DifferingKeys(NamedTuple):
-    """The number of keys that differ from the replayed log, and the first few of them."""
+    """The keys in which a node or snapshot differs from the replayed log.
+
+    Attributes:
+        number: How many keys differ.
+        told: Descriptions of the first few differing keys.
+    """
 
     number: int
     told: list[DifferentKey]
@@ -90,11 +97,17 @@ def recorded(
     found: ShardObservation,
     unlike: Mapping[str, DifferingKeys | str],
 ) -> Digests:
-    """Build an audit's record. `unlike` has the differing keys or an error per data holder."""
+    """Build the history record of one shard's audit.
+
+    Args:
+        unlike: For each diverged node or snapshot, its differing keys, or the error that prevented
+            reading them.
+    """
     copies = collector.copies
     snapshots = {
         name: (its.digest, found.log.digests.get(its.n)) for name, its in found.snapshots.items()
     }
+    # The list is truncated below, so the snapshots that differ must come first.
     differing_first = sorted(snapshots.items(), key=lambda item: item[1][0] == item[1][1])
     record = Digests(
         shard=shard,
@@ -139,7 +152,7 @@ class AuditedLog:
     """The audit of one shard's log."""
 
     def __init__(self, shard: str, copies: LogCopies, engine: Callable[[], Engine]) -> None:
-        """`engine`: returns a new, empty one."""
+        """Create the audit. `engine` is a factory that returns an empty engine."""
         self.copies = copies
         self.collector = Collector(copies)
         self._shard = shard
@@ -154,7 +167,7 @@ class AuditedLog:
                 node: await self._differing_keys_on_node(node, nodes) for node in found.wrong_nodes
             }
             if at_nodes and all(its == ALIKE for its in at_nodes.values()):
-                found = await self._observe_shard(objects, nodes)  # they agree by now
+                found = await self._observe_shard(objects, nodes)  # the nodes have converged since
             in_snapshots = {
                 name: self._diff_against_log(name, engine_contents(data), n)
                 for name, (n, _, data) in found.wrong_snapshots[:SNAPSHOTS_WITH_KEYS]
@@ -167,17 +180,19 @@ class AuditedLog:
     async def _poll_until_converged(
         self, objects: ObjectStore | None, nodes: NodeData
     ) -> ShardObservation:
-        """Poll until the nodes match the log, at most `TRIES` times."""
+        """Poll until the nodes match the log, at most `MAX_CONVERGENCE_POLLS` times."""
         for _ in range(TRIES):
             found = await self._observe_shard(objects, nodes)
+            # An AZ that shows no entries may not have learned the commit index yet.
             if not found.wrong_nodes and all(self.collector.entries().values()):
-                break  # else an AZ may not know yet what is committed
+                break
             await asyncio.sleep(0.1)
         return found
 
     async def _observe_shard(
         self, objects: ObjectStore | None, nodes: NodeData
     ) -> ShardObservation:
+        # Read the snapshots before the log, so that the log covers every snapshot's position.
         snapshots = await self._read_snapshots(objects)
         trimmed = await self.collector.read_all()
         digests = await nodes.digests(self._shard)
@@ -201,7 +216,7 @@ class AuditedLog:
                 await restore(engine, snapshot)
                 found[name] = StoredSnapshot(snapshot.id.n, engine.digest().decode(), engine)
             except FileNotFoundError:
-                continue  # deleted meanwhile
+                continue  # the snapshotter deleted it after it was listed
             except Malformed as e:
                 found[name] = StoredSnapshot(n, f"unreadable: {e}")
         return found
@@ -214,12 +229,13 @@ class AuditedLog:
             )
         return engine
 
-    # --- which keys differ
+    # --- finding the keys that differ
 
     async def _differing_keys_on_node(self, node: str, nodes: NodeData) -> DifferingKeys | str:
         """Return a node's differing keys, or the reason why they could not be read.
 
-        Those keys are read twice, because a key can expire between reading the node and the log.
+        A key that differs is read a second time, because it may have expired between reading the
+        node and reading the log.
         """
         try:
             held = await nodes.keys(node)
@@ -238,7 +254,14 @@ class AuditedLog:
         upto: int | None = None,
         among: Sequence[bytes] | None = None,
     ) -> DifferingKeys:
-        """Return the keys that differ from the log replayed up to a position."""
+        """Return the keys in which a node or snapshot differs from the replayed log.
+
+        Args:
+            holder: The name of the node or snapshot.
+            held: The keys that it contains.
+            upto: The log position up to which to replay; by default the whole log.
+            among: The keys to compare; by default all.
+        """
         differences = self._differences(upto)
         keys = differences.keys(held, among)
         told = [
@@ -247,6 +270,7 @@ class AuditedLog:
         return DifferingKeys(len(keys), told)
 
     def _differences(self, upto: int | None = None) -> Differences:
+        """Replay the log up to position `upto`, and return an object that compares keys with it."""
         logged = self._new_empty_engine()
         log = self.collector.copies.log
         replay([each for each in log if upto is None or each.last <= upto], logged)
@@ -262,7 +286,12 @@ class Auditor:
         copies: Callable[[str], LogCopies],
         engine: Callable[[], Engine],
     ) -> None:
-        """`copies` opens the replicas of a shard's log, and `engine` creates an empty engine."""
+        """Create the auditor.
+
+        Args:
+            copies: Returns access to the replicas of a shard's log.
+            engine: Returns a new, empty engine.
+        """
         self._copies = copies
         self._engine = engine
         self._collects = False
@@ -281,7 +310,7 @@ class Auditor:
             log.collector.start()
 
     async def have_voter(self, az: str, shards: Iterable[str]) -> bool:
-        """Return whether an AZ is a voting member of the logs of some shards."""
+        """Return whether an AZ is a voting member of the log of every given shard."""
         try:
             return all([await self.logs[shard].copies.is_voter(az) for shard in shards])
         except Unreachable:

@@ -13,7 +13,7 @@ READ_TIMEOUT_S = 20.0
 
 
 class Copies:
-    """Every batch of a log, and the replicas on which each was seen.
+    """Every batch of a log, and the log replicas on which each batch was seen.
 
     Attributes:
         log: All batches, in order.
@@ -23,17 +23,20 @@ class Copies:
     def __init__(self) -> None:
         self.log: list[Batch] = []
         self.differing: list[str] = []
-        self._holders: list[dict[str, None]] = []  # of each batch
-        self._indices: dict[int, int] = {}  # of batches, by their last n
+        self._holders: list[dict[str, None]] = []  # for each batch, the replicas that have it
+        self._indices: dict[int, int] = {}  # a batch's last log position -> its index in `log`
 
     @property
     def last(self) -> int:
-        """The n of the last entry that is known."""
+        """The position of the last entry that has been read from any replica."""
         return self.log[-1].last if self.log else 0
 
     def add_batches(self, copy: str, after: int, batches: Sequence[Batch]) -> None:
-        """Add the batches that a copy has after n; raises ValueError if earlier ones were never
-        read."""
+        """Add the batches that the replica `copy` has after position `after`.
+
+        Raises ValueError if entries up to `after` were trimmed before they were read from any
+        replica.
+        """
         if after > self.last:
             raise ValueError(
                 f"log entries {self.last + 1} to {after} were trimmed before the audit could read "
@@ -51,11 +54,11 @@ class Copies:
                 self._holders[index][copy] = None
 
     def entries(self, copy: str) -> int:
-        """Return how many entries a copy was seen to contain."""
+        """Return how many entries were read from the log replica `copy`."""
         return self._count(lambda holders: copy in holders)
 
     def count_compared_entries(self) -> int:
-        """Return how many entries were seen in more than one copy."""
+        """Return how many entries were read from at least two replicas, and so were compared."""
         return self._count(lambda holders: len(holders) > 1)
 
     def _count(self, counts: Callable[[dict[str, None]], bool]) -> int:
@@ -75,7 +78,7 @@ class Collector:
     def __init__(self, source: LogCopies) -> None:
         self.copies = Copies()
         self._source = source
-        self._read = dict.fromkeys(source.names, 0)  # n up to which each was read
+        self._read = dict.fromkeys(source.names, 0)  # last position read, by replica
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
@@ -94,16 +97,19 @@ class Collector:
             try:
                 await self._read_after(name, self._read[name], COLLECT_TIMEOUT_S)
             except (Unreachable, ValueError):
-                continue  # another copy may have the entries; if none had, `read_all` finds that
+                # Another replica may have the entries. If none has, `read_all` reports the gap.
+                continue
 
     async def read_all(self) -> int:
-        """Read every copy from where its log begins; return the lowest n up to which one was
-        trimmed. Raises `Unreachable`, and ValueError if entries were trimmed before any copy of
-        them was read."""
+        """Read every replica from its start; return the lowest of their trim positions.
+
+        Raises `Unreachable`, or ValueError if entries were trimmed before they were read from any
+        replica.
+        """
         return min([await self._read_after(name, 0, READ_TIMEOUT_S) for name in self._source.names])
 
     def entries(self) -> dict[str, int]:
-        """Return how many entries each copy was seen to contain."""
+        """Return how many entries were read from each replica of the log."""
         return {name: self.copies.entries(name) for name in self._source.names}
 
     async def _read_after(self, name: str, after: int, timeout_s: float) -> int:
