@@ -1,9 +1,9 @@
 """Reads the data of nodes, and finds the keys in which a node or snapshot differs from the log.
 
-Digests show whether data differ, and cost one command per node. Only then are the keys read: each
-is compared as the effect that recreates it (`Movable.recreated`), the form in which it also
-migrates between shards. Digests of parts of the key space would transfer fewer bytes, but nodes
-would need a command for them, and a run that has found a violation can afford the time.
+A digest shows whether the data differs, and costs one command per node. Keys are read only after a
+digest mismatch. Each key is compared as the command that recreates it (`Movable.recreated`), which
+is also how it migrates between shards. Digests of parts of the keyspace would transfer fewer bytes,
+but nodes would need a command for them, and a run that has found a violation can afford the time.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from targets.memorydb_py.audit.reconstruction import AuditableEngine
 from targets.memorydb_py.node.admission import DIGEST
 from targets.memorydb_py.topology import Shards
 
-MAX_EXCERPT_CHARS = 80  # characters of a value
+MAX_EXCERPT_CHARS = 80  # maximum length of a key or value in a report
 BEFORE = 20  # characters of context before the first difference
 
-# How to read a value of a type; what comes in no particular order is sorted.
+# The command that reads a whole value, by type. Replies for unordered types are sorted for display.
 READS: Mapping[bytes, tuple[bytes, ...]] = {
     b"string": (b"GET",),
     b"list": (b"LRANGE", b"0", b"-1"),
@@ -42,12 +42,12 @@ READS: Mapping[bytes, tuple[bytes, ...]] = {
 }
 UNORDERED = (b"set", b"hash")
 
-# The effect that recreates each key; None for a key that is there, but is not shown.
+# Maps each key to the command that recreates it, or to None if the key exists but is unreadable.
 Held = Mapping[bytes, Command | None]
 
 
 def engine_contents(engine: AuditableEngine) -> Held:
-    """Return what an engine has."""
+    """Return every key of an engine, with the command that recreates the key."""
     return {key: engine.recreated(key) for key in engine.keys}
 
 
@@ -55,12 +55,21 @@ class Differences:
     """Compares keys with the result of replaying the log."""
 
     def __init__(self, logged: AuditableEngine, empty: Callable[[], AuditableEngine]) -> None:
-        """`logged`: has the data of the log. `empty`: returns a new engine."""
+        """Create the comparison.
+
+        Args:
+            logged: An engine into which the log has been replayed.
+            empty: Returns a new, empty engine.
+        """
         self._logged = logged
         self._empty = empty
 
     def keys(self, held: Held, among: Iterable[bytes] | None = None) -> list[bytes]:
-        """Return the keys that differ, sorted. `among`: which to look at, by default all."""
+        """Return the sorted keys in which `held` differs from the log.
+
+        Args:
+            among: The keys to compare; by default all keys of both sides.
+        """
         looked = {*held, *self._logged.keys} if among is None else among
         return [key for key in sorted(looked) if self._differs(key, held)]
 
@@ -70,7 +79,7 @@ class Differences:
         its, logged = held.get(key), self._logged.recreated(key)
         if its is None or its == logged:
             return False
-        # Equal sets may have got their members in another order.
+        # Two equal sets can serialize differently if their members were added in another order.
         return self._digest(its) != self._digest(logged)
 
     def describe_difference(self, holder: str, key: bytes, held: Held) -> DifferentKey:
@@ -85,7 +94,7 @@ class Differences:
         )
 
     def _single_key_engine(self, effect: Command) -> AuditableEngine:
-        """Return an engine with one key, or none if the effect deletes it."""
+        """Return an engine that contains only the key that `effect` creates; empty for a DEL."""
         engine = self._empty()
         engine.apply([effect])
         return engine
@@ -102,7 +111,7 @@ class Differences:
         kind = _reply(engine, (b"TYPE", key))
         name, *arguments = READS.get(kind, (b"GET",))
         value = _reply(engine, (name, key, *arguments))
-        if isinstance(value, Error):  # an engine of few commands
+        if isinstance(value, Error):  # a reduced engine may lack the read command
             return f"digest {self._digest(effect)}"
         deadline = _reply(engine, (b"PEXPIRETIME", key))
         until = f", expires at {deadline} ms" if type(deadline) is int and deadline > 0 else ""
@@ -144,7 +153,7 @@ def _excerpt(text: str, start: int) -> str:
     return f"{'…' if start else ''}{text[start:end]}{'…' if text[end:] else ''}"
 
 
-READ_TIMEOUT_S = 20.0  # of one batch
+READ_TIMEOUT_S = 20.0  # timeout for one pipeline of reads
 BATCH = 200
 
 
@@ -160,8 +169,10 @@ class NodeData:
         self._shards = shards
 
     async def digests(self, shard: str) -> Mapping[str, str]:
-        """Return the digest of all data of each node of a shard, none if it has ended. Raises
-        `EnvironmentFailed`."""
+        """Return the data digest of each node of a shard; empty if the shard has been removed.
+
+        Raises `EnvironmentFailed`.
+        """
         roles = self._shards.by_name.get(shard)
         nodes = () if roles is None else roles.nodes
         return {n: await self._digest(n) for n in nodes}
@@ -170,14 +181,17 @@ class NodeData:
         try:
             return str(await self._control.ask(node, "DEBUG", "DIGEST"))
         except EnvironmentFailed as e:
-            # The options of nodes that were already running are not known, so the reply decides.
+            # A node with `restricted-commands=1` lacks DEBUG and offers the digest under another
+            # name. The options of attached nodes are unknown, so try both.
             if not str(e.__cause__).startswith("unknown command"):
                 raise
         return str(await self._control.ask(node, DIGEST))
 
     async def keys(self, node: str, among: Collection[bytes] | None = None) -> Held:
-        """Return those of some keys, by default of all, that a node has. Raises
-        `EnvironmentFailed`."""
+        """Return the contents of a node's keys: all keys, or only the keys in `among`.
+
+        Raises `EnvironmentFailed`.
+        """
         address = self._env.control_address(node)
         connection = RedisConnection(address, self._credentials, READ_TIMEOUT_S, readonly=True)
         try:

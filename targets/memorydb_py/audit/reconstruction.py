@@ -14,7 +14,7 @@ from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.slots.moves import FLUSHES, Moves, slot_in_ranges, split_migrating_effects
 from targets.memorydb_py.slots.ownership import slot_of
 
-ERRORS = (InapplicableEntry, entries.UndecodableBatch)  # of `replay`
+ERRORS = (InapplicableEntry, entries.UndecodableBatch)  # the exceptions that `replay` raises
 
 
 @runtime_checkable
@@ -32,7 +32,7 @@ class Replayed:
         digests: The digests at the requested positions.
         given: For each outgoing migration, a digest of the copied keys and forwarded writes; None
             if it was aborted.
-        taken: The same digest for each incoming migration.
+        taken: The corresponding digest for each incoming migration.
         spared: The incoming migrations whose staged keys survived a FLUSHALL.
     """
 
@@ -47,8 +47,14 @@ class Replayed:
 def replay(
     log: Sequence[Batch], engine: AuditableEngine, positions: Container[int] = ()
 ) -> Replayed:
-    """Replay a log with an empty engine. `positions`: where digests are wanted, if batches end
-    there. Raises `InapplicableEntry` and `UndecodableBatch`."""
+    """Replay a log into an empty engine.
+
+    Raises `InapplicableEntry` and `UndecodableBatch`.
+
+    Args:
+        positions: The log positions at which to take a digest. A position counts only if a batch
+            ends there.
+    """
     moves, made = Moves(engine), Replayed()
     moved = _MigrationDigests(made, engine, moves)
     for batch in log:
@@ -68,16 +74,20 @@ def replay(
 
 
 class _MigrationDigests:
-    """Computes the digests of the data sent and received by slot migrations."""
+    """Computes the digests of the data sent and received by slot migrations.
+
+    Source and target hash the same sequence: the copied keys and forwarded writes, then the final
+    contents of the slots. The digests of a correct migration are therefore equal.
+    """
 
     def __init__(self, made: Replayed, engine: AuditableEngine, moves: Moves) -> None:
         self._made = made
         self._engine = engine
         self._moves = moves
-        self._writes: dict[str, hashlib._Hash] = {}  # the digest of those that were forwarded
+        self._writes: dict[str, hashlib._Hash] = {}  # the running hash of each migration
 
     def forward(self, entry: entries.Effects) -> None:
-        """Note an entry with effects, before it is applied."""
+        """Hash the effects that outgoing migrations forward. Call before applying the entry."""
         if self._moves.incoming and any(effect[0].upper() in FLUSHES for effect in entry):
             self._made.spared.update(self._moves.incoming)
         for move, out in self._moves.outgoing.items():
@@ -88,9 +98,9 @@ class _MigrationDigests:
                     self._add(move, entries.encode_parts([(False, wanted)]))
 
     def note(self, entry: entries.Moving) -> None:
-        """Note an entry about a move, before it is applied."""
+        """Update the digests for a slot migration entry. Call before applying the entry."""
         match entry:
-            case entries.Import(move):  # it may begin again, after it was dropped
+            case entries.Import(move):  # a dropped import may start again
                 self._writes.pop(move, None)
             case entries.Copied(move, commands):
                 self._add(move, entries.encode_parts([(True, entries.decode_commands(commands))]))
@@ -118,9 +128,10 @@ class _MigrationDigests:
 
 
 def changed_by_moves(logs: Mapping[str, Replayed]) -> dict[str, list[str]]:
-    """Describe the migrations that lost, duplicated or changed writes, by new owner.
+    """Describe the migrations that lost, duplicated or changed writes, by target shard.
 
-    A migration whose end is missing from the source's log is accepted: that log was read too early.
+    A migration whose end is missing from the source's log is accepted, because that log was read
+    too early.
     """
     given = {move: (shard, keys) for shard, log in logs.items() for move, keys in log.given.items()}
     changed: dict[str, list[str]] = {shard: [] for shard in logs}

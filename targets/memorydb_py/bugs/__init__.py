@@ -1,10 +1,10 @@
-"""Deliberate bugs of the reference (`--bug NAME`); `targets.bugs` has how they are planted.
+"""Deliberate bugs of the reference (`--bug NAME`). `targets.bugs` explains how one is enabled.
 
-Each breaks one rule of docs/memorydb-rules.md or docs/transaction-log.md, as an oversight might,
-and does nothing else. `harness selftest` hunts them from outside, by runs with faults, to measure
-what the harness finds. (The mutants of tests/targets/memorydb_py break such rules for single tests,
-which know where to look.) A bug calls `hit` only when it makes a difference: a run that never
-reached it proves nothing about the checkers.
+Each bug breaks one rule of docs/memorydb-rules.md or docs/transaction-log.md, as an oversight
+might, and does nothing else. `harness selftest` hunts the bugs from outside, by runs with faults,
+to measure what the harness detects. (The mutants in tests/targets/memorydb_py break the same kind
+of rule, but for targeted tests.) A bug calls `hit` only when it changes the behaviour, because a
+run that never triggered the bug proves nothing about the checkers.
 """
 
 from targets.bugs import Bugs

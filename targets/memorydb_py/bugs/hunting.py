@@ -1,4 +1,4 @@
-"""How the bugs of the reference are hunted."""
+"""The scenarios and settings with which `harness hunt` and `selftest` fuzz the reference."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from harness.hunting import Hunting, HuntScenario, TimeScale
 
 TWO, THREE = {"shards": "2"}, {"shards": "3"}
 OFTEN, NEVER = {"snapshots": "15"}, {"snapshots": "0"}
-# Long leases without a margin for clocks: one that lasts a little too long overlaps with the next.
+# No margin for clock drift, so a lease that lasts slightly too long overlaps with the next lease.
 TIGHT = {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}
-LONG = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}  # cycles that outlast these
-# One fault after the other, each before the log has got over the last one.
+LONG = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}  # faults outlast the 500 ms lease
+# Each fault starts before the log has recovered from the previous fault.
 RELAY = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
 SOON = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}
 ALWAYS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
-# Faults that last for longer than the shard may stand still. With one that nodes do not notice,
-# replicas go on, too.
+# Faults that last longer than the permitted unavailability. Under a fault that the nodes do not
+# notice, the replicas must keep up too.
 LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
-# With leases so long disks may be slower than a connection is made anew.
+# With such long leases, a disk can be delayed for longer than a reconnect takes.
 PATIENT = {"lease-ms": "4000", "backoff-ms": "7000"}
-# So few dialogues that those with a long lease take more than a cycle.
+# A rate so low that the multi-connection scenarios that need a long lease span several cycles.
 LOOPS = {"rate": 9.0, "concurrency": 20, "interval_s": 0.85, "rest_s": 0.2, "time_limit_s": 11.0}
-# Few clients leave the processor to many faults.
+# A light client load leaves CPU time for many faults.
 FEW = {"rate": 50.0, "concurrency": 10}
 STORMY = {**FEW, "interval_s": 0.45, "time_limit_s": 7.0}
-BEYOND = {**STORMY, "beyond_tolerance": True}  # no fault of it destroys data
+BEYOND = {**STORMY, "beyond_tolerance": True}  # for faults that destroy no data
 GOES_ON = {"max_unavailable_s": 1.6}
 ALL_GO_ON = {**GOES_ON, "write_concern": "wait=2"}
 
@@ -31,7 +31,7 @@ DIALOGUES, REGISTER, COUNTER = ("dialogues",), ("register",), ("counter",)
 BOTH = (*DIALOGUES, *REGISTER)
 
 HUNTING = Hunting(
-    # Reads of registers show most, and reads of several at once show what those of one can't.
+    # Register reads reveal the most bugs. Multi-key reads reveal bugs that single-key reads cannot.
     workloads=(
         "register",
         "dialogues",
@@ -48,7 +48,7 @@ HUNTING = Hunting(
     ),
     trials=(
         HuntScenario(nemesis="cut-and-kill"),
-        # Commits take long, so that what is shown before one is seen.
+        # Slow commits widen the window in which a client could see uncommitted data.
         HuntScenario(
             nemesis="slow-disk",
             paced=ALWAYS,
@@ -66,7 +66,8 @@ HUNTING = Hunting(
             workloads=("list-append",),
             paced=ALWAYS,
         ),
-        # The primary stays, and in the end holds all that is not in the log.
+        # No failover happens, so the final audit finds any change on the primary that is not in the
+        # log.
         HuntScenario(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
         HuntScenario(
             nemesis="move-slots",
@@ -75,7 +76,7 @@ HUNTING = Hunting(
             workloads=(*BOTH, "messages", "queue", "wait", *DIALOGUES),
             paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0},
         ),
-        # A primary loses its place while clients use it.
+        # A primary is deposed while clients use it.
         HuntScenario(nemesis="partition-log", workloads=("replica-reads", "messages")),
         HuntScenario(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
         HuntScenario(nemesis="partition-acks", workloads=REGISTER),
@@ -130,7 +131,7 @@ HUNTING = Hunting(
             workloads=COUNTER * 2,
             paced={**STORMY, "interval_s": 0.9, "time_limit_s": 10.0},
         ),
-        # A replica falls behind, or begins anew.
+        # A replica falls behind, or rebuilds its data.
         HuntScenario(
             nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")
         ),
@@ -149,7 +150,7 @@ HUNTING = Hunting(
         HuntScenario(
             nemesis="pause",
             options=OFTEN,
-            workloads=COUNTER,  # past a trim
+            workloads=COUNTER,  # the pause lasts until the log has been trimmed
             paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0},
         ),
         HuntScenario(
@@ -164,7 +165,7 @@ HUNTING = Hunting(
             workloads=("set",),
             paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0},
         ),
-        # The log gets another leader, which may lack something.
+        # The log elects a new leader, which may lack records.
         HuntScenario(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
         HuntScenario(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=RELAY),
         HuntScenario(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
@@ -189,7 +190,7 @@ HUNTING = Hunting(
         HuntScenario(
             nemesis="damage-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}
         ),
-        # What is tolerated does not stop the shard for long.
+        # A tolerated fault must not make the shard unavailable for long.
         HuntScenario(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
         HuntScenario(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
         HuntScenario(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
@@ -207,7 +208,7 @@ HUNTING = Hunting(
             paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 5.0, "timeout_s": 2.0},
             bounds=GOES_ON,
         ),
-        # A move of slots is disturbed.
+        # Faults hit a slot migration.
         HuntScenario(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
         HuntScenario(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
         HuntScenario(
@@ -242,11 +243,13 @@ HUNTING = Hunting(
             workloads=COUNTER * 2,
             paced={**FEW, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
         ),
-        HuntScenario(nemesis="damage"),  # sampled later: `damage-behind` is among the first runs
+        # Lists no workloads, so it is only sampled later. The first runs include `damage-behind`.
+        HuntScenario(nemesis="damage"),
     ),
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
     pace=TimeScale(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
-    # Not `max-record-bytes`: the model behind `commands` does not know who is refused for it.
+    # `max-record-bytes` is omitted, because the model of the `commands` workload cannot predict
+    # which commands that limit rejects.
     domains={
         "lease-ms": ("100",),
         "backoff-ms": ("1000",),

@@ -1,4 +1,4 @@
-"""Deliberate bugs of moves of slots."""
+"""Deliberate bugs in slot migration."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.slots.moves import Incoming, Moves, split_migrating_effects
 from targets.memorydb_py.slots.ownership import slot_of
 
-AGAIN = 1  # entries
+AGAIN = 1  # how many entries `resumed_too_early` applies twice
+# How long `old_owner_serves_on` keeps serving migrated slots.
 LONGER_S = 0.5
 BUGS = Bugs()
 
 
-# --- what is copied and forwarded
+# --- copying keys and forwarding writes
 
 
 @BUGS.replaces(Exports, "wrote")
@@ -73,7 +74,10 @@ def first_effect_forwarded(
 def _receive_dropping_effects(
     right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part], lost: Any
 ) -> None:
-    """Receive forwarded writes without the effects that are `lost(place in the entry, effect)`."""
+    """Receive forwarded writes, dropping each effect for which `lost(index, effect)` is true.
+
+    `index` is the effect's position within its entry. Copied keys are never dropped.
+    """
     kept = []
     for recreates, effects in parts:
         left = [e for n, e in enumerate(effects) if recreates or not lost(n, e)]
@@ -93,7 +97,7 @@ def deadlines_not_copied(right: Right, hit: Hit, engine: PythonEngine, key: byte
     return (*command[:2], b"0", *command[3:])
 
 
-# --- who owns the slots
+# --- slot ownership
 
 
 def slots_of(command: Command, spec: CommandSpec[Any]) -> list[int]:
@@ -179,12 +183,13 @@ def aborted_moves_taken_over(right: Right, hit: Hit, imports: Imports, *batch: A
 
 
 def _wrongly_owned(hit: Hit, owns: bool | None, *, wrong: bool) -> bool | None:
+    """Return True and count a hit if `wrong` is set; otherwise return the correct `owns`."""
     if wrong:
         hit()
     return wrong or owns
 
 
-# --- what remains
+# --- cleaning up and resuming
 
 
 @BUGS.replaces(PythonEngine, "forget")

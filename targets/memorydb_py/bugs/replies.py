@@ -1,4 +1,4 @@
-"""Deliberate bugs in what replies wait for."""
+"""Deliberate bugs in how replies wait for the log to commit."""
 
 from __future__ import annotations
 
@@ -89,7 +89,8 @@ def exec_of_reads_not_held(
     after: int = 0,
 ) -> None:
     """Read-only transactions return values that are not yet committed."""
-    if type(outcome) is not Outcome or outcome.effects:  # that of a transaction is no engine's own
+    # Engines return subclasses of `Outcome`, so the exact type identifies a transaction.
+    if type(outcome) is not Outcome or outcome.effects:
         right(execution, session, reply, outcome, after)
         return
     if max(execution.settle(session, outcome), after) > execution._tracker.committed:

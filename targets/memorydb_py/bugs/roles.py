@@ -1,4 +1,4 @@
-"""Deliberate bugs of leases and elections, and in what a primary appends."""
+"""Deliberate bugs in leases, elections, and the entries that a primary appends."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def campaigns_on_received(
     if progress.generation == generation and tail.n > progress.n:
         hit()
         progress.epoch, progress.n = tail
-    elif progress.id != applied:  # meanwhile it may have seen a renewal, which is no bug
+    elif progress.id != applied:  # the replica applied a renewal meanwhile, so losing is correct
         return None
     won: ElectionWin | None = await right(election, first_slots)
     return won
@@ -82,7 +82,7 @@ def memory_kept(right: Right, hit: Hit, engine: PythonEngine) -> None:
         hit()
 
 
-# --- what is in the log
+# --- the contents of log entries
 
 
 @BUGS.replaces(Appends, "write")

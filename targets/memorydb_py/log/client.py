@@ -1,4 +1,4 @@
-"""A node's log client, whose parts are in `session/`."""
+"""The client through which a node uses the transaction log. Its parts are in `session/`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from targets.memorydb_py.log.session.requests import Requests
 
 
 class LogClient:
-    """`TransactionLog` and `Directory` over the three AZs."""
+    """Implements `TransactionLog` and `Directory` over connections to the three AZs."""
 
     def __init__(
         self,

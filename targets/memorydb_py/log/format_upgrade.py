@@ -50,9 +50,11 @@ async def upgrade_data_directory(host: Host, logs: Sequence[str], *, create: boo
 
 
 async def _upgrade_format_1(host: Host, logs: Sequence[str], old: list[str]) -> None:
+    """Rename the format 1 files `old` to the log `s1`, unless `s1` is already in use."""
     disk, first = host.disk, LogScopedHost(host, FIRST_SHARD).disk
     newer = [name for name in first.names() if name == META or "damaged-" in name]
     if newer and not _is_idle(first):
+        # An unused format 1 store is only the placeholder that an upgrade leaves behind.
         if _is_idle(disk):
             return
         host.log(

@@ -1,4 +1,4 @@
-"""Inspect an AZ from outside: its membership, and the entries that it has committed."""
+"""Administrative access to an AZ: query its membership, read its entries, create a log."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class _InspectionConnection:
-    """An inspection connection. Methods raise OSError, TimeoutError or IncompleteReadError."""
+    """A connection from the harness to an AZ.
+
+    Its methods raise OSError, TimeoutError or IncompleteReadError.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -81,13 +84,19 @@ async def _status(connection: _InspectionConnection, log: str) -> Status:
 async def is_member(
     name: str, address: Address, secret: bytes = b"", log: str = FIRST_SHARD
 ) -> bool:
-    """Return whether an AZ is a voting member of a log. Raises as `_InspectionConnection` does."""
+    """Return whether an AZ is a voting member of a log.
+
+    Raises OSError, TimeoutError or IncompleteReadError.
+    """
     async with asyncio.timeout(TIMEOUT_S), _connect_to_az(name, address, secret) as connection:
         return (await _status(connection, log)).member
 
 
 async def create(name: str, address: Address, secret: bytes, log: str) -> None:
-    """Make an AZ an original member of a new log. Raises as `_InspectionConnection` does."""
+    """Create a log on an AZ, with that AZ as an original member.
+
+    Raises OSError, TimeoutError or IncompleteReadError.
+    """
     async with asyncio.timeout(TIMEOUT_S), _connect_to_az(name, address, secret) as connection:
         connection.send(Create(log))
         while not isinstance(await connection.receive(), Status):
@@ -103,11 +112,11 @@ async def read_from(
     secret: bytes = b"",
     log: str = FIRST_SHARD,
 ) -> int:
-    """Read an AZ's committed entries after position `after`; return its trim position.
+    """Read an AZ's committed entries after position `after`; return the AZ's trim position.
 
     Calls `take(n, batches after n)` as batches arrive. The first call has no batches and reports
     the start position, which is later than `after` if entries were trimmed. Batches delivered
-    before a failure are valid. Raises as `_InspectionConnection` does.
+    before a failure are valid. Raises OSError, TimeoutError or IncompleteReadError.
     """
     async with asyncio.timeout(timeout_s), _connect_to_az(name, address, secret) as connection:
         status = await _status(connection, log)
@@ -121,7 +130,7 @@ async def read_from(
             if isinstance(message, Entries):
                 take(at, [Batch(r.epoch, r.first, r.last, r.payload) for r in message.records])
                 at = message.records[-1].last
-            elif isinstance(message, Trimmed):  # since its status was read
+            elif isinstance(message, Trimmed):  # the AZ trimmed its log after reporting its status
                 at = trimmed = message.n
                 connection.send(Follow(1, at))
     return trimmed
@@ -159,10 +168,11 @@ class AzCopies:
 
 
 class LogCreator:
-    """Creates logs on the AZs.
+    """Creates the log of a new shard on the AZs.
 
-    `complete` retries on AZs that did not respond. An AZ that has lost its disk must not be
-    retried: it is restarted with the log instead, and joins as a wiped member.
+    `retry_pending` repeats the request on AZs that did not respond. The request must not be
+    repeated on an AZ that has lost its disk: that AZ is restarted with the log's name instead, and
+    joins as a wiped member.
     """
 
     def __init__(
@@ -174,7 +184,7 @@ class LogCreator:
         self._pending_creations: list[tuple[str, str]] = []  # (AZ, log)
 
     async def create(self, log: str) -> None:
-        """Create a log; raises `Unreachable` if fewer AZs than a majority answer."""
+        """Create a log. Raises `Unreachable` unless a majority of the AZs respond."""
         self._pending_creations += [(az, log) for az in self._azs]
         await self.complete()
         if 2 * sum(pending_log == log for _, pending_log in self._pending_creations) > len(
@@ -198,6 +208,7 @@ class LogCreator:
 
 @contextlib.contextmanager
 def _translate_connection_errors(name: str) -> Iterator[None]:
+    """Convert connection errors into `Unreachable`, naming the AZ."""
     try:
         yield
     except (OSError, TimeoutError, asyncio.IncompleteReadError) as e:

@@ -26,7 +26,7 @@ class Id(NamedTuple):
         return f"{self.epoch}.{self.n}"
 
 
-ZERO = Id(0, 0)  # before the first entry
+ZERO = Id(0, 0)  # the id that precedes the first entry of a log
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
@@ -84,7 +84,10 @@ class Refused(Exception):
 
 
 class TransactionLog(Protocol):
-    """A log with conditional appends. Each names its predecessor, so they can be pipelined."""
+    """A log with conditional appends.
+
+    Each append names the entry that it must follow, so appends can be pipelined.
+    """
 
     def append(self, after: Id, batch: Batch) -> asyncio.Future[None]:
         """Append a batch directly after an entry.
@@ -108,7 +111,7 @@ class TransactionLog(Protocol):
         ...
 
     def unfollow(self) -> None:
-        """Stop delivering."""
+        """Stop the stream of batches that `follow` started."""
         ...
 
     def applied(self, n: int) -> None:
@@ -124,7 +127,7 @@ class TransactionLog(Protocol):
         ...
 
     def trim(self, n: int) -> None:
-        """Allow the log to drop entries up to n: a node without them can restore a snapshot."""
+        """Allow the log to drop the entries up to position n, which a snapshot covers."""
         ...
 
     def close(self) -> None: ...
@@ -132,7 +135,7 @@ class TransactionLog(Protocol):
 
 @runtime_checkable
 class Directory(Protocol):
-    """A log that also provides node discovery and pub/sub relay across shards."""
+    """Node discovery and pub/sub relay across shards, which a log may optionally provide."""
 
     def tell(self, node: NodeInfo) -> None:
         """Announce this node to the other nodes, including those that connect later."""
@@ -152,12 +155,13 @@ class Directory(Protocol):
         ...
 
     def publish(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
-        """Send messages, (channel, text) each, to the nodes of other shards: at most once."""
+        """Send (channel, text) messages to the nodes of other shards, with at-most-once
+        delivery."""
         ...
 
 
 class Unreachable(Exception):
-    """A copy of the log could not be read in time."""
+    """A replica of the log could not be reached, or did not respond in time."""
 
 
 class LogCopies(Protocol):
@@ -166,7 +170,7 @@ class LogCopies(Protocol):
     names: Sequence[str]
 
     async def is_voter(self, name: str) -> bool:
-        """Return whether a copy is a voting member. Raises `Unreachable`."""
+        """Return whether the named log replica is a voting member. Raises `Unreachable`."""
         ...
 
     async def read(
