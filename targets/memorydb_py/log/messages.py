@@ -6,6 +6,7 @@ import msgspec
 
 from targets.memorydb_py.log.interface import FIRST_SHARD, NodeInfo
 
+# The values of `Record.kind`: a new leader's no-op, a membership change, and database entries.
 NOOP, MEMBERS, ENTRIES = 0, 1, 2
 DISCONNECTED_POSITION = -1  # the position of a node that has disconnected
 
@@ -31,10 +32,10 @@ class Base(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         epoch, last: The id of the last trimmed entry.
-        named: The index of the last members record.
-        members: The incarnations by AZ in that record.
-        generation: The generation in the segments' names. It increases whenever a base from the
-            leader replaces all segments.
+        named: The index of the last members record up to the base.
+        members: The incarnation of each AZ, according to that members record.
+        generation: The number in the names of the segment files. It increases whenever a base from
+            the leader replaces all segments.
     """
 
     index: int = 0
@@ -70,7 +71,7 @@ class Peer(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Raft's RequestVote. `pre`: a pre-vote, which changes no term."""
+    """Raft's RequestVote. If `pre` is set it is a pre-vote, which changes no term."""
 
     pre: bool
     term: int
@@ -95,7 +96,8 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     Attributes:
         round: The heartbeat round; see `Leader.start_heartbeat_round`.
-        patience_ms: Extends the election timeout while large records keep the leader busy.
+        patience_ms: How much to extend the election timeout, while large records keep the leader
+            busy.
         answer: Whether the leader wants a reply even if the logs match.
     """
 
@@ -144,7 +146,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Leading(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Reports to a node whether this AZ is the leader, after `Hello` and on every change."""
+    """Reports to a node whether this AZ is the leader, on connecting and on every change."""
 
     term: int
     leads: bool
@@ -166,7 +168,7 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class Committed(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Acknowledges proposals: they are committed."""
+    """Acknowledges that the `Propose` requests with these numbers are committed."""
 
     numbers: list[int]
 
@@ -180,7 +182,7 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Gap(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Rejects a proposal that would leave a gap."""
+    """Rejects a proposal that starts beyond the end of the leader's log."""
 
     number: int
 
@@ -192,13 +194,15 @@ class TailRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Tail(msgspec.Struct, frozen=True, array_like=True, tag=13):
+    """The response to `TailRequest`: the id of the last committed entry."""
+
     number: int
     epoch: int
     n: int
 
 
 class Follow(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """A request to stream entries after n; `number` identifies it in the answers."""
+    """A request to stream the entries after position `after`. Responses repeat `number`."""
 
     number: int
     after: int
@@ -209,33 +213,37 @@ class Unfollow(msgspec.Struct, frozen=True, array_like=True, tag=22):
 
 
 class Trimmed(msgspec.Struct, frozen=True, array_like=True, tag=24):
-    """Ends the answer to `Follow`: the next entries have been trimmed, up to n."""
+    """Ends a `Follow` stream, because the next entries were trimmed, up to position n."""
 
     number: int
     n: int
 
 
 class Trim(msgspec.Struct, frozen=True, array_like=True, tag=25):
-    """Entries up to n may be dropped: two snapshots at n or later can be restored."""
+    """Allows an AZ to drop entries up to position n. Two usable snapshots cover them."""
 
     n: int
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """Committed records, in answer to the `Follow` of that number."""
+    """Committed records, streamed in response to the `Follow` request with this `number`."""
 
     number: int
     records: list[Record]
 
 
 class Beat(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """The heartbeat of an AZ. `fresh`: it leads, or has heard from the leader recently."""
+    """The heartbeat of an AZ.
+
+    Attributes:
+        fresh: Whether the AZ is the leader or has had recent contact with the leader.
+    """
 
     fresh: bool
 
 
 class Applied(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """A node has applied all entries up to n; also its heartbeat."""
+    """Reports that a node has applied all entries up to n. It is also the node's heartbeat."""
 
     n: int
 
@@ -247,19 +255,19 @@ class Positions(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
 
 class ReportAt(msgspec.Struct, frozen=True, array_like=True, tag=28):
-    """Asks nodes to send `Applied` as soon as they reach n, because a client is in WAIT."""
+    """Asks nodes to report as soon as they have applied entry n, because a client is in WAIT."""
 
     n: int
 
 
 class Watch(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """Subscribes a node to `Positions`, or unsubscribes it."""
+    """Subscribes a node to the applied positions of the other nodes, or unsubscribes it."""
 
     on: bool
 
 
 class Tell(msgspec.Struct, frozen=True, array_like=True, tag=29):
-    """A node's announcement of itself, sent after `Hello` and on every change."""
+    """A node's announcement of itself, sent on connecting and on every change."""
 
     node: NodeInfo
 
@@ -281,13 +289,13 @@ class Published(msgspec.Struct, frozen=True, array_like=True, tag=31):
 
 
 class Create(msgspec.Struct, frozen=True, array_like=True, tag=32):
-    """A request for a new log, of which the AZ becomes an original member; answered by `Status`."""
+    """A request to create a log with this AZ as an original member. The response is `Status`."""
 
     log: str
 
 
 class StatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=19):
-    """A request for `Status` of a log."""
+    """A request for the `Status` of a log on this AZ."""
 
     log: str = FIRST_SHARD
 

@@ -33,7 +33,7 @@ class Replica:
         peers: Peers,
         changed: Callable[[], None],
     ) -> None:
-        """`changed`: called when leader or commit index may have changed."""
+        """Create the replica. `changed` is called when leadership or commit index may change."""
         self.commit = CommitIndex(store)
         members = Membership(store, self.commit)
         self.terms = ElectionState(host, store, azs, members, peers, changed)
@@ -75,6 +75,7 @@ class Replica:
             await asyncio.sleep(TICK_S)
             if self.terms.leads:
                 self.leader.heartbeat_or_step_down()
+            # Do not campaign while handling a request: it may be about to change the log.
             elif not self._is_handling:
                 self._extend_timeout_while_receiving()
                 self.terms.campaign()
@@ -82,15 +83,15 @@ class Replica:
     def _extend_timeout_while_receiving(self) -> None:
         """Extend the election timeout while a long message from the leader is still arriving.
 
-        Heartbeats are queued behind that message. A new leader would start to send the same records
-        and be deposed in turn.
+        The leader's heartbeats are queued behind that message. A new leader would start to send the
+        same records and be deposed in turn.
         """
         terms = self.terms
         for_s = self._peers.arriving(self._acceptor.leader) - terms.heard
         terms.patience_s = max(terms.patience_s, min(for_s, MAX_TIMEOUT_EXTENSION_MS / 1000))
 
     def answered(self, name: str, answer: AppendReply | VoteReply) -> None:
-        """Handle the answer of another AZ."""
+        """Handle another AZ's reply to an append or to a vote request."""
         if isinstance(answer, AppendReply):
             self.leader.appended(name, answer)
         elif self.terms.on_vote_reply(name, answer):

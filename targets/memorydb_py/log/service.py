@@ -71,7 +71,7 @@ class AzSettings:
 
 
 async def serve_az(host: Host, settings: AzSettings) -> None:
-    """Run an AZ until it ends."""
+    """Open the logs of an AZ and serve them until the process exits."""
     async with asyncio.TaskGroup() as running:
         logs = _Logs(host, settings, running)
         with _exit_on_storage_error(settings.folder):
@@ -175,7 +175,7 @@ class _PeerReplyReceiver:
 
 
 class Service:
-    """The part of an AZ that serves one log. Implements `Peers`."""
+    """The part of an AZ that serves one log. It also provides Raft's `PeerTransport`."""
 
     def __init__(self, host: Host, settings: AzSettings, log: str, registry: Registry) -> None:
         self._host = host
@@ -190,14 +190,14 @@ class Service:
         self._feeds = Feeds(self._store, self._replica.commit)
         self._reports = AppliedPositions()
         self._outgoing: dict[str, Connection] = {}
-        self._nodes: dict[Connection, bool] = {}  # whether each sends heartbeats
+        self._nodes: dict[Connection, bool] = {}  # True once the node has sent a heartbeat
         self._peers: dict[Connection, str] = {}  # incoming connections, with the AZ's name
         self._announced: tuple[int, bool] = (0, False)
-        self._trim_to = 0  # n up to which entries may be trimmed
+        self._trim_to = 0  # the position up to which entries may be trimmed
         self._trim_wanted = asyncio.Event()
 
     async def open(self, *, create: bool) -> None:
-        """Load the store, or make one; see `AzSettings.create`."""
+        """Load the store, or create it if there is none; see `AzSettings.create`."""
         store = self._store
         await store.open(create=create)
         self._host.log(
@@ -209,7 +209,7 @@ class Service:
         dialing = [self._dial(az) for az in self._azs if az != self._host.name]
         await asyncio.gather(self._replica.run(), self._heartbeat_loop(), self._trim(), *dialing)
 
-    # --- the other AZs
+    # --- outgoing connections to the other AZs
 
     async def _dial(self, az: str) -> None:
         def opened(connection: Connection) -> None:
@@ -274,7 +274,7 @@ class Service:
         return Status(member, terms.leads, terms.current, commit, trimmed)
 
     def _serve(self, connection: Connection, message: Message) -> None:
-        """Handle a message of a node."""
+        """Dispatch a message from a database node."""
         match message:
             case Propose() if message.first <= message.last:
                 self._proposals.propose(connection, message)
@@ -319,29 +319,29 @@ class Service:
         while True:
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
             now = loop.time()
-            if now - before < 2 * HEARTBEAT_INTERVAL_S:  # else this process itself was stalled
+            # After a stall of this process, the nodes' heartbeats may be waiting unread.
+            if now - before < 2 * HEARTBEAT_INTERVAL_S:
                 for connection, pings in list(self._nodes.items()):
                     if pings and now - connection.heard > IDLE_TIMEOUT_S:
                         connection.abort()
             before = now
             was_fresh, fresh = fresh, self._replica.terms.is_fresh
             for connection in (*self._nodes, *self._peers):
-                if (
-                    connection.idle or fresh != was_fresh
-                ):  # any other message also serves as a heartbeat
+                # Any other message also serves as a heartbeat, but does not carry `fresh`.
+                if connection.idle or fresh != was_fresh:
                     connection.send(Beat(fresh))
                 connection.idle = True
             for connection in self._nodes:  # resume streams that a full socket had paused
                 self._feeds.send(connection, self._replica.commit.index)
 
     async def _trim(self) -> None:
-        """Trim whenever asked to. Never returns."""
+        """Trim the store after each `Trim` request. Never returns."""
         while True:
             await self._trim_wanted.wait()
             self._trim_wanted.clear()
             await self._store.trim(self._trim_to, self._replica.commit.index)
 
-    # --- after changes
+    # --- reacting to Raft
 
     def _changed(self) -> None:
         """Send the replies that a change of leader or commit index has made possible."""

@@ -47,7 +47,7 @@ class Store:
     """
 
     def __init__(self, host: Host, azs: Sequence[str], synced: Callable[[], None]) -> None:
-        """`synced`: called when `durable` has grown."""
+        """Create the store. `synced` is called after each fsync that advances `durable`."""
         self.room = DiskWritability(host.disk)
         self.file = MetaFile(host, self.room)
         self.index = Index()
@@ -77,8 +77,8 @@ class Store:
     def needs_repair(self) -> bool:
         """Whether this AZ lacks records that it may have acknowledged.
 
-        True until it has them again or has a record of a later term, whose leader had every
-        committed record.
+        True until the AZ has those records again, or has a record of a later term. The leader of a
+        later term had every committed record.
         """
         return (self.index.term_at(self.durable), self.durable) < self.meta.lost
 
@@ -112,11 +112,15 @@ class Store:
                     f"that have the data readmit it; if there are none, {instead}"
                 )
         self.durable = self.last
+        # After a process crash, loaded records may exist only in the page cache.
         if self._segments:
             await self._segments.sync_at_startup()
 
     async def _load(self) -> bool:
-        """Load the store; returns whether there is a complete one. Raises `Damaged`."""
+        """Load the store from disk; return False if there is none or it is incomplete.
+
+        Raises `DamagedData`.
+        """
         names = self._own_names()
         found = [name for name in names if SEGMENT.fullmatch(name)]
         if META not in names:
@@ -130,6 +134,8 @@ class Store:
         segments = []
         for name in found:
             generation, first = parse_segment_name(name)
+            # A crash can leave old segments behind, because a new base is saved before they are
+            # removed.
             if generation != base.generation or first <= base.index:
                 self._disk.remove(name)
                 self._host.log(f"log: {name} is obsolete: it is from before the base")
@@ -162,21 +168,28 @@ class Store:
         return Record(1, 0, MEMBERS, 0, 1, 0, members)
 
     async def _make(self, create: bool) -> None:
+        """Create a new store: as an original member if `create` is set, otherwise as a wiped AZ."""
         for name in self._own_names():
             self._disk.remove(name)
         self._segments.forget(len(self._segments))
         self.index.reset_to_base(Base())
+        # A random, nonzero incarnation matches no members record, so the AZ cannot vote until it is
+        # readmitted.
         incarnation = 0 if create else self._host.rng.getrandbits(62) + 1
         if create:
             self.append([self._first_record()])
             await self._segments.sync_at_startup()
+        # `meta` is written last, because its presence marks the store as complete.
         self.file.now = Meta(incarnation, 0, None, agreed=int(create))
         await self.file.write()
 
     # --- records
 
     def record(self, index: int) -> Record:
-        """Return a record after the base. Corruption exits the process; the restart recovers."""
+        """Return the record with a Raft index after the base.
+
+        If the record is corrupt, the process exits, and recovery runs at the next startup.
+        """
         record = self.index.cached_record(index)
         if record is None:
             try:
@@ -193,6 +206,8 @@ class Store:
         segments = self._segments
         full = segments.size > 0 and (segments.ended or segments.size >= SEGMENT_BYTES)
         try:
+            # Start a segment only when all earlier records are durable, so that a power loss can
+            # tear only the last segment.
             if not segments or (full and self.durable == self.last):
                 segments.begin(self.base.generation, records[0].index)
             offset = segments.size
@@ -212,6 +227,8 @@ class Store:
         async with self._changing:
             segments, place = self._segments, self.index.location_of(last + 1)
             try:
+                # Remove segments from the end, each durably, so that a crash never leaves a gap in
+                # the log.
                 while len(segments) > place.segment + 1:
                     self._cut(segments.drop())
                     await segments.sync_directory()
@@ -232,6 +249,7 @@ class Store:
             await self._written.wait()
             self._written.clear()
             async with self._changing:
+                # Records that are written during the fsync may not be covered by it.
                 last = self.last
                 if last > self.durable:
                     await self._segments.sync()
@@ -249,7 +267,7 @@ class Store:
                 f"{self._segments.synced} are synced to disk"
             )
 
-    # --- the base
+    # --- trimming, and installing a leader's base
 
     async def trim(self, n: int, commit: int) -> None:
         """Remove the segments that contain only committed entries up to position n.
@@ -261,6 +279,7 @@ class Store:
             names = self._advance_base(n, commit)
             base = self.base
         if base is not before:
+            # Save the base first. After a crash in between, the next startup removes the segments.
             await self.file.save(base=base)
             await self._segments.remove(names)
             sometimes("the log was trimmed")
@@ -287,8 +306,10 @@ class Store:
         return segments.forget(first)
 
     async def install(self, base: Base) -> None:
-        """Replace all records by a base from the leader, durably."""
+        """Durably discard all records, and restart the log after a base from the leader."""
         async with self._changing:
+            # A new generation keeps leftover segments from being mistaken for new ones after a
+            # crash.
             base = msgspec.structs.replace(base, generation=self.base.generation + 1)
             names = self._segments.forget(len(self._segments))
             self.index.reset_to_base(base)

@@ -17,7 +17,8 @@ import msgspec
 from harness.host import Host
 from targets.memorydb_py.log.messages import Challenge, Message, Proof
 
-JOINED_BYTES_MAX = 1 << 16  # longer messages are sent without copying them behind the prefix
+# Longer messages are written separately from their length prefix, to avoid a copy.
+JOINED_BYTES_MAX = 1 << 16
 FRAME_BYTES_MAX = 1 << 30
 MAX_UNAUTHENTICATED_BYTES = 1 << 10  # frame limit before authentication
 AUTH_TIMEOUT_S = 1.0
@@ -29,7 +30,7 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class Receiver(Protocol):
-    """Handles what a connection receives."""
+    """Handles the messages of a connection, and the loss of the connection."""
 
     def received(self, connection: Connection, message: Message) -> None: ...
 
@@ -76,7 +77,7 @@ class Connection(asyncio.Protocol):
         self.writable = True
         self.open = False
         self.heard = 0.0  # loop time when data last arrived
-        self.idle = True  # whether nothing was sent since this was last set
+        self.idle = True  # cleared by `send`; the heartbeat loop sets it again
         self.receiver = receiver
         self._opened = opened
         self._secret = secret
@@ -140,7 +141,8 @@ class Connection(asyncio.Protocol):
                 and not buffer
                 and len(data) == 4 + int.from_bytes(data[:4], "big")
             ):
-                self.receiver.received(self, _decoder.decode(memoryview(data)[4:]))  # fast path
+                # Fast path: the data is exactly one message, so it need not be buffered.
+                self.receiver.received(self, _decoder.decode(memoryview(data)[4:]))
                 return
             buffer += data
             size = len(buffer)
@@ -159,7 +161,7 @@ class Connection(asyncio.Protocol):
                     self._prove(message)
         except (msgspec.DecodeError, msgspec.ValidationError):
             self.abort()
-        except SystemExit as e:  # uvloop swallows it here, but not in a task
+        except SystemExit as e:  # uvloop swallows SystemExit in a callback, but not in a task
             self.abort()
             self._ending = asyncio.get_running_loop().create_task(_end(e))
         del buffer[:position]
@@ -180,7 +182,8 @@ class Connection(asyncio.Protocol):
         self.writable = True
 
     def send(self, message: Message) -> None:
-        # uvloop closes a transport within a write or a read, and calls `connection_lost` later.
+        # uvloop may close a transport during a write or a read, and call `connection_lost` only
+        # later.
         if self.open and not self._transport.is_closing():
             self.idle = False
             body = _encoder.encode(message)
@@ -238,9 +241,8 @@ async def keep_connected(
         while connection.open:
             await asyncio.sleep(silence_s / 4)
             now = loop.time()
-            stalled = (
-                now - before > silence_s / 2
-            )  # this process stalled, so data may be waiting unread
+            # If this process was stalled, data may be waiting unread.
+            stalled = now - before > silence_s / 2
             if now - connection.heard > silence_s and not stalled:
                 connection.abort()
             before = now

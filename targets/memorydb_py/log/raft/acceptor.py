@@ -17,9 +17,8 @@ from targets.memorydb_py.log.raft.membership import CommitIndex, Reply
 from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.store import Store
 
-MAX_TIMEOUT_EXTENSION_MS = (
-    1000  # the most by which a leader may extend its followers' election timeout
-)
+# The most by which a leader may extend its followers' election timeout.
+MAX_TIMEOUT_EXTENSION_MS = 1000
 
 
 class _PendingAppendReply(NamedTuple):
@@ -32,7 +31,11 @@ class _PendingAppendReply(NamedTuple):
 
 
 class Acceptor:
-    """Stores the leader's records. `leader` names the sender of the latest AppendEntries."""
+    """The follower role of an AZ: stores and acknowledges the leader's records.
+
+    Attributes:
+        leader: The name of the AZ that sent the latest AppendEntries.
+    """
 
     def __init__(
         self,
@@ -41,7 +44,7 @@ class Acceptor:
         terms: ElectionState,
         changed: Callable[[], None],
     ) -> None:
-        """`changed`: called when the commit index has grown."""
+        """Create the follower. `changed` is called when the commit index advances."""
         self.leader = ""
         self._store = store
         self._commit = commit
@@ -63,6 +66,7 @@ class Acceptor:
             self._changed()
         else:
             self._check_committed(index, install.base.term)
+        # The term may have changed while the base was being saved.
         if install.term == self._terms.current:
             self._acknowledge(index, install.round, reply)
 
@@ -75,7 +79,7 @@ class Acceptor:
         self._terms.patience_s = min(append.patience_ms, MAX_TIMEOUT_EXTENSION_MS) / 1000
         store, index = self._store, self._store.index
         previous, records = append.previous_index, append.records
-        if previous < index.base.index:  # committed, so the logs match up to it
+        if previous < index.base.index:  # the base is committed, so the logs match up to the base
             records = [r for r in records if r.index > index.base.index]
             previous = index.base.index
         elif previous > index.last or index.term_at(previous) != append.previous_term:
@@ -84,6 +88,7 @@ class Acceptor:
             self._reject(min(previous - 1, index.last), append.round, reply)
             return
         match = records[-1].index if records else previous
+        # Skip records that the log already has, so that a duplicate message truncates nothing.
         present = 0
         for record in records:
             if record.index > index.last or index.term_at(record.index) != record.term:
@@ -95,11 +100,14 @@ class Acceptor:
                 self._check_committed(records[0].index, records[0].term)
                 sometimes("an AZ removed records that were never committed")
                 await store.truncate(records[0].index - 1)
+                # The term may have changed during the truncation.
                 if append.term != self._terms.current:
                     return
             store.append(records)
-        except OSError:  # the leader resends them
+        except OSError:  # the leader will resend the records
             match = records[0].index - 1
+        # Records after `match` may be left over from an earlier term, so they must not be
+        # committed.
         if min(append.commit, match) > self._commit.index:
             self._commit.advance(min(append.commit, match))
             self._changed()
@@ -128,7 +136,7 @@ class Acceptor:
         return await self._terms.enter_term(term)
 
     def _reject(self, agree: int, round: int, reply: Reply) -> None:
-        """Reject an append. `agree` is the last index at which the logs may still match."""
+        """Reject an append. The leader retries after index `last_possible_match`."""
         incarnation = self._store.meta.incarnation
         reply(AppendReply(self._terms.current, False, agree, round, incarnation))
 
@@ -139,7 +147,7 @@ class Acceptor:
             self._acknowledge(pending.match, pending.round, pending.reply)
 
     def _acknowledge(self, match: int, round: int, reply: Reply) -> None:
-        """Acknowledge the durable part of the leader's records now, the rest when it is durable."""
+        """Acknowledge the durable records up to `match` now, and the rest after the next fsync."""
         durable, term = self._store.durable, self._terms.current
         self._pending_ack = (
             None if durable >= match else _PendingAppendReply(term, match, round, reply)

@@ -1,9 +1,9 @@
 """The Raft leader: appends records and commits those that a quorum has stored.
 
 The leader counts replicas only for records of its own term. A record of an earlier term can be on a
-quorum and still be overwritten by a leader whose last record has a later term (section 3.6.2 of the
-dissertation). A new leader therefore appends a no-op record immediately. `membership` decides which
-AZs count towards the quorum.
+quorum and still be overwritten by a leader whose last record has a later term (section 3.6.2 of
+Ongaro's dissertation). A new leader therefore appends a no-op record immediately. `membership`
+decides which AZs count towards the quorum.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from targets.memorydb_py.log.raft.terms import CONTACT_TIMEOUT_S, ElectionState
 from targets.memorydb_py.log.store import Store
 
 HEARTBEAT_S = 0.03
+# How far a wiped AZ may lag and still count as caught up.
 CAUGHT_UP_RECORDS = 64
 
 
@@ -42,7 +43,12 @@ class Leader:
         replication: Replication,
         changed: Callable[[], None],
     ) -> None:
-        """`changed`: called on election, and when the commit index or a round may have advanced."""
+        """Create the leader role.
+
+        Args:
+            changed: Called on election, and when the commit index may have advanced or a heartbeat
+                round may have been confirmed.
+        """
         self._host = host
         self._store = store
         self._commit = commit
@@ -52,16 +58,19 @@ class Leader:
         self._quorum = terms.quorum
         self._changed = changed
         self._loop = asyncio.get_running_loop()
-        self._term_start_index = 0  # index of the first record of its term
+        self._term_start_index = 0  # index of the first record of the current term
         self._highest_match = 0  # highest index stored by another voting AZ
 
     @property
     def commit_is_complete(self) -> bool:
-        """Whether this AZ leads and has committed a record of its term, and so all earlier ones."""
+        """Whether this AZ leads and knows every committed record.
+
+        A new leader knows that only after it has committed a record of its own term.
+        """
         return self._terms.leads and self._commit.index >= self._term_start_index
 
     def begin(self) -> None:
-        """Begin a term as its leader."""
+        """Start leading the current term, by appending a no-op record."""
         index = self._store.index
         self._replication.begin()
         self._term_start_index, self._highest_match = index.last + 1, 0
@@ -76,6 +85,8 @@ class Leader:
         replication = self._replication
         if now - replication.sent_at >= HEARTBEAT_S:
             replication.broadcast()
+        # A follower that has not replied yet counts as a voter. Otherwise a new leader would step
+        # down before the first replies of distant AZs arrive.
         in_contact = 1 + sum(
             now - replication.last_contact_time(name)
             < CONTACT_TIMEOUT_S + replication.timeout_extension_ms(p) / 1000
@@ -90,7 +101,7 @@ class Leader:
     # --- appending
 
     def propose(self, batch: Batch) -> int | None:
-        """Append a batch to the log; returns its index, None if that fails."""
+        """Append a batch to the log; return its Raft index, or None if the disk write fails."""
         return self._append(ENTRIES, batch.payload, batch)
 
     def _append(self, kind: int, payload: bytes, batch: Batch | None = None) -> int | None:
@@ -148,6 +159,8 @@ class Leader:
         if len(matches) < self._quorum:
             return
         index = matches[self._quorum - 1]
+        # Only a record of the current term is committed by counting replicas; see the module
+        # docstring.
         if index > self._commit.index and self._store.index.term_at(index) == self._terms.current:
             self._commit.advance(index)
             self._replication.commit_soon()
@@ -169,7 +182,7 @@ class Leader:
                 self._host.log(f"log: {name} has caught up and is readmitted")
                 self._append(MEMBERS, members)
 
-    # --- confirming leadership
+    # --- confirming leadership for tail reads
 
     def start_heartbeat_round(self) -> int:
         """Start a heartbeat round and return its number.

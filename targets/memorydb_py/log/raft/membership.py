@@ -3,8 +3,9 @@
 Raft is safe because any two majorities share a member that remembers its log. A wiped disk breaks
 that assumption. Suppose that AZ1 and AZ2 have stored an entry and AZ1 is then wiped: AZ1 and AZ3
 both lack the entry and could elect a leader. Every store therefore has an incarnation number, and a
-new store counts only once a committed members record lists its incarnation. docs/transaction-log.md
-explains why the record must be committed, whereas Raft itself uses the last membership in the log.
+new store counts only once a committed members record lists its incarnation. Raft itself uses the
+last membership in the log, committed or not; with that rule, the wiped AZ and an outdated AZ could
+readmit the wiped AZ by themselves.
 
 The set of three AZs is fixed, so Raft's membership changes are not needed.
 """
@@ -25,16 +26,18 @@ Reply = Callable[[Message], None]
 
 
 class Peers(Protocol):
+    """The network between this AZ and the other AZs, as Raft uses it."""
+
     def send(self, name: str, message: Message) -> None:
-        """Send a message to another AZ, if it is connected; else drop it."""
+        """Send a message to another AZ, or drop the message if that AZ is not connected."""
         ...
 
     def arriving(self, name: str) -> float:
-        """Return when a partly received request from an AZ last grew; 0 if there is none."""
+        """Return the loop time of the latest bytes of an incomplete request from an AZ, or 0."""
         ...
 
     def heard(self, name: str) -> float:
-        """Return when data last arrived from an AZ; 0.0 if it is not connected."""
+        """Return the loop time when data last arrived from an AZ; 0.0 if it is not connected."""
         ...
 
 
@@ -47,12 +50,13 @@ class CommitIndex:
 
     @property
     def index(self) -> int:
-        """The last record known to be committed, at least the base."""
+        """The index of the last record known to be committed. The log's base always is."""
         base = self._store.index.base.index
         return self._known if self._known > base else base
 
     @property
     def id(self) -> Id:
+        """The id of the last database entry known to be committed."""
         return self._store.index.id_at(self.index)
 
     def advance(self, index: int) -> None:
@@ -72,7 +76,7 @@ class CommitIndex:
 
 
 class Membership:
-    """The voting members, as far as this AZ knows."""
+    """The AZs that may vote, according to the last members record known to be committed."""
 
     def __init__(self, store: Store, commit: CommitIndex) -> None:
         self._store = store
@@ -80,6 +84,7 @@ class Membership:
 
     def has(self, name: str, incarnation: int) -> bool:
         """Return whether an AZ with this incarnation is a voting member."""
+        # The commit index is lost in a restart, so `meta.agreed` may be later.
         agreed = max(self._commit.index, self._store.meta.agreed)
         return self._store.index.members_at(agreed).get(name) == incarnation
 

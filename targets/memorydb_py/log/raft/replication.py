@@ -28,15 +28,22 @@ MAX_IN_FLIGHT_BYTES = 8 << 20
 LARGE_RECORD_BYTES = 1 << 20
 LONG_MESSAGE_BYTES = 32 << 10  # larger messages can delay heartbeats on a slow link
 COMMIT_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
-# A record of at least BUSY_BYTES indicates heavy write load. The commit index then waits
-# BUSY_DELAY_S for a record to piggyback on.
+# A record of at least this size indicates heavy write load. A new commit index then waits for this
+# longer delay for a record to piggyback on.
 BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008
 MAX_SINGLE_FOLLOWER_S = 0.02  # how long only the fastest follower gets records under load
-UNKNOWN_INCARNATION = -1  # until the AZ first replies to this leader
+UNKNOWN_INCARNATION = -1  # a follower's incarnation until it first replies to this leader
 
 
 class Progress:
-    """The leader's view of another AZ: Raft's nextIndex and matchIndex, and what is in flight."""
+    """The leader's view of one follower.
+
+    Attributes:
+        next: Raft's nextIndex: the next record to send.
+        match: Raft's matchIndex: the last record known to be durable on the follower.
+        round: The latest heartbeat round to which the follower has replied.
+        heard: The loop time of the follower's last reply.
+    """
 
     def __init__(self, last: int, now: float) -> None:
         self.next = last + 1
@@ -44,9 +51,9 @@ class Progress:
         self.incarnation = UNKNOWN_INCARNATION
         self.round = 0
         self.heard = now
-        self.unanswered = 0  # bytes in flight
-        self.big = 0  # last index of the latest message larger than LARGE_RECORD_BYTES
-        self.long = 0  # last index of the latest message larger than LONG_MESSAGE_BYTES
+        self.unanswered = 0  # reset by every reply, so only an estimate
+        self.big = 0  # end of the latest message above LARGE_RECORD_BYTES
+        self.long = 0  # end of the latest message above LONG_MESSAGE_BYTES
 
 
 class Replication:
@@ -97,7 +104,7 @@ class Replication:
             self.send(other)
 
     def replicate_new_record(self, record: Record) -> None:
-        """Send a new record: to all, or to the quickest AZ now and to the other one soon."""
+        """Send a new record to all followers, or under heavy load to the fastest one first."""
         busy = BUSY_BYTES <= len(record.payload) <= LARGE_RECORD_BYTES
         if (
             not busy
@@ -117,7 +124,7 @@ class Replication:
             self._timer = None
 
     def commit_soon(self) -> None:
-        """Send the commit index, if no other append carries it first."""
+        """Send the new commit index after a short delay, unless an append carries it sooner."""
         if self._timer is None:
             busy = len(self._store.record(self._commit.index).payload) >= BUSY_BYTES
             self._timer = self._loop.call_later(
@@ -125,7 +132,7 @@ class Replication:
             )
 
     def _send_commit(self) -> None:
-        """Send the commit index, with the records that an AZ was not sent yet."""
+        """Send every follower the commit index, and any records not yet sent to that follower."""
         self._timer = None
         if self._terms.leads:
             for other in self._others:
@@ -140,8 +147,14 @@ class Replication:
             self.send(other)
 
     def send(self, other: str, *, answer: bool = True) -> None:
+        """Send a follower its next records, or a heartbeat if there is nothing to send.
+
+        Args:
+            answer: Whether to request a reply even if the message has no records.
+        """
         progress, store, term = self.progress[other], self._store, self._terms.current
         index = store.index
+        # If the next record has been trimmed, the follower must restart its log after the base.
         if progress.next <= index.base.index:
             progress.next = index.base.index + 1
             self._peers.send(other, InstallBase(term, self._name, index.base, self.round))
@@ -160,6 +173,7 @@ class Replication:
             progress.big = records[-1].index
         if size > LONG_MESSAGE_BYTES:
             progress.long = records[-1].index
+        # Pipelining: advance without waiting for the reply. A rejection moves `next` back.
         progress.next = at
         progress.unanswered += size
         self._peers.send(
@@ -173,11 +187,11 @@ class Replication:
         """Handle a reply from the current term; return whether the append was accepted."""
         progress = self.progress[name]
         progress.heard = self._loop.time()
-        if progress.incarnation != answer.incarnation:  # unknown so far, or wiped since
+        if progress.incarnation != answer.incarnation:  # the first reply, or the AZ was wiped
             progress.incarnation, progress.match = answer.incarnation, 0
         progress.round = max(progress.round, answer.round)
         progress.unanswered = 0
-        if not answer.ok:  # go back by one record at least, also if the other AZ has more
+        if not answer.ok:  # go back at least one record, even if the follower's log is longer
             progress.match = min(progress.match, answer.match)  # recovery may drop a damaged tail
             progress.next = max(progress.match, min(answer.match, progress.next - 2)) + 1
             self.send(name)
