@@ -32,18 +32,19 @@ from targets.memorydb_py.log.messages import Vote, VoteReply
 from targets.memorydb_py.log.raft.membership import Membership, Peers, Reply
 from targets.memorydb_py.log.store import Store
 
-ELECTION_TIMEOUT_S = 0.1  # for the first AZ; each further AZ adds ELECTION_STEP_S
+ELECTION_TIMEOUT_S = 0.1  # for the first AZ; each further AZ adds ELECTION_STAGGER_S
 ELECTION_STEP_S = 0.04
+# Silence after which a leader steps down and a follower is not fresh.
 CONTACT_TIMEOUT_S = 0.15
-VOTE_SAVES_PER_ELECTION = 4  # time allowed for an election, in multiples of the time to save a vote
+VOTE_SAVES_PER_ELECTION = 4  # time allowed for an election, in multiples of one vote's save time
 
 
 class ElectionState:
-    """The election state of an AZ.
+    """The Raft role, term and election timer of an AZ.
 
     Attributes:
         role: The AZ's role in the current term.
-        heard: When the last message from a leader arrived.
+        heard: The loop time when the last message from a leader arrived.
         patience_s: The current extension of the election timeout.
         quorum: The size of a majority.
     """
@@ -57,7 +58,7 @@ class ElectionState:
         peers: Peers,
         changed: Callable[[], None],
     ) -> None:
-        """`changed`: called when this AZ steps down."""
+        """Create the state of a follower. `changed` is called when this AZ steps down as leader."""
         self.role: Literal["follower", "candidate", "leader"] = "follower"
         self.heard = 0.0
         self.patience_s = 0.0
@@ -71,8 +72,8 @@ class ElectionState:
         self._changed = changed
         self._loop = asyncio.get_running_loop()
         self._votes: dict[str, None] = {}
-        self._requested: tuple[bool, int] | None = None  # (pre, term) of the votes
-        self._waited_from = 0.0  # when it last campaigned, voted or stepped down
+        self._requested: tuple[bool, int] | None = None  # (is a pre-vote, term)
+        self._waited_from = 0.0  # when this AZ last campaigned, voted or stepped down
         self._voting_until = 0.0
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -96,6 +97,8 @@ class ElectionState:
 
     def begin(self) -> None:
         """Start the election timer."""
+        # Backdate the last contact, so that a restarted AZ can grant pre-votes and campaign without
+        # delay.
         self.heard = self._loop.time() - ELECTION_TIMEOUT_S
 
     # --- as a candidate
@@ -121,18 +124,21 @@ class ElectionState:
             pre, term, self._host.name, self._store.meta.incarnation, index.term_at(index.last),
             index.last,
         )  # fmt: skip
+        # An AZ that lost records to corruption may not vote for its own shorter log.
         self._votes = {self._host.name: None} if self._is_log_up_to_date(vote) else {}
         for other in self._others:
             self._peers.send(other, vote)
 
     def on_vote_reply(self, name: str, vote: VoteReply) -> bool:
-        """Count the vote of another AZ; return whether it wins this AZ the election."""
+        """Count the vote of another AZ; return whether this AZ has now won the election."""
         if vote.now > self.current:
             sometimes("a candidate heard of a later term")
             self.adopt_term(vote.now)
             return False
         if not vote.granted or self._requested != (vote.pre, vote.term):
             return False
+        # A wiped AZ has an incarnation that the membership does not list, so its vote does not
+        # count.
         if not self._members.has(name, vote.incarnation):
             return False
         self._votes[name] = None
@@ -155,6 +161,7 @@ class ElectionState:
         self._postpone_election()
         await self._store.file.save(term=term, vote=self._host.name)
         self._postpone_election()
+        # A leader or a later term may have appeared while the vote was being saved.
         if self.current == term and self.role == "candidate":
             self._request_votes(pre=False, term=term)
 
@@ -165,10 +172,11 @@ class ElectionState:
         store = self._store
         now = self._loop.time()
         eligible = (
-            # Damage may have removed the record that names this AZ as a member. The candidate
-            # checks its own membership, and that of its voters.
+            # Corruption may have removed the record that names this AZ as a member. Voting anyway
+            # is safe, because the candidate checks the membership of its voters.
             (self.is_member or store.needs_repair)
             and self._is_log_up_to_date(vote)
+            # A pre-vote must be for a later term.
             and vote.term >= self.current + vote.pre
         )
         if vote.pre:
@@ -203,14 +211,14 @@ class ElectionState:
         return (vote.last_term, vote.last_index) >= newest
 
     def _postpone_election(self) -> None:
-        """Postpone the next election until the current one has had time to finish.
+        """Postpone the next election until the current election has had time to finish.
 
         The candidate and the voters save their votes one after the other, which on slow disks takes
         longer than the election timeout.
         """
         self._voting_until = self._loop.time() + VOTE_SAVES_PER_ELECTION * self._store.file.save_s
 
-    # --- later terms
+    # --- term changes and stepping down
 
     def adopt_term(self, term: int) -> None:
         """Adopt a later term seen in a reply, and save it in the background."""

@@ -1,5 +1,5 @@
-"""The services that an AZ offers to nodes; `targets.memorydb_py.log.service` has the connections.
+"""The services that an AZ offers to nodes, on the connections of `log.service`.
 
-`requests` has appends and reads of the tail, `feeds` streams committed entries, and `peers` relays
-information between nodes.
+`requests` handles appends and reads of the log's tail, `feeds` streams committed entries, and
+`peers` relays information between nodes.
 """

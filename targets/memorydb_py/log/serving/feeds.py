@@ -30,7 +30,7 @@ class Feed:
 
 
 class Feeds:
-    """The nodes that follow this AZ."""
+    """The streams of committed entries from this AZ, one per following node."""
 
     def __init__(self, store: Store, commit: CommitIndex) -> None:
         self._store = store
@@ -45,7 +45,8 @@ class Feeds:
         if request.after < self._store.base.last:
             self._end(connection, feed)
             return
-        # Records that are not committed may still be truncated.
+        # Start no later than the first uncommitted record, because uncommitted records may be
+        # replaced.
         feed.next = min(self._store.index.index_of(request.after + 1), self._commit.index + 1)
         self._send(connection, feed)
 
@@ -59,7 +60,7 @@ class Feeds:
             self._send(connection, feed)
 
     def _end(self, connection: Connection, feed: Feed) -> None:
-        """Tell a node that its next entries have been trimmed."""
+        """End a stream by reporting to the node that its next entries have been trimmed."""
         connection.send(Trimmed(feed.number, self._store.base.last))
         self.unfollow(connection)
 

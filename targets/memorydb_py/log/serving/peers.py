@@ -1,4 +1,4 @@
-"""What an AZ relays between nodes: the registry of all nodes, and their applied positions.
+"""Information that an AZ relays between nodes: their announcements and applied positions.
 
 A primary uses the positions to reply to WAIT.
 """
@@ -17,7 +17,7 @@ class Registry:
         self._nodes: dict[Connection, NodeInfo] = {}
 
     def tell(self, connection: Connection, node: NodeInfo) -> None:
-        """Record and broadcast a node's announcement. A new node receives all other ones."""
+        """Record and broadcast a node's announcement. A new node also receives all earlier ones."""
         if connection not in self._nodes:
             connection.send(Told(list(self._nodes.values())))
         self._nodes[connection] = node
@@ -26,8 +26,8 @@ class Registry:
     def lost(self, connection: Connection) -> None:
         """Broadcast that a node has disconnected.
 
-        If it has already reconnected, rebroadcast its current announcement instead: one from the
-        old connection may have arrived later.
+        If the node has already reconnected, rebroadcast its current announcement instead, because
+        an announcement from the old connection may have arrived later.
         """
         node = self._nodes.pop(connection, None)
         if node is not None:
@@ -48,7 +48,7 @@ class Registry:
 
 
 class AppliedPositions:
-    """The applied positions of the connected nodes, and the subscribers to them."""
+    """The log position that each connected node has applied, and the nodes that watch them."""
 
     def __init__(self) -> None:
         self._names: dict[Connection, str] = {}

@@ -17,12 +17,12 @@ from targets.memorydb_py.log.wire import Connection
 # two cases. First, the conflicting entry may be uncommitted and be truncated after the next Raft
 # election. A refused primary steps down, so a proposal is refused only once the conflicting entry
 # is committed. Second, the entry may come from an earlier attempt of the same append, whose
-# acknowledgement was lost with the leader or the connection. It is compared in full and
-# acknowledged again.
+# acknowledgement was lost with the leader or the connection. Such a retry is compared in full with
+# the log and acknowledged again.
 
 
 class Conflict(NamedTuple):
-    """A proposal that is refused once entry n is committed."""
+    """A proposal that conflicts with entry n, and is refused once that entry is committed."""
 
     n: int
     number: int
@@ -35,16 +35,19 @@ class Proposals:
     def __init__(self, replica: Replica, store: Store) -> None:
         self._replica = replica
         self._store = store
-        self._accepted: dict[Connection, deque[tuple[int, int]]] = {}  # (index, number)
+        # The accepted proposals of each connection, as (Raft index, request number).
+        self._accepted: dict[Connection, deque[tuple[int, int]]] = {}
         self._conflicts: list[Conflict] = []
 
     def propose(self, connection: Connection, proposal: Propose) -> None:
+        """Append a node's batch if it directly follows the last entry of the log."""
         terms = self._replica.terms
         if not terms.leads or proposal.term != terms.current:
             return  # the node knows, or is about to learn, that this AZ does not lead
         last = self._store.index.last_id
         if proposal.first > last.n + 1:
-            # The client itself refuses what follows a refused proposal.
+            # A gap is expected after a conflicting proposal. If that proposal is refused, the
+            # client fails the later ones itself.
             if all(conflict.connection is not connection for conflict in self._conflicts):
                 sometimes("an append came before the one that it follows")
                 connection.send(Gap(proposal.number))
@@ -108,7 +111,7 @@ class Proposals:
         self._conflicts = [each for each in self._conflicts if each.n > tail.n]
 
     def forget(self) -> None:
-        """Forget all proposals: nodes send them to the next leader."""
+        """Drop all pending proposals: nodes resend them to the next leader."""
         self._accepted.clear()
         self._conflicts.clear()
 
@@ -125,9 +128,9 @@ def may_follow(proposal: Propose, epoch: int) -> bool:
     return proposal.epoch == epoch or proposal.epoch == proposal.first == proposal.last
 
 
-# Linearizable reads of the log's tail (section 6.4 of the Raft dissertation). A leader may have
-# been deposed without knowing it. So it replies only when its commit index is complete, and another
-# AZ has acknowledged its leadership since the request arrived.
+# Linearizable reads of the log's tail (section 6.4 of Ongaro's Raft dissertation). A leader may
+# have been deposed without knowing it. It therefore replies only when it has committed a record of
+# its own term, and another AZ has confirmed its leadership since the request arrived.
 
 
 class PendingTailRead(NamedTuple):
@@ -156,6 +159,8 @@ class TailReads:
         leader = self._replica.leader
         if not self._pending_reads or not leader.commit_is_complete:
             return
+        # Reads that arrived before the leader's first commit have no round yet, and share a new
+        # one.
         round = (
             leader.start_heartbeat_round() if any(q.round == 0 for q in self._pending_reads) else 0
         )

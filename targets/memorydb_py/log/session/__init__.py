@@ -1,7 +1,7 @@
-"""The parts of `targets.memorydb_py.log.client`.
+"""The parts of the log client, `targets.memorydb_py.log.client`.
 
 - `connections`, `azs`: the node's connections to the AZs.
 - `requests`: appends and tail reads, sent to the leader.
-- `following`: the stream of committed entries.
+- `entry_stream`: the stream of committed entries.
 - `peers`: announcements and applied positions of other nodes.
 """

@@ -1,4 +1,4 @@
-"""The AZs as a node sees them."""
+"""The connection and last reported status of each AZ, as a node's log client sees them."""
 
 from __future__ import annotations
 
@@ -26,6 +26,6 @@ class Az:
         return self.connection is not None and self.connection.open
 
     def send(self, message: Message) -> None:
-        """Send a message if it is connected; else drop it."""
+        """Send a message to this AZ, or drop the message if the AZ is not connected."""
         if self.connection is not None:
             self.connection.send(message)

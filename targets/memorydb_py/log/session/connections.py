@@ -36,7 +36,11 @@ PING_INTERVAL_S = 0.1
 
 
 class Connections:
-    """Keeps a node connected to all AZs. `trim_to` is resent to an AZ on every connect."""
+    """Keeps a node connected to all AZs, and dispatches their messages.
+
+    Attributes:
+        trim_to: The last trim position that this client requested. It is resent on every connect.
+    """
 
     def __init__(
         self,
@@ -49,7 +53,7 @@ class Connections:
         positions: NodePositions,
         directory: NodeDirectory,
     ) -> None:
-        """`hello`: the first message to each AZ."""
+        """Start connecting. `hello` is the first message that is sent to each AZ."""
         self.trim_to = 0
         self._host = host
         self._hello = hello

@@ -18,10 +18,15 @@ from targets.memorydb_py.log.session.azs import Az
 
 
 class EntryStream:
-    """The stream from one AZ, `az`. `applied` is the last position that this node has applied."""
+    """The stream of committed entries from one AZ, and the reports of this node's progress.
+
+    Attributes:
+        az: The AZ from which entries are streamed, or None.
+        applied: The last log position that this node has applied.
+    """
 
     def __init__(self, azs: Sequence[Az], numbers: Iterator[int]) -> None:
-        """`numbers`: yields unique request numbers."""
+        """Create an idle stream. `numbers` yields unique request numbers."""
         self.az: Az | None = None
         self.applied = 0
         self._azs = azs
@@ -29,8 +34,8 @@ class EntryStream:
         self._deliver: Callable[[Batch], None] | None = None
         self._on_trimmed: Callable[[int], None] | None = None
         self._number = 0  # number of the current `Follow` request, or 0
-        self._received = 0  # n of the last entry delivered
-        self._has_delivered = False  # if not, the first batch may begin before the next entry
+        self._received = 0  # position of the last entry delivered
+        self._has_delivered = False  # only the first batch may overlap the start position
         self._reported = 0  # the last value of `applied` that was reported
         self._wanted = 0  # the log position that a WAIT on another node needs
 
@@ -49,12 +54,12 @@ class EntryStream:
         self._number = 0
 
     def check(self) -> None:
-        """Follow another AZ if the present one is disconnected or not fresh."""
+        """Switch to another AZ if the current AZ is disconnected or has lost its leader."""
         if self.az is None or not self.az.up or not self.az.fresh:
             self.choose_az()
 
     def choose_az(self) -> None:
-        """Follow the nearest AZ that is connected and fresh."""
+        """Stream from the nearest AZ that is connected and in contact with a leader."""
         nearest = next((az for az in self._azs if az.up and az.fresh), None)
         if self._deliver is None or nearest is None or nearest is self.az:
             return
@@ -68,6 +73,7 @@ class EntryStream:
 
     def note_fresh(self, az: Az, fresh: bool) -> None:
         recovered, az.fresh = fresh and not az.fresh, fresh
+        # When an AZ becomes fresh again, it may be nearer than the current AZ.
         if recovered or self.az is None:
             self.choose_az()
 
@@ -79,7 +85,7 @@ class EntryStream:
     # --- entries
 
     def received(self, message: Entries | Trimmed) -> None:
-        """Handle an answer to `Follow`."""
+        """Handle a response to `Follow`: deliver its entries, or report that they were trimmed."""
         if message.number != self._number:  # belongs to an earlier stream
             return
         if isinstance(message, Entries):
@@ -116,7 +122,7 @@ class EntryStream:
             self._report()
 
     def report_at(self, n: int) -> None:
-        """Report at once when the entries up to n are applied."""
+        """Report every advance of the applied position immediately, until it reaches n."""
         self._wanted = max(self._wanted, n)
         self._report()
 
@@ -126,7 +132,7 @@ class EntryStream:
             self.az.send(Applied(self.applied))
 
     def ping(self) -> None:
-        """Report to every AZ, as a heartbeat."""
+        """Send the applied position to every AZ, as this node's heartbeat."""
         self._reported = self.applied
         for az in self._azs:
             az.send(Applied(self.applied))

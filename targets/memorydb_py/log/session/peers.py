@@ -9,7 +9,7 @@ from targets.memorydb_py.log.messages import DISCONNECTED_POSITION, Published, T
 from targets.memorydb_py.log.session.azs import Az
 
 Heard = Callable[[Sequence[NodeInfo], Collection[str]], None]
-Messages = Sequence[tuple[bytes, bytes]]  # (channel, text) each
+Messages = Sequence[tuple[bytes, bytes]]  # (channel, text) pairs
 
 
 class NodeDirectory:
@@ -20,7 +20,7 @@ class NodeDirectory:
         self._info: NodeInfo | None = None
         self._on_announcements: Heard | None = None
         self._published: Callable[[Messages], None] | None = None
-        self._others: dict[str, dict[str, None]] = {}  # the nodes that are connected, by AZ
+        self._others: dict[str, dict[str, None]] = {}  # the names of the nodes connected to each AZ
 
     def tell(self, node: NodeInfo) -> None:
         self._info = node
@@ -31,6 +31,7 @@ class NodeDirectory:
         self._on_announcements, self._published = heard, published
 
     def publish(self, messages: Messages) -> None:
+        # Only one AZ relays the messages, so that other shards receive each message at most once.
         az = next((az for az in self._azs if az.up and az.fresh), None)
         if az is not None:
             az.send(Published(list(messages)))

@@ -32,10 +32,10 @@ class Proposal(NamedTuple):
 
 
 class Requests:
-    """The pending requests, by number, and the leader that they were sent to."""
+    """A node's unanswered appends and tail reads, and the leader to which they were sent."""
 
     def __init__(self, azs: Sequence[Az], numbers: Iterator[int]) -> None:
-        """`numbers`: yields unique request numbers."""
+        """Create an empty set of requests. `numbers` yields unique request numbers."""
         self.leader: Az | None = None
         self._azs = azs
         self._loop = asyncio.get_running_loop()
@@ -62,7 +62,7 @@ class Requests:
         finally:
             self._tails.pop(number, None)
 
-    # --- the leader
+    # --- tracking the leader
 
     def on_leadership_change(self, az: Az) -> None:
         """Handle a change in an AZ's leadership, which voids the requests sent to that AZ."""
@@ -73,7 +73,7 @@ class Requests:
     lost = on_leadership_change
 
     def _choose_leader(self) -> None:
-        """Choose the leader of the latest term; resend all requests to a new one."""
+        """Choose the leader with the latest term. If it has changed, resend all requests to it."""
         leading = [az for az in self._azs if az.leads and az.up]
         best = max(leading, key=lambda az: az.term, default=None)
         if best is None or best is self.leader:
@@ -90,13 +90,14 @@ class Requests:
         b, epoch = proposal.batch, proposal.after.epoch
         leader.send(Propose(number, leader.term, epoch, b.epoch, b.first, b.last, b.payload))
 
-    # --- answers
+    # --- replies
 
     def answered(self, az: Az, answer: Committed | Refusal | Tail) -> None:
         if isinstance(answer, Tail):
             future = self._tails.get(answer.number)
             if future is not None and not future.done():
                 future.set_result(Id(answer.epoch, answer.n))
+        # Ignore replies from an earlier leader, because its requests are resent to the next leader.
         elif az is self.leader:
             if isinstance(answer, Committed):
                 self._committed(answer.numbers)
@@ -110,7 +111,7 @@ class Requests:
                 proposal.future.set_result(None)
 
     def _refused(self, refusal: Refusal) -> None:
-        """Fail a refused proposal, and those sent later that follow it."""
+        """Fail a refused append, and the later pipelined appends that depend on it."""
         proposal = self._proposals.get(refusal.number)
         if proposal is None:
             return
@@ -128,7 +129,7 @@ class Requests:
 
 
 def _is_open(number: int, future: asyncio.Future[None]) -> bool:
-    """Return whether a proposal's future is still pending. A second reply is a violation."""
+    """Return whether an append's future is pending. A second reply violates an invariant."""
     if future.done() and not future.cancelled():
         raise Broken(f"append request {number} received a second reply from the log")
     return not future.done()

@@ -4,6 +4,6 @@
 - `segments`: the files that contain the records.
 - `index`: the in-memory index of the records.
 - `meta`: the term, the vote and the base.
-- `room`: whether the disk accepts writes.
-- `migration`, `recovery`: convert an older format and repair a broken record, at startup.
+- `disk_writability`: whether the disk accepts writes.
+- `format_conversion`, `recovery`: convert an older format and repair a broken record, at startup.
 """

@@ -9,10 +9,13 @@ _PROBE_BYTES = 4096
 
 
 class DiskWritability:
-    """Whether the disk is writable. `refused` is the error of the last write, if it failed.
+    """Whether the disk is writable.
 
-    Only a successful record write or probe clears the error: the small `meta` file may still fit on
+    Only a successful record write or probe clears an error: the small `meta` file may still fit on
     a disk that has no space for records.
+
+    Attributes:
+        refused: The error message of the last write if it failed, otherwise None.
     """
 
     def __init__(self, disk: Disk) -> None:

@@ -63,8 +63,8 @@ class Index:
     """The index of the records after `base`, up to and including `last`.
 
     Attributes:
-        members: (index, incarnations by AZ) of each members record. The first one is at or before
-            the base.
+        members: (Raft index, incarnation of each AZ) for each members record, in order. If the log
+            was trimmed, the first item comes from the base.
     """
 
     def __init__(self) -> None:
@@ -88,7 +88,7 @@ class Index:
         return self.id_at(self.last)
 
     def id_at(self, index: int) -> Id:
-        """Return the id of the last entry up to a record, or up to the base."""
+        """Return the id of the last database entry at or before a Raft index."""
         base = self.base
         if index == base.index:
             return Id(base.epoch, base.last)
@@ -96,7 +96,7 @@ class Index:
         return Id(self._epochs[i], self._lasts[i])
 
     def term_at(self, index: int) -> int:
-        """Return the term of a record, 0 if there is none."""
+        """Return the term of the record at a Raft index, or 0 if there is no such record."""
         base = self.base
         if base.index < index <= self.last:
             return self._terms[index - base.index - 1]
@@ -107,7 +107,7 @@ class Index:
         return self.base.index + bisect_left(self._lasts, n) + 1
 
     def members_at(self, index: int) -> Mapping[str, int]:
-        """Return the incarnations by AZ of the last members record up to an index."""
+        """Return each AZ's incarnation, from the last members record at or before an index."""
         for at, members in reversed(self.members):
             if at <= index:
                 return members
@@ -148,14 +148,14 @@ class Index:
         self.last = last
 
     def before(self, segment: int) -> Base:
-        """Return the base of a log that begins with a segment."""
+        """Return the base that the log would have if all earlier segments were trimmed."""
         index = self.base.index + bisect_left(self._segments, segment)
         at, members = next(m for m in reversed(self.members) if m[0] <= index)
         return Base(index, self.term_at(index), *self.id_at(index), at, members,
                     self.base.generation)  # fmt: skip
 
     def trim_to_base(self, base: Base, segments: int) -> None:
-        """Drop the records up to a later base, which filled the first `segments` segments."""
+        """Drop the records up to a later base. They filled the first `segments` segments."""
         count = base.index - self.base.index
         for column in self._columns():
             del column[:count]

@@ -5,9 +5,10 @@ incarnation and the index of the last members record known to be committed. The 
 here too, so that a single rename moves it atomically.
 
 The file is a list with the format number at the same position in every release, so that a release
-can refuse a newer format. In formats 1 and 2 the fields precede the number. In format 3 they follow
-it, and nils precede it: release 0.2 ignores the number and would mistake all format 3 records for a
-torn write. The nils make it set the files aside instead.
+can refuse a newer format. In formats 1 and 2 the fields precede the number. In format 3 the fields
+follow the number, and nils precede it. The reason is release 0.2, which ignores the number and
+would mistake all format 3 records for a torn write. The nils make that release set the files aside
+instead.
 """
 
 from __future__ import annotations
@@ -86,7 +87,12 @@ async def replace_meta(disk: Disk, body: bytes) -> None:
 
 
 class MetaFile:
-    """The `meta` file: `now` is the current state in memory, `saved` the state on disk."""
+    """Reads and writes the `meta` file.
+
+    Attributes:
+        now: The current state, in memory.
+        saved: The state that is known to be on disk.
+    """
 
     def __init__(self, host: Host, room: DiskWritability) -> None:
         self.now = self.saved = Meta(0, 0, None, 0)
@@ -101,7 +107,7 @@ class MetaFile:
         self.now = self.saved = read_meta(self._host.disk)
 
     def save_soon(self, *, term: int | None = None, agreed: int | None = None) -> None:
-        """Call `save` in a task."""
+        """Save a later term, or the index of a committed members record, in the background."""
         task = asyncio.get_running_loop().create_task(self.save(term=term, agreed=agreed))
         self._tasks = [t for t in self._tasks if not t.done()] + [task]
 
@@ -151,7 +157,7 @@ class MetaFile:
             self.save_s = asyncio.get_running_loop().time() - began
 
     async def note_damage(self, last: tuple[int, int]) -> None:
-        """Save that records up to (term, index) may have been acknowledged. Raises OSError."""
+        """Save the (term, index) of the newest record lost to corruption. Raises OSError."""
         self.now = msgspec.structs.replace(self.now, lost=max(self.now.lost, last))
         await self.write()
 

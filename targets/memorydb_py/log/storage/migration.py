@@ -2,8 +2,8 @@
 
 Converted copies are written beside the segments, then `meta` gets the new format, then the copies
 replace the segments. Saving `meta` is the commit point: before it the earlier release can still
-open the log, and after it a start finishes the renames. Converting in place would need less disk
-space, but a disk that filled up halfway would leave a log that neither release can open.
+open the log, and after it the next startup finishes the renames. Converting in place would need
+less disk space, but a disk that filled up halfway would leave a log that neither release can open.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from targets.memorydb_py.log.storage.meta import FORMAT, MetaFile
 from targets.memorydb_py.log.storage.records import Damaged, decode, encode
 from targets.memorydb_py.log.storage.segments import SEGMENT
 
-CONVERTED_PREFIX = "converted-"  # prefix of the copies
-# CRC of all that follows, payload length, index, term, kind, epoch, first, last
+CONVERTED_PREFIX = "converted-"  # prefix of a converted segment until it replaces the original
+# The fields: CRC of the rest of the record, payload length, index, term, kind, epoch, first, last.
 FORMAT_2_HEADER = struct.Struct(">IIQQBQQQ")
 _CRC_POLYNOMIAL = 0xEDB88320
 
@@ -34,8 +34,10 @@ def is_copy(name: str) -> bool:
 
 
 async def migrate(host: Host, file: MetaFile, segments: Sequence[str]) -> None:
-    """Convert the segments if they are of format 2, or finish an interrupted conversion. Raises
-    `Damaged` and OSError."""
+    """Convert format 2 segments to format 3, or finish an interrupted conversion.
+
+    Raises `DamagedData` and OSError.
+    """
     disk = host.disk
     if file.now.format != FORMAT:
         try:
@@ -66,7 +68,10 @@ async def _write_copies(host: Host, segments: Sequence[str]) -> None:
 
 
 def _records(host: Host, name: str, *, is_last: bool) -> Iterator[Record]:
-    """Yield the records of a segment of format 2, without a torn one. Raises `Damaged`."""
+    """Yield the records of a format 2 segment, skipping a torn last record.
+
+    Raises `DamagedData`.
+    """
     data, offset = host.disk.read(name), 0
     while offset < len(data):
         record = _decode(data, offset)
@@ -92,8 +97,9 @@ def _decode(data: bytes, offset: int = 0) -> Record | None:
 def _is_torn(tail: bytes) -> bool:
     """Return whether the end of a segment, from a broken record on, is a torn write.
 
-    It is if the record is cut short or ends with zeros, unless one flipped bit explains that too:
-    the length may be wrong, and a payload may end with zeros of its own.
+    A torn record is cut short or ends with zeros. A record with one flipped bit can look the same,
+    because its length may be wrong and its payload may really end with zeros. Such a record counts
+    as corrupt, not torn.
     """
     if len(tail) < FORMAT_2_HEADER.size:
         return True
@@ -101,11 +107,13 @@ def _is_torn(tail: bytes) -> bool:
     end = FORMAT_2_HEADER.size + length
     if len(tail.rstrip(b"\0")) >= end:
         return False
+    # Would flipping one bit of the length field give a valid record?
     for bit in range(32):
         if _decode(tail[:4] + (length ^ 1 << bit).to_bytes(4, "big") + tail[8:]) is not None:
             return False
     if end <= len(tail) and _is_one_bit(crc ^ zlib.crc32(tail[4:end]), end - 4):
         return False
+    # A torn write is the last write, so no intact record can follow it.
     return not any(
         _decode(tail, at) is not None
         for at in range(1, len(tail) - FORMAT_2_HEADER.size + 1)
@@ -114,8 +122,12 @@ def _is_torn(tail: bytes) -> bool:
 
 
 def _is_one_bit(difference: int, size: int) -> bool:
-    """Return whether one flipped bit, in a CRC-32 or the `size` bytes that it covers, explains the
-    difference between the stored and the computed CRC."""
+    """Return whether one flipped bit explains a CRC-32 mismatch.
+
+    Args:
+        difference: The stored CRC XOR the computed CRC.
+        size: The number of bytes that the CRC covers. The bit may be in those bytes or in the CRC.
+    """
     if difference.bit_count() == 1:
         return True
     syndrome = 1  # a CRC is linear: each step moves the flipped bit one further from the end

@@ -1,9 +1,10 @@
 """The encoding of a record on disk: a header, the payload, and a trailer.
 
 The header and the trailer each have their own checksum, and each identifies the record and its
-extent, so either one suffices when the other is damaged. The trailer is written last and ends with
-a byte that has all bits set. A power loss leaves a prefix of a write, perhaps followed by zeros, so
-a torn record lacks that byte, and a record with a flipped bit still has it: see `recovery`.
+extent, so either suffices when the other is damaged. The trailer is written last and ends with the
+byte 0xFF. A power loss leaves a prefix of a write, perhaps followed by zeros, so a torn record
+lacks that byte. A single flipped bit cannot turn the byte into zero, which is how `recovery`
+distinguishes corruption from a torn write.
 """
 
 from __future__ import annotations
@@ -17,9 +18,10 @@ import msgspec
 from targets.memorydb_py.log.messages import Record
 
 MAGIC = b"\xd7\x03"
-# magic, payload length, index, term, kind, epoch, first, last, payload CRC; then the CRC of these
+# The header fields: magic, payload length, index, term, kind, epoch, first, last, payload CRC. A
+# CRC of these fields completes the header.
 _FIELDS = struct.Struct(">2sIQQBQQQI")
-_IDENTITY = struct.Struct(">QQ")  # index, term
+_IDENTITY = struct.Struct(">QQ")  # the trailer's fields: index, term
 HEADER_BYTES = _FIELDS.size + 4
 TRAILER_BYTES = _IDENTITY.size + 5
 OVERHEAD_BYTES = HEADER_BYTES + TRAILER_BYTES
@@ -31,7 +33,7 @@ class Damaged(Exception):
 
 
 class Extent(NamedTuple):
-    """Identifies a record that may be broken. `end`: the offset after its trailer."""
+    """The identity of a possibly broken record. `end` is the byte offset after its trailer."""
 
     record_index: int
     term: int
@@ -49,14 +51,17 @@ def encode(record: Record) -> bytes:
 
 
 def trailer(index: int, term: int, length: int) -> bytes:
-    """Return the trailer of a record. Its CRC is seeded with the payload's `length`, so it is valid
-    only at that distance from the header."""
+    """Return the trailer of a record.
+
+    The CRC is seeded with the payload's `length`, so the trailer is valid only at that distance
+    from the header.
+    """
     identity = _IDENTITY.pack(index, term)
     return identity + (zlib.crc32(identity, length) << 8 | 0xFF).to_bytes(5, "big")
 
 
 def decode(data: bytes, offset: int = 0, *, check_trailer: bool = True) -> Record | None:
-    """Return the record at an offset, None if it is not complete and correct."""
+    """Return the record at a byte offset, or None if it is incomplete or corrupt."""
     if not _has_header(data, offset):
         return None
     _, length, index, term, kind, epoch, first, last, crc = _FIELDS.unpack_from(data, offset)
@@ -75,8 +80,11 @@ def _has_header(data: bytes, offset: int) -> bool:
 
 
 def extent_at(data: bytes, offset: int, index: int) -> Extent | None:
-    """Identify the record at an offset by its header, or else by a trailer that has the expected
-    `index`. Return None if neither is intact."""
+    """Identify the record at a byte offset, even if it is partly corrupt.
+
+    Use the header if it is intact. Otherwise search for a trailer with the expected `index`. Return
+    None if neither is intact.
+    """
     if _has_header(data, offset):
         _, length, found, term, *_ = _FIELDS.unpack_from(data, offset)
         return Extent(found, term, offset + OVERHEAD_BYTES + length)
@@ -99,5 +107,5 @@ def has_later_intact_record(data: bytes, offset: int) -> bool:
 
 
 def members_of(record: Record) -> dict[str, int]:
-    """Return the incarnations by AZ that a members record names."""
+    """Return the incarnation of each AZ, as listed in a members record."""
     return _members.decode(record.payload)

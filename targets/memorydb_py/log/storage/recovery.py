@@ -2,12 +2,12 @@
 
 Example: AZ2's last segment should contain records 7, 8 and 9, all of term 3.
 
-- A power loss interrupted the write of record 9, so its trailer is missing. A torn record was never
+- A power loss interrupted the write of record 9 within its payload. A torn record was never
   acknowledged, and AZ2 simply truncates the segment after record 8.
 - Alternatively, all three were written completely and a bit of record 8 has flipped. Records 8 and
   9 may be committed on AZ1 and AZ2 only. If AZ2 just truncated them, AZ2 and AZ3 could elect a
   leader that lacks them. So AZ2 first saves `lost = (3, 9)` in `meta`, then moves both records to a
-  `damaged-` file. It votes as if it still had them (`raft.terms`) and fetches them from a leader
+  `damaged-` file. It votes as if it still had them (`raft.election`) and fetches them from a leader
   like any lagging follower.
 
 This is protocol-aware recovery (Alagappan et al., FAST 2018), with a record's trailer in the role
@@ -42,14 +42,17 @@ DAMAGED_PREFIX = "damaged-"  # prefix of the files that were set aside
 async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Sequence[str]) -> bool:
     """Make a segment end with an intact record; return whether the `later` segments were kept.
 
-    Raises `Damaged`, before any change, if the last record that was written can't be identified.
+    Raises `DamagedData`, before changing anything, if the last written record cannot be identified.
     Raises OSError.
     """
     disk, name, offset = host.disk, broken.segment, broken.offset
     data = disk.read(name)
     last = _last_written(data, name, offset, broken.index)
+    # The write was torn if no complete record starts at the offset, and no later segment implies
+    # one.
     is_torn = last is None and (not later or parse_segment_name(later[0])[1] == broken.index)
     if not is_torn:
+        # Find the last record of the whole log: this AZ may have acknowledged all records up to it.
         for other in later:
             first = parse_segment_name(other)[1]
             if last is None or first != last.record_index + 1:
@@ -83,6 +86,7 @@ def _last_written(data: bytes, name: str, offset: int, index: int) -> Extent | N
         extent = extent_at(data, offset, index)
         if extent is None and last is None and _is_stale(data, offset):
             break
+        # A record that extends beyond the written bytes is torn, so it was never acknowledged.
         if extent is not None and extent.end > written:
             break
         if extent is None or extent.record_index != index:
@@ -92,8 +96,10 @@ def _last_written(data: bytes, name: str, offset: int, index: int) -> Extent | N
 
 
 def _is_stale(data: bytes, offset: int) -> bool:
-    """Return whether the bytes after the records of a segment resemble no record: some file systems
-    expose stale blocks there after a crash."""
+    """Return whether the bytes after a segment's last record are unrelated to any record.
+
+    Some file systems expose stale blocks at the end of a file after a crash.
+    """
     return (
         offset > 0
         and not data.startswith(MAGIC, offset)
@@ -107,7 +113,7 @@ def _written_bytes(data: bytes) -> int:
 
 
 def _rewrite_trailer(disk: Disk, data: bytes, broken: BrokenRecord) -> bool:
-    """Repair the last record if only its trailer is broken; return whether it was."""
+    """Repair the last record if only its trailer is broken; return whether it was repaired."""
     record = decode(data, broken.offset, check_trailer=False)
     if record is None or record.index != broken.index:
         return False
@@ -122,8 +128,10 @@ def _rewrite_trailer(disk: Disk, data: bytes, broken: BrokenRecord) -> bool:
 
 
 async def _set_aside(disk: Disk, data: bytes, broken: BrokenRecord, later: Sequence[str]) -> None:
-    """Remove the broken record and all later ones from the log. They stay in other files, as they
-    may be the last copy if other AZs are damaged too."""
+    """Move the broken record and all later records out of the log, into `damaged-` files.
+
+    They are not deleted, because they may be the last copy if other AZs are damaged too.
+    """
     copy = f"{DAMAGED_PREFIX}{broken.segment}-from-{broken.offset}"
     if copy in disk.names():
         disk.remove(copy)
