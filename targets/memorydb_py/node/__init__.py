@@ -7,22 +7,20 @@ The log contains effects rather than commands, because SPOP or a script would be
 each replica. A command must therefore execute before it can commit, and the primary's memory runs
 ahead of the log.
 
-Clients must never observe that. Suppose only the writer waited: A's SET executes, B reads the
-value, the primary crashes, and its successor never had the write. A reply therefore also waits for
-other clients' uncommitted writes that it reveals. It waits only for its own keys; otherwise every
-read would be as slow as a write whenever any client writes. A primary whose append is refused
-cannot undo single writes, because the engine keeps no old values, so it rebuilds its data from a
-snapshot and the log.
+Clients must never observe uncommitted data. Suppose only the writer waited: A's SET executes, B
+reads the value, the primary crashes, and its successor never had the write. A reply therefore also
+waits for other clients' uncommitted writes that it reveals. It waits only for its own keys;
+otherwise every read would be as slow as a write whenever any client writes. A primary whose append
+is refused cannot undo single writes, because the engine keeps no old values, so it rebuilds its
+data from a snapshot and the log.
 
-| topic | module |
-| --- | --- |
-| the components of a node, and request dispatch | `node` |
-| whether this node may execute a command now | `admission` |
-| execution, and what a reply waits for | `execution`, `atomic` for EXEC, `tracker` |
-| blocked clients and pub/sub | `blocking`, `channels` |
-| leadership | `shard` (roles), `election`, `lease` |
-| appending to the log, and applying it | `appends`, `follower` |
-| key expiry | `expiry` |
-| slot migration | `moving/` |
-| commands that the node implements, not the engine | `commands/` |
+- `node`: the components of a node, and request dispatch.
+- `admission`: whether this node may execute a command now.
+- `execution`, `transactions`, `tracker`: executing commands, and what a reply waits for.
+- `blocking`, `channels`: blocked clients and pub/sub.
+- `shard`, `election`, `lease`: roles and leadership.
+- `appends`, `follower`: appending to the log, and applying it.
+- `expiry`: key expiry.
+- `moving/`: slot migration.
+- `commands/`: commands that the node implements, not the engine.
 """

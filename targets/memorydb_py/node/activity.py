@@ -17,8 +17,10 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.settings import Settings
 from targets.servers.statistics import Statistics
 
-WORDS_MAX, WORD_BYTES_MAX = 32, 128  # limits on the arguments in a SLOWLOG entry
+WORDS_MAX, WORD_BYTES_MAX = 32, 128  # the same limits as in Redis
+# Per event, as in Redis.
 SPIKES_MAX = 160
+# A threshold that no duration reaches.
 NEVER_NS = 1 << 62
 REDACTED = b"(redacted)"
 _ESCAPES = {
@@ -115,7 +117,7 @@ class Activity:
             self._next_slowlog_id += 1
 
     def feed_monitors(self, origin: str, spec: CommandSpec[Any], command: Command) -> None:
-        """Send a command to the monitors. `origin`: an address, or `lua`."""
+        """Send a command to the MONITOR clients. `origin` is the client's address, or `lua`."""
         of_script = origin == "lua" or spec.nested or spec.name == "PING"
         if "admin" in spec.flags or not (of_script or self.monitors_all):
             return
@@ -149,6 +151,7 @@ def _redacted(name: str, command: Command) -> Sequence[bytes]:
 
 
 def _truncate_args(command: Sequence[bytes]) -> list[bytes]:
+    """Shorten a command for SLOWLOG, with the same placeholders as Redis."""
     logged_args = command if len(command) <= WORDS_MAX else command[: WORDS_MAX - 1]
     words = [
         word[:WORD_BYTES_MAX] + b"... (%d more bytes)" % (len(word) - WORD_BYTES_MAX)

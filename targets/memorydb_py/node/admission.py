@@ -35,7 +35,7 @@ from targets.servers.statistics import Statistics
 # omitted from the node's command table, so every path treats them as unknown: requests, MULTI,
 # scripts, COMMAND and HELP.
 
-# https://docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html, which spells
+# Source: https://docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html, which spells
 # ADDSLOTS and DELSLOTS without their last letter.
 RESTRICTED: Final = frozenset({
     "ACL|DELUSER", "ACL|LOAD", "ACL|SAVE", "ACL|SETUSER", "BGREWRITEAOF", "BGSAVE",
@@ -62,11 +62,8 @@ def without_restricted(
 
 # CLIENT PAUSE delays all commands of clients, or those that may write. The lease is still renewed.
 
-_WRITE_LIKE_COMMANDS = (
-    "PUBLISH",
-    "SPUBLISH",
-    "PFCOUNT",
-)  # although Redis does not call them writes
+# CLIENT PAUSE WRITE also delays these commands, although they lack the `write` flag.
+_WRITE_LIKE_COMMANDS = ("PUBLISH", "SPUBLISH", "PFCOUNT")
 
 
 class Pauses:
@@ -131,12 +128,17 @@ ENGINE_TOO_OLD = Error(
     f"ERR functions need engine-version {FUNCTIONS_MIN_VERSION}: upgrade this node"
 )
 _WITHOUT_AUTH = ("AUTH", "HELLO", "QUIT", "RESET")
-LARGE_REQUEST_BYTES = 1 << 20  # requests above this size take the log noticeably longer
-BYTES_PER_ELEMENT = 100  # bytes of such a request that count as one element of work
+LARGE_REQUEST_BYTES = 1 << 20  # larger requests take the log noticeably longer
+BYTES_PER_ELEMENT = 100  # for a large request, the bytes that count as one element of work
 
 
 class AdmissionNode(Protocol):
-    """The part of a node that `Admission` uses. `own` is the non-engine subset of `table`."""
+    """The part of a node that admission control uses.
+
+    Attributes:
+        table: All commands.
+        own: The commands that the node implements itself, not the engine.
+    """
 
     context: NodeContext
     engine: Engine
@@ -157,7 +159,7 @@ class Admission:
 
     Attributes:
         serving: Whether the node held the lease when the current commands arrived.
-        whole: Whether the shard owns all slots and none is frozen for a migration.
+        whole: Whether the shard owns all slots, and no slot is frozen for a migration.
         brief: Commands that are always fast unless they have many arguments.
         plain: Single-key `brief` commands, which need no slot check while `whole` is true.
     """
@@ -195,13 +197,14 @@ class Admission:
             and self.overloaded() is None
             and not (spec.write and self._appends.is_full)
         ):
-            return True  # the common case
+            return True  # the common case: a short single-key command on a healthy primary
         error = self.redirect(session, command, spec) or self.overloaded()
         writes = spec.write or spec.nested
         if writes and size > self._node.settings.max_record_bytes:
             error = error or self._too_big((command,))
         if error is not None:
             self.refuse(session, command, error)
+            # A postponed command will be retried, so it does not count as rejected.
             self._node.statistics.by_name[spec.name].rejected += not session.postponed
             return False
         if self._routing.unsettled and self._routing.postpone_if_migrating(session, command, spec):
@@ -214,14 +217,17 @@ class Admission:
         return work < LONG_WORK or not self._waits_for_lease(session, command, work)
 
     def admits_plain(self, count: int, size: int) -> bool:
-        """Return whether `count` plain commands of at most `size` bytes fit in one entry now."""
+        """Return whether `count` single-key commands of up to `size` bytes may execute now.
+
+        They must fit in one log entry, and within `max_waiting`.
+        """
         settings = self._node.settings
         waiting = max(self._node.waiting_replies(), self._tracker.waiting)
         room = waiting + count <= settings.max_waiting
         return room and count * size <= settings.max_record_bytes and not self._appends.is_full
 
     def admits_transaction(self, session: Connection) -> bool:
-        """Return whether EXEC may proceed now, to execute or be rejected. If not, it waits."""
+        """Return whether EXEC can be executed or rejected now. If not, it has been postponed."""
         if not self.serving and self.waits_for_renewal(session, (b"EXEC",)):
             return False
         if session.queued and not session.aborted:
@@ -240,7 +246,11 @@ class Admission:
     def refusal(
         self, session: Connection, command: Command, spec: CommandSpec[Any] | None
     ) -> Error | None:
-        """Return the error for a command that can't be executed in any role, or None."""
+        """Return the error for a command that is invalid whatever the node's role, or None.
+
+        This covers unknown commands, arity, authentication, ACLs, the engine version, `maxmemory`
+        and subscriber mode.
+        """
         if spec is None:
             return unknown(self._node.table, command)
         if not spec.fits(command):
@@ -283,7 +293,7 @@ class Admission:
     def redirect(
         self, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> Error | None:
-        """Return None if this node can execute a command now, or an error, such as MOVED."""
+        """Return None if this node can serve a command's keys now, or an error such as MOVED."""
         if spec.name.encode() in self._node.own and not spec.keys[0]:
             return None
         keys = spec.keys_of(command)
@@ -301,7 +311,9 @@ class Admission:
         if not data:
             return None
         reads = not spec.write and "pubsub" not in spec.flags
-        foreign = bool(keys) and self._routing.is_foreign(slot)  # the primary will hold the client
+        # A replica never serves another shard's slot. It redirects to its primary, which makes the
+        # client wait for the new owner.
+        foreign = bool(keys) and self._routing.is_foreign(slot)
         shard = self._shard
         if shard.role == "primary":
             sometimes("a primary refused a command after its lease had ended")
@@ -343,7 +355,8 @@ class Admission:
         for command in commands:
             spec = find(self._node.table, command)
             assert spec is not None, "only known commands are queued"
-            error = self._node.guard.refusal(session, spec, command)  # its user may have changed
+            # ACLs may have changed since the command was queued.
+            error = self._node.guard.refusal(session, spec, command)
             error = error or self.redirect(session, command, spec)
             if error is not None:
                 return error

@@ -5,8 +5,8 @@ immediately, because replies wait for positions.
 
 A lease renewal is an ordinary entry and queues behind all client writes; it cannot overtake them,
 because their positions are already assigned. The bytes in flight must therefore be bounded by the
-time that the log needs for them, which no fixed limit can do on a busy machine. `Window` adapts the
-limit, like TCP congestion control.
+time that the log needs for them, which no fixed limit can do on a busy machine. `CongestionWindow`
+adapts the limit, like TCP congestion control.
 
 A batch costs the three AZs about a millisecond of CPU time regardless of its contents. So when many
 clients each wait for one write, a batch briefly waits for three quarters of them, like PostgreSQL's
@@ -29,12 +29,12 @@ from targets.memorydb_py.log.interface import Batch, Id, Refused, TransactionLog
 from targets.memorydb_py.node.tracker import Progress, Tracker
 
 BATCH_BYTES_MAX = 4 << 20
-BATCH_DELAY_S = 0.001  # with a batch in flight, how long later entries are gathered
+BATCH_DELAY_S = 0.001  # how long new entries accumulate while a batch is in flight
 COMMIT_DELAY_MIN_CLIENTS = 64  # number of waiting clients from which the commit delay applies
-MAX_COMMIT_DELAY_NS = 10_000_000  # maximum commit delay
-UNACKNOWLEDGED_BATCHES = 4  # with this many in flight, later entries accumulate into one batch
-ENTRY_BYTES = 100  # the log's overhead per entry
-INITIAL_WINDOW_BYTES = 128 << 10  # bytes, until the log's speed has been measured
+MAX_COMMIT_DELAY_NS = 10_000_000  # the longest that a batch waits for more clients
+UNACKNOWLEDGED_BATCHES = 4  # beyond this, later entries accumulate into one batch
+ENTRY_BYTES = 100  # the log's overhead per entry, counted against the window
+INITIAL_WINDOW_BYTES = 128 << 10  # used until the log's speed has been measured
 MIN_WINDOW_BYTES = 32 << 10
 
 
@@ -50,7 +50,13 @@ class Window:
         self._base_round_trip_ns: int | None = None
 
     def record_commit_latency(self, batch: int, under_way: int, ns: int) -> None:
-        """Adapt to a batch of `batch` bytes that took `ns` with `under_way` bytes in flight."""
+        """Adapt the window to the commit latency of one batch.
+
+        Args:
+            batch: The size of the batch in bytes.
+            under_way: The bytes that were in flight when the batch was sent.
+            ns: The time from sending the batch to its commit.
+        """
         # The base round trip is the minimum seen. It may rise by 1% per batch, so that it follows a
         # network that has become slower.
         known = (
@@ -61,14 +67,21 @@ class Window:
         self._base_round_trip_ns = min(ns, known)
         queued_ns = ns - self._base_round_trip_ns
         if queued_ns > self._within_ns:
+            # Too slow: shrink to the number of bytes that the log would have committed in time.
             fits = under_way * self._within_ns // queued_ns
             self.size = max(MIN_WINDOW_BYTES, min(fits, self.size))
         elif 2 * under_way > self.size and 2 * queued_ns < self._within_ns:
+            # Grow only while more than half of the window is in use and the delay is well below the
+            # target.
             self.size += batch
 
 
 class Appends:
-    """Batches entries and appends them. `under_way` estimates the unacknowledged bytes."""
+    """Batches the primary's entries and appends them to the log.
+
+    Attributes:
+        under_way: An estimate of the bytes that are not yet committed, whether sent or not.
+    """
 
     def __init__(
         self,
@@ -99,7 +112,8 @@ class Appends:
         self._unsent: list[Sequence[Any]] = []
         self._unsent_first = 0
         self._peak_waiters = 0  # recent peak of concurrently waiting clients
-        self._joined = self._joined_ns = 0  # clients in the unsent batch; when the first joined
+        # The number of clients with a write in the unsent batch, and when the first of them wrote.
+        self._joined = self._joined_ns = 0
         self._sent = 0  # the part of `under_way` that has been sent
         self._batches = 0  # batches in flight
         self._flushing = False
@@ -129,6 +143,7 @@ class Appends:
         self._tracker.wrote(n, keys)
         if not self._flushing:
             self._flushing = True
+            # Even without a delay, the timer lets the writes of this loop iteration share a batch.
             self._loop.call_later(BATCH_DELAY_S if self._batches else 0.0, self._flush)
         return n
 
@@ -172,7 +187,12 @@ class Appends:
     # --- batches
 
     def join(self, clients: int, waiting: int) -> None:
-        """Record that `clients` clients sent one command each, and `waiting` await a reply."""
+        """Record fast-path clients for the commit delay.
+
+        Args:
+            clients: How many clients have just sent one command each.
+            waiting: How many clients are waiting for a reply in total.
+        """
         if self._unsent:
             self._joined_ns = self._joined_ns if self._joined else self._host.lease_ns()
             self._joined += clients
@@ -186,6 +206,7 @@ class Appends:
         return self._peak_waiters >= COMMIT_DELAY_MIN_CLIENTS
 
     def _expects_more(self) -> bool:
+        """Return whether to wait until three quarters of the usual writers are in the batch."""
         if (
             not self.has_many_waiters
             or not 0 < 4 * self._joined < 3 * self._peak_waiters
@@ -212,6 +233,7 @@ class Appends:
                 self._flushing = True
                 self._loop.call_later(BATCH_DELAY_S, self._flush)
             return
+        # The peak decays with each batch, so that it follows a falling number of clients.
         self._peak_waiters, self._joined = self._peak_waiters - self._peak_waiters // 16, 0
         unsent, self._unsent = self._unsent, []
         size, self._sent = self.under_way - self._sent, self.under_way
@@ -238,6 +260,7 @@ class Appends:
 
         def done(future: asyncio.Future[None]) -> None:
             error = asyncio.CancelledError() if future.cancelled() else future.exception()
+            # After a role change the pipeline has been reset, and this result is stale.
             if self._progress.generation == generation:
                 self.under_way -= size
                 self._sent -= size

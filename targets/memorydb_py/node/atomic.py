@@ -82,6 +82,8 @@ class TransactionExecutor:
             node.admission.refuse(session, (b"EXEC",), error, exec_error)
         elif touched:
             sometimes("WATCH ended a transaction")
+            # The nil reply reveals that a watched key changed, so it waits until that change
+            # commits.
             session.reply(NIL_ARRAY, self._tracker.position(watched))
         else:
             self._lane.do(self._execute_all(session, commands, watched))
@@ -102,7 +104,7 @@ class TransactionExecutor:
             refusal = (
                 None if session.user.allows_all else node.guard.refusal(session, spec, command)
             )
-            if refusal is not None:  # an earlier command has changed its user
+            if refusal is not None:  # an earlier command in this transaction changed the ACLs
                 replies.append(refusal)
                 continue
             if spec.name.encode() in node.own:
@@ -116,6 +118,7 @@ class TransactionExecutor:
             node.execution.record_command(session, command, spec, began, outcome)
             replies.append(outcome.reply)
             whole.add(outcome)
+        # A successful EXEC reveals that the watched keys did not change, so they count as read.
         whole.reads.update(dict.fromkeys(watched))
         after = max(
             self._tracker.position(whole.reads),
@@ -123,8 +126,9 @@ class TransactionExecutor:
             session.diverted_position,
         )
         node.execution.answer(session, replies, whole, after)
-        if session.number not in node.sessions:  # it disconnected; undo any later subscriptions
+        # If the client has disconnected, undo any subscriptions that the transaction made since.
+        if session.number not in node.sessions:
             node.end(session)
-        if session.blocked:  # the engine answered asynchronously
+        if session.blocked:  # the engine replied asynchronously
             session.unblock()
         yield from node.blocking.serve_all()

@@ -1,7 +1,8 @@
 """Blocked clients: those that wait for a key to be written, and those in WAIT.
 
-A blocking command is executed again when one of its keys is written, for each key in the order in
-which the clients blocked. WAIT returns when enough replicas have applied the client's last write.
+A blocking command is retried when one of its keys is written. The clients of each key are served in
+the order in which they blocked. WAIT returns when enough replicas have applied the client's last
+write.
 """
 
 from __future__ import annotations
@@ -65,9 +66,9 @@ class Blocking:
         self.by_key: dict[bytes, dict[int, Connection]] = {}  # in order of arrival
         self._node = node
         self._lane = lane
-        self._waiting: dict[int, BlockedClient] = {}  # by session
+        self._waiting: dict[int, BlockedClient] = {}  # by session number
         self._serving: Connection | None = None  # the client whose command is being retried
-        # That client and its error reply, if it timed out during the retry.
+        # The client being retried and its error reply, if it timed out during the retry.
         self._late: tuple[Connection, Error | None] | None = None
 
     def add(self, session: Connection, blocked: Blocked) -> None:
@@ -115,10 +116,13 @@ class Blocking:
             if key in self.by_key:
                 self.ready[key] = None
 
-    # --- the end of a blocking command
+    # --- unblocking clients
 
     def time_out(self, session: Connection, error: Error | None = None) -> None:
-        """End a blocking command with nil or an error, once its keys' changes are committed."""
+        """End a blocking command with nil, or with `error` if one is given.
+
+        A nil reply reveals that the keys are empty, so it waits for their uncommitted changes.
+        """
         if self._serving is session:  # a retry is running and may still succeed
             self._late = (session, error)
             return
@@ -131,11 +135,11 @@ class Blocking:
             session.unblock()
 
     def serve(self) -> None:
-        """Execute the commands of clients whose keys were written, when the engine is free."""
+        """Retry the clients whose keys were written, as soon as the engine is free."""
         self._lane.when_free(lambda: self._lane.do(self.serve_all()))
 
     def serve_all(self) -> Steps:
-        """Execute the commands of clients whose keys were written."""
+        """Retry the blocking commands of the clients whose keys were written."""
         node, execution = self._node, self._node.execution
         served: list[Connection] = []
         ready, progress = self.ready, node.shard.progress
@@ -145,7 +149,7 @@ class Blocking:
             del ready[key]
             for session, blocked in self.of(key):
                 if self.blocked_on(session) is not blocked:
-                    continue  # it disconnected or timed out while others were served
+                    continue  # the client disconnected or timed out while others were served
                 self._serving = session
                 context = execution.now(may_block=True, resumed=True)
                 outcome = yield node.engine.execute(blocked.again[key], context)
@@ -163,7 +167,9 @@ class Blocking:
                         self.time_out(*late)
                     continue
                 read = node.shard.tracker.position(outcome.reads)
-                if self.remove(session) is None:  # it was disconnected meanwhile
+                # If the client disconnected during the retry, the command's effects must still be
+                # logged.
+                if self.remove(session) is None:
                     execution.settle(None, outcome)
                 else:
                     node.statistics.by_name[session.last_command].failed += isinstance(reply, Error)
@@ -180,7 +186,7 @@ Reply = Callable[[int], object]  # builds the reply from the number of replicas
 
 
 class Log(Protocol):
-    """The log, as WAIT uses it."""
+    """The commit position of the node, as the WAIT command needs it."""
 
     committed: int
 
@@ -201,17 +207,21 @@ class Wait:
 
 
 class Waits:
-    """Clients in WAIT. `positions`: the last position that each replica has applied.
+    """The clients in the WAIT command.
 
-    The time-out of WAIT begins when the client's last write is committed.
+    The timeout of WAIT starts when the client's last write is committed, because no replica can
+    have applied the write before then.
+
+    Attributes:
+        positions: The last log position that each replica has applied.
     """
 
     def __init__(self, log: Log, report_at: Callable[[int], None]) -> None:
-        """`report_at`: asks the replicas to report when they have applied a position."""
+        """Create an empty set. `report_at(n)` asks replicas to report when they have applied n."""
         self.positions: Mapping[str, int] = {}
         self._log = log
         self._report_at = report_at
-        self._waits: dict[int, Wait] = {}  # by session
+        self._waits: dict[int, Wait] = {}  # by session number
 
     def __contains__(self, session: Connection) -> bool:
         return session.number in self._waits
@@ -221,7 +231,7 @@ class Waits:
         return sum(applied >= position for applied in self.positions.values())
 
     def add(self, session: Connection, wanted: int, timeout_ms: int, reply: Reply = int) -> None:
-        """Block a session until enough replicas have applied its last write, or its time-out."""
+        """Block a session until enough replicas have applied its last write, or it times out."""
         wait = self._waits[session.number] = Wait(session, session.written, wanted, reply)
         session.block()
         if self.count_replicas_at(wait.position) < wanted:
@@ -250,7 +260,7 @@ class Waits:
         wait.session.unblock()
 
     def forget(self, session: Connection) -> None:
-        """End a session's WAIT, if it is in one, without a reply."""
+        """End a session's WAIT, if it has one, without sending a reply."""
         wait = self._waits.pop(session.number, None)
         if wait is not None and wait.timer is not None:
             wait.timer.cancel()

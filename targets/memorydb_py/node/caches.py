@@ -37,7 +37,7 @@ class TrackingNode(Protocol):
 
 
 class TrackingTable:
-    """The tracking table.
+    """The keys that clients may have cached, for sending invalidations.
 
     Attributes:
         clients: The clients with tracking enabled, by number.
@@ -45,12 +45,17 @@ class TrackingTable:
     """
 
     def __init__(self, node: TrackingNode, authority: Callable[[], Hashable]) -> None:
-        """`authority`: returns a value that changes whenever the node may start to miss writes."""
+        """Create an empty table.
+
+        Args:
+            authority: Returns a token that changes whenever the node may start to miss writes, for
+                example when its lease ends.
+        """
         self.clients: dict[int, Connection] = {}
         self.readers: dict[bytes, dict[int, None]] = {}
         self._node = node
         self._authority = authority
-        self._held: Hashable = None  # the authority under which clients have read
+        self._held: Hashable = None  # the token that was current when clients read their keys
 
     def begin(self, session: Connection, tracking: Tracking) -> None:
         self.check()
@@ -76,6 +81,10 @@ class TrackingTable:
 
     @staticmethod
     def _await_reply(session: Connection | None) -> None:
+        """Defer a session's invalidations until its current command has replied.
+
+        Otherwise an invalidation could arrive before the reply that carries the old value.
+        """
         if session is not None and session.tracking is not None and session.tracking.owed is None:
             session.tracking.owed = []
 
@@ -87,7 +96,8 @@ class TrackingTable:
                 self._send_invalidation(session, keys)
 
     def check(self) -> None:
-        """Invalidate everything if the node may miss writes; evict keys if the table is full."""
+        """Invalidate all cached keys if the node may miss writes; evict keys if the table is
+        full."""
         if not self.clients:
             return
         if self._authority() != self._held:
@@ -130,6 +140,7 @@ class TrackingTable:
             self._send_invalidation(session, None)
 
     def _send_invalidation(self, session: Connection, keys: list[bytes] | None) -> None:
+        """Send or defer an invalidation for `keys`; None invalidates the client's whole cache."""
         tracking = session.tracking
         if tracking is None:
             return
@@ -143,5 +154,7 @@ class TrackingTable:
                 session.push(Push([b"tracking-redir-broken", tracking.redirect]))
         elif recipient.protocol == 3:
             recipient.push(Push([b"invalidate", keys]))
+        # RESP2 has no push messages, so the invalidation is a pub/sub message to the redirect
+        # client.
         elif recipient.subscriptions and recipient is not session:
             recipient.push(Push([b"message", CHANNEL, keys]))

@@ -40,7 +40,7 @@ class Channels:
     """
 
     def __init__(self, elsewhere: Directory | None = None) -> None:
-        """`elsewhere`: relays messages to other shards."""
+        """Create an empty table. `elsewhere` relays published messages to other shards."""
         self._elsewhere = elsewhere
         self.listeners: dict[bytes, Listeners] = {b"": {}, b"p": {}, b"s": {}}
 
@@ -74,7 +74,10 @@ class Channels:
         return len(self.listeners[b""].get(channel, ())) + sum(map(len, fitting))
 
     def publish(self, messages: Sequence[Message]) -> None:
-        """Deliver committed messages locally and to other shards. Replicas get them by the log."""
+        """Deliver committed messages to local subscribers, and relay them to other shards.
+
+        This shard's replicas receive the messages through the log.
+        """
         self.deliver(messages)
         others = [(channel, text) for sharded, channel, text in messages if not sharded]
         if others and self._elsewhere is not None:
@@ -101,7 +104,7 @@ class Channels:
 # them for its own subscribers: a primary when a write is committed, a replica when it applies the
 # write. A write that a failover loses is therefore never announced.
 
-ALL_EVENT_CLASSES = "g$lshzxetd"  # what `A` stands for
+ALL_EVENT_CLASSES = "g$lshzxetd"  # the event classes that the flag `A` abbreviates
 NOTIFICATION_FLAGS = ALL_EVENT_CLASSES + "nKEm"
 
 
@@ -116,6 +119,10 @@ def normalize_event_flags(letters: str) -> str:
 
 
 def messages_of(events: Iterable[Event], letters: str) -> list[Message]:
+    """Return the pub/sub messages for keyspace events.
+
+    `letters` is the value of `notify-keyspace-events`.
+    """
     wanted, found = letters.replace("A", ALL_EVENT_CLASSES), []
     for kind, name, key in events:
         if kind in wanted and "K" in wanted:

@@ -6,7 +6,8 @@ that from corruption.
 
 A failed write may leave partial data, which cannot be removed while the disk rejects changes. The
 in-memory state is therefore authoritative: the file names, and the valid size of the last file. A
-new file is listed before it is written, and partial data is truncated before the next append.
+new file is added to the list before it is written, and partial data is truncated before the next
+append.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ SEGMENT = re.compile(r"segment-(\d+)-(\d+)")
 
 
 class BrokenRecord(Damaged):
-    """The record that should have `index` is torn or damaged."""
+    """A torn or corrupt record, with its segment, byte offset and expected index."""
 
     def __init__(self, segment: str, offset: int, index: int) -> None:
         super().__init__(f"{segment} is damaged at byte {offset}")
@@ -43,7 +44,7 @@ class Segments:
 
     Attributes:
         size: The bytes of valid records in the last segment.
-        ended: Whether to start a new segment once the last one is non-empty.
+        ended: Whether trimming has asked for a new segment. An empty segment is not replaced.
         synced: The index of the last durable record.
     """
 
@@ -58,7 +59,7 @@ class Segments:
         self._disk = host.disk
         self._new = False  # whether the last file's directory entry still needs an fsync
         self._torn = False  # whether the last file may have partial data after `size` bytes
-        self._obsolete: list[str] = []  # files to remove that are not listed any more
+        self._obsolete: list[str] = []  # trimmed files that remain to be deleted
 
     def __len__(self) -> int:
         return len(self._names)
@@ -88,7 +89,7 @@ class Segments:
         return records
 
     def begin(self, generation: int, first: int) -> None:
-        """Begin a segment. `first`: the index of its first record. Raises OSError."""
+        """Start a new segment whose first record will have the index `first`. Raises OSError."""
         if self._torn:
             self._truncate_partial_write()
         self._names.append(f"segment-{generation:06d}-{first:020d}")
@@ -116,7 +117,7 @@ class Segments:
         self._torn = False
 
     def read(self, index: int, place: RecordLocation) -> Record:
-        """Return the record of an index. Raises `Damaged`."""
+        """Read the record with a Raft index from its location on disk. Raises `DamagedData`."""
         name = self._names[place.segment]
         record = decode(self._disk.read(name, place.offset, place.size))
         if record is None or record.index != index:
@@ -125,6 +126,7 @@ class Segments:
 
     async def sync(self) -> None:
         """Make everything that was appended before the call durable."""
+        # Note the end first: records that are appended during the fsync may not be covered by it.
         last, size, name = self._written, self.size, self._names[-1]
         try:
             await self._disk.fsync(name)
@@ -140,7 +142,7 @@ class Segments:
         self.synced, self._synced_size = last, size
 
     async def sync_directory(self) -> None:
-        """Make the names of all files durable."""
+        """Fsync the directory, so that created and removed files are durable. Exits on failure."""
         try:
             await self._disk.fsync_dir()
         except OSError as e:
@@ -159,8 +161,11 @@ class Segments:
     # --- removing records
 
     def drop(self) -> int:
-        """Remove the last segment; returns the index of the last record before it. Raises OSError,
-        and has removed nothing then. Call `sync_directory` before another file gets its name."""
+        """Remove the last segment; return the index of the record that now ends the log.
+
+        On OSError, nothing is removed. Call `sync_directory` before creating a file with the same
+        name.
+        """
         size = self._disk.size(self._names[-2])
         self._remove(self._names[-1])
         last = parse_segment_name(self._names.pop())[1] - 1
@@ -182,7 +187,7 @@ class Segments:
         self.synced, self._synced_size = min(self.synced, last), min(self._synced_size, size)
 
     def forget(self, count: int) -> list[str]:
-        """Drop the first `count` segments from the list; return their names for `remove`."""
+        """Drop the first `count` segments from the list; return their names for later deletion."""
         names, self._names = self._names[:count], self._names[count:]
         if not self._names:
             self.size, self.ended, self._torn, self.synced = 0, False, False, 0
