@@ -54,17 +54,18 @@ class Cluster:
     """
 
     def __init__(self, context: NodeContext, own: str) -> None:
-        """`own`: the name of this node."""
+        """Create the view from the configuration. `own` is the name of this node."""
         self.addresses: dict[str, Address] = dict(context.nodes)
         self.shards: dict[str, NodeInfo] = {}
         self._own = own
         self._shard_of = dict.fromkeys(context.nodes, context.shard)
-        # Nodes connected to the log; None if unknown.
+        # The names of the nodes that are connected to the log; None if unknown.
         self._connected: Collection[str] | None = None
         self.unowned = True
-        self._spans = [_Span(0, SLOTS - 1, None, asyncio.get_running_loop().time())]  # in order
-        self._owners: list[str | None] = [None] * SLOTS  # shards, by slot
-        self._moves = [NEVER] * SLOTS  # how often each slot has moved
+        # Disjoint ranges that cover all slots, in slot order.
+        self._spans = [_Span(0, SLOTS - 1, None, asyncio.get_running_loop().time())]
+        self._owners: list[str | None] = [None] * SLOTS  # the owning shard of each slot
+        self._moves = [NEVER] * SLOTS  # the migration count of each slot
 
     def hear(self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None) -> None:
         """Record announcements and, if given, the names of the nodes connected to the log."""
@@ -110,6 +111,8 @@ class Cluster:
             for first, last, moves in node.slots
         ]
         edges = {SLOTS}
+        # Claims are applied in order of migration count, so the latest claim overwrites earlier
+        # ones.
         for moves, shard, first, last in sorted(claims):
             self._owners[first : last + 1] = [shard] * (last + 1 - first)
             self._moves[first : last + 1] = [moves] * (last + 1 - first)
@@ -123,6 +126,7 @@ class Cluster:
                 None if owner else now if old_span.unowned_since is None else old_span.unowned_since
             )
             span = _Span(first, end - 1, owner or old_span.last_owner, since)
+            # Merge with the previous span if both have the same owner and state.
             if self._spans and self._spans[-1][2:] == span[2:]:
                 span = span._replace(first=self._spans.pop().first)
             self._spans.append(span)
@@ -153,15 +157,19 @@ class Cluster:
         return [(spans[a].first, spans[b].last, shard) for a, b, shard in owners if shard]
 
     def have_moved(self, slots: Sequence[Range]) -> bool:
-        """Return whether all these slots have an owner with a higher migration count than given."""
+        """Return whether every given slot has migrated again.
+
+        Each range is (first, last, migration count). A slot has migrated if its owner reports a
+        higher count.
+        """
         return all(min(self._moves[first : last + 1]) > moves for first, last, moves in slots)
 
     def owner_of(self, slot: int) -> NodeInfo | None:
-        """Return what is known of the shard that owns a slot."""
+        """Return the latest announcement of the shard that owns a slot, or None."""
         return self.shards.get(self._owners[slot] or "")
 
     def moved(self, slot: int) -> Error:
-        """Return MOVED with the node that serves a slot of another shard."""
+        """Return the MOVED error for a slot of another shard, or CLUSTERDOWN if it has no owner."""
         owner = self.owner_of(slot)
         if owner is None:
             return NOT_SERVED
@@ -170,9 +178,10 @@ class Cluster:
 
 
 def _with_primary_of(node: NodeInfo, before: NodeInfo) -> NodeInfo:
-    """Return an announcement, keeping the previous primary if it names none.
+    """Return the announcement `node`, with the primary of `before` if it names no primary.
 
-    Clients can wait at the previous primary, and most fail on slots without a node.
+    Clients can wait at the previous primary, and most client libraries fail on a slot without a
+    node.
     """
     return msgspec.structs.replace(
         node,

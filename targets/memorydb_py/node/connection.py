@@ -37,6 +37,7 @@ class Tracking:
     @property
     def caches(self) -> bool:
         """Whether the keys that the client is reading must be tracked."""
+        # OPTIN tracks only after CLIENT CACHING, and OPTOUT only without it. BCAST tracks no keys.
         return not self.prefixes and self.turned == (self.mode == "optin")
 
 
@@ -67,7 +68,7 @@ class Connection(Session):
         self.subscriptions: dict[tuple[bytes, bytes], None] = {}
         self.since = asyncio.get_running_loop().time()
         self.last_command = "NULL"
-        self.has_waited = False  # whether the current command already waited for backpressure
+        self.has_waited = False  # whether backpressure already delayed the current command
 
     @property
     def trusted(self) -> bool:
@@ -91,12 +92,13 @@ class Connection(Session):
         )
 
     def address(self, end: str = "peername") -> str:
-        """Return `host:port` of the client; of the node for `sockname`."""
+        """Return the client's `host:port`, or the node's if `end` is `sockname`."""
         host, port, *_ = self.transport.get_extra_info(end) or ("?", 0)
         return f"{host}:{port}"
 
     def last(self) -> tuple[int, str]:
         """Return the arrival time and the name of the last command."""
+        # GETs that the native fast path serves do not update `active_ns`.
         get_ns = 0 if self.front is None else self.front.last_get_ns()
         return max((self.active_ns, self.last_command), (get_ns, "GET"))
 
@@ -134,7 +136,10 @@ class Connection(Session):
 
     @property
     def in_subscriber_mode(self) -> bool:
-        """Whether only subscribers' commands are allowed: RESP2 replies look like messages."""
+        """Whether only pub/sub commands are allowed, as for a subscribed RESP2 client.
+
+        In RESP2, a client cannot distinguish replies from messages.
+        """
         return bool(self.subscriptions) and self.protocol == 2
 
     def reply(self, reply: Any, position: int = 0) -> None:
@@ -149,6 +154,6 @@ class Connection(Session):
                 self.replies_wanted = "on"
 
     def push(self, message: Push | Simple) -> None:
-        """Send a message that is not a reply, after the replies before it."""
+        """Send an out-of-band message, queued behind the earlier replies on this connection."""
         if not self.closing:
             self.send(encode(message, self.protocol))

@@ -24,6 +24,7 @@ from targets.memorydb_py.node.lease import LONG_LEASE_MARGIN_MS, MS, WORK_MS_MAX
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import Progress
 
+# Makes it less likely that several replicas campaign at once.
 JITTER_MS = 60
 TAIL_READ_TIMEOUT_S = 1.0  # how long a campaign waits for the log
 
@@ -59,10 +60,10 @@ class Election:
     def _random_jitter(self) -> int:
         return self._host.rng.randrange(JITTER_MS) * MS
 
-    # --- what was observed
+    # --- the backoff
 
     def begin(self) -> None:
-        """Restart the backoff after a rebuild, because another node may have just got a lease."""
+        """Restart the backoff for a rebuild, because another node may have just got a lease."""
         self._observed, self._waived = self._host.lease_ns(), False
 
     def assume_longest_lease(self) -> None:
@@ -95,7 +96,7 @@ class Election:
         backoff_ns = self._settings.backoff_of(self._promised_ms) * MS
         return self.leader not in (None, self._host.name) and age < backoff_ns
 
-    # --- a campaign
+    # --- campaigning
 
     def may_campaign(self) -> bool:
         """Return whether the last observed lease has ended, allowing for clock drift."""
@@ -119,14 +120,18 @@ class Election:
         except TimeoutError:
             sometimes("a replica campaigned while nobody led the log")
             return None
+        # The position must not have changed during the read either: a new entry may be a renewal,
+        # which restarts the backoff.
         if tail != progress.id or applied != tail or progress.generation != generation:
             sometimes("a replica campaigned before it had applied the last entries")
-            return None  # there are new entries, to be applied first
+            return None  # apply the new entries first
+        # The lease counts from before the append, because the commit time is unknown.
         requested_ns = self._host.lease_ns()
         nonce = self._host.rng.getrandbits(62)
         version, lease_ms = self._settings.engine_version, self._settings.lease_ms
         entry = entries.Leader(self._host.name, nonce, version, lease_ms, first_slots)
         payload = entries.encode_control(entry)
+        # A leadership entry starts a new epoch, whose number is the entry's own position.
         batch = Batch(tail.n + 1, tail.n + 1, tail.n + 1, payload)
         sometimes("a replica asked the log to make it the primary")
         try:
@@ -137,5 +142,5 @@ class Election:
             return None
         if progress.generation != generation or progress.n > batch.last:
             sometimes("an election was won, and lost at once")
-            return None  # another node is the primary already
+            return None  # another node has already taken over
         return ElectionWin(batch, requested_ns)

@@ -1,7 +1,7 @@
-"""Command execution: a command runs at once, and its reply waits until its data are committed.
+"""Command execution: a command runs at once, and its reply waits until its data is committed.
 
-`settle` decides what a reply waits for, for commands, transactions, unblocked clients and expired
-keys alike.
+`Execution.log_outcome` decides which log position a reply waits for. Commands, transactions,
+unblocked clients and expired keys all go through that method.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from targets.servers.engine_queue import EngineWorkQueue, Steps
 from targets.servers.statistics import Statistics
 from targets.servers.transactions import Transactions
 
-# An invariant, checked without the tracker: a reply waits for all the data that it reveals. The
-# tracker uses derived state because every command queries it. This check scans the uncommitted
-# entries instead, which is slow, so only simulated nodes run it.
+# This invariant is checked independently of the tracker's per-key positions: a reply waits for all
+# the data that it reveals. The check scans the uncommitted entries instead, which is slow, so only
+# simulated nodes run it.
 
 
 def check_no_dirty_read(outcome: Outcome, position: int, tracker: Tracker) -> None:
@@ -87,13 +87,14 @@ class Execution:
         self._admission = node.admission
         self._routing, self._exports = node.routing, node.mover.exports
         self._appends, self._tracker = node.shard.appends, node.shard.tracker
-        # Cached, because every command reads them.
+        # These references are cached, because every command uses them.
         self._watchers = node.transactions.watchers
         self._blockers, self._ready = node.blocking.by_key, node.blocking.ready
         self._cached, self._monitors = node.caches.clients, node.activity.monitors
         self._spent_ns, self._record_command = node.host.spent_ns, node.activity.record_command
         self._statistics = node.statistics
-        # A replica refuses writes, and shows expired keys until the primary's DEL arrives.
+        # The defaults are a replica's: it refuses writes, and shows expired keys until the
+        # primary's DEL arrives. All commands reuse this one object.
         self._circumstances = Context(
             0, node.host.rng, READONLY, mask=False, audience=node.channels.count_subscribers
         )
@@ -119,7 +120,7 @@ class Execution:
         return context
 
     def execute(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> None:
-        """Execute a command if it is admitted, and answer it."""
+        """Execute a command and reply to it, unless admission control rejects or postpones it."""
         if not self._admission.admits(session, command, spec):
             return
         serving = self._admission.serving
@@ -165,9 +166,11 @@ class Execution:
             self._node.caches.read(session, (*spec.keys_of(command), *outcome.reads))
 
     def _answer(self, session: Connection, spec: CommandSpec[Any], outcome: Outcome) -> None:
+        """Reply to an executed command, or block its client if the command must wait for a key."""
         reply = outcome.reply
         if type(reply) is Blocked:
-            self.settle(session, outcome)  # deletions of keys that had expired
+            # A command that blocks may still have deleted expired keys.
+            self.settle(session, outcome)
             self._node.blocking.add(session, reply)
             self._node.caches.send_deferred_invalidations(session)
             return
@@ -218,7 +221,10 @@ class Execution:
         if outcome.effects:
             effects: Sequence[Command] = outcome.effects
             if len(effects) > 1:
+                # A log entry is atomic by itself, so it needs no MULTI and EXEC around the effects.
                 effects = [e for e in effects if e[0] not in (b"MULTI", b"EXEC")]
+            # The new entry is the last in the log, so waiting for it also covers every key that was
+            # read.
             position = self._appends.write(effects, outcome.writes)
             if self._exports.under_way:
                 self._exports.wrote(effects)
@@ -239,7 +245,7 @@ class Execution:
                 self.touch(outcome.writes)
             return position
         position = self._tracker.position(outcome.reads)
-        if outcome.events:  # keymiss events
+        if outcome.events:  # a read can only cause `keymiss` events
             self._notify(outcome, position)
         if outcome.whole:
             if self._tracker.waiting:

@@ -28,15 +28,15 @@ from targets.servers.engine_queue import EngineWorkQueue, Steps
 from targets.servers.statistics import Statistics
 
 EXPIRY_INTERVAL_S = 0.02
-CHECK_EVERY = 5  # expiry cycles between checks of the clients
+CHECK_EVERY = 5  # expiry cycles between two checks for idle or slow clients
 MAX_EXPIRED_KEYS_PER_ENTRY = 64
-EXPIRED_BYTES = 1 << 20  # maximum bytes of key names per entry
-EXPIRED_ELEMENTS = 10_000  # maximum elements per entry, because freeing them takes time
-CYCLE_BUDGET_NS = 3_500_000  # time budget per cycle
+EXPIRED_BYTES = 1 << 20  # counts only the key names
+EXPIRED_ELEMENTS = 10_000  # freeing the elements takes time
+CYCLE_BUDGET_NS = 3_500_000  # time that one expiry cycle may spend deleting keys
 
 
 def _retry_later() -> None:
-    """Do nothing: the next expiry cycle finds the renewed lease."""
+    """Do nothing when a long lease is granted, because the next expiry cycle retries anyway."""
 
 
 class ExpiryNode(Protocol):
@@ -72,7 +72,7 @@ class Expiry:
         self._lane = lane
 
     async def run(self) -> None:
-        """Delete keys and disconnect clients, until the process ends."""
+        """Run the expiry cycles and the checks of clients until the process exits."""
         node = self._node
         while True:
             for _ in range(CHECK_EVERY):
@@ -97,8 +97,7 @@ class Expiry:
                 session.abort()
 
     async def _delete_all(self) -> None:
-        """Delete expired keys for at most `CYCLE_BUDGET_NS`, yielding to clients between
-        entries."""
+        """Delete expired keys for up to `CYCLE_BUDGET_NS`, yielding to clients between entries."""
         node, spent, more = self._node, 0, True
         while more and spent < CYCLE_BUDGET_NS and not self._lane.busy:
             if node.pauses.timer or not node.admission.check_lease() or node.admission.overloaded():
@@ -112,7 +111,10 @@ class Expiry:
             await asyncio.sleep(0)
 
     def _next_expired_keys(self) -> list[bytes]:
-        """Return the keys for the next entry, or none if a big key needs a longer lease first."""
+        """Return the expired keys for the next log entry.
+
+        The list is empty if a big key must wait for a longer lease.
+        """
         node = self._node
         keys: list[bytes] = []
         size = work = 0
@@ -142,7 +144,9 @@ class Expiry:
             sometimes("more keys expired at once than an entry takes")
         if any(key in node.blocking.by_key for key in keys):
             sometimes("a key expired on which a client was blocked")
-        node.statistics.expired = before + len(outcome.writes)  # other engines may not count them
+        # Set the count here, because a custom engine may not count expired keys.
+        node.statistics.expired = before + len(outcome.writes)
+        # The EXISTS is internal, so its misses must not cause notifications.
         outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
         node.execution.settle(None, outcome)
-        yield from node.blocking.serve_all()  # a group's stream may have expired
+        yield from node.blocking.serve_all()  # an expired stream unblocks its XREADGROUP clients

@@ -1,9 +1,9 @@
-"""A node's fast paths: GETs of strings, and the requests of the native front end.
+"""A node's fast paths: GETs of strings, and the requests of the native (C++) I/O core.
 
-For the native front end (the `NodeFastPath` of `servers.front`), short single-key commands from
-idle connections are admitted as a batch, and executed without the scheduling and queues of their
-connections. `Execution.settle` decides what each reply waits for, as usual, and the front end holds
-the reply. Simulated nodes have no native front end, so tests compare the two paths on real
+`NodeFastPath` handles requests for `targets.servers.fast_path`. Short single-key commands from idle
+connections are admitted as a batch, and executed without the scheduling and queues of their
+connections. `Execution.log_outcome` decides what each reply waits for, as usual, and the native
+core holds the reply. Simulated nodes have no native core, so tests compare the two paths on real
 processes.
 """
 
@@ -37,7 +37,7 @@ GETS_PER_CLOCK_READ = 64  # GETs served between two clock reads
 
 
 class FastReads:
-    """Answers GETs that need nothing but the engine and the tracker."""
+    """Serves GETs directly from the engine's dictionary, bypassing command dispatch."""
 
     def __init__(
         self, host: Host, engine: Engine, tracker: Tracker, statistics: Statistics
@@ -52,6 +52,7 @@ class FastReads:
 
         Only absent keys and committed strings without a TTL qualify.
         """
+        # A reply must not overtake earlier replies that are waiting for the log.
         if self._strings is None or session.parked:
             return 0
         values, expiring = self._strings
@@ -82,7 +83,8 @@ class FastReads:
         return done
 
 
-Request = tuple[Connection, Command, CommandSpec[Any], bool]  # whether it is a bare SET
+# The last item is whether the command is a SET without options.
+Request = tuple[Connection, Command, CommandSpec[Any], bool]
 
 
 class FastPathNode(Protocol):
@@ -103,6 +105,8 @@ class FastPathNode(Protocol):
 
 
 class NodeFastPath:
+    """Executes the requests that the native I/O core has parsed; a `FastPathHandler`."""
+
     def __init__(self, node: FastPathNode, lane: EngineWorkQueue) -> None:
         self._node = node
         self._lane = lane
@@ -124,9 +128,11 @@ class NodeFastPath:
                 if stores or spec.fits(command):
                     requests.append((session, command, spec, stores))
                     continue
+            # Execute the collected requests first, to keep the order of arrival.
             self._admit(requests, replies)
             requests = []
-            _front(session).hear(command)  # this may change the node, and the sessions of others
+            # The normal path may change the node's state, and other clients' sessions.
+            _front(session).hear(command)
         self._admit(requests, replies)
         writes = len(requests) == len(news) and all(request[2].write for request in requests)
         return writes and self._node.shard.appends.has_many_waiters
@@ -145,7 +151,8 @@ class NodeFastPath:
                 together = stores and not node.settings.notify_keyspace_events
                 (self._store if together else self._execute)(list(run), context, replies)
         except Exception as e:
-            node.shard.demote()  # the data may differ from the log
+            # A partly executed command may have changed data that is not in the log.
+            node.shard.demote()
             for session, *_ in requests:
                 _front(session).fail(e)
         node.statistics.commands += len(requests)
@@ -178,7 +185,8 @@ class NodeFastPath:
         words = chain.from_iterable(map(itemgetter(1, 2), commands))
         outcome: Any = node.engine.execute((b"MSET", *words), context)
         node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
-        outcome.effects[-1:] = commands  # after the deletions of keys that had expired
+        # Log the original SETs instead of the MSET. Earlier effects are deletions of expired keys.
+        outcome.effects[-1:] = commands
         position, hold = node.execution.settle(None, outcome), replies.hold
         for session, _, _, _ in requests:
             session.last_command, session.active_ns, session.written = "SET", began, position
@@ -189,7 +197,11 @@ class NodeFastPath:
 
 
 def _answer(session: Connection, reply: bytes, position: int, replies: Replies) -> None:
-    """Send a reply. The native fast path holds small ones; large ones count towards limits."""
+    """Send a reply once `position` commits.
+
+    The native core holds small replies. Large replies go through the session, which counts them
+    towards the client's output limit.
+    """
     if len(reply) <= UNCOUNTED_BYTES:
         replies.hold(session.socket, reply, position)
     else:

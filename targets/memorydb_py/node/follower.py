@@ -36,11 +36,11 @@ class FollowerListener(Protocol):
         ...
 
     def publish(self, outcome: Outcome) -> None:
-        """Deliver an entry's pub/sub messages and keyspace events, which clients have not seen."""
+        """Deliver the pub/sub messages and keyspace events of a newly applied entry."""
         ...
 
     def skipped(self) -> None:
-        """Handle a jump past entries whose messages subscribers will never receive."""
+        """Handle a jump in the log, past entries whose messages subscribers will never receive."""
         ...
 
     def on_topology_change(self) -> None:
@@ -82,9 +82,10 @@ class Follower:
         self._owner = owner
         self._objects = objects
         self._once = DeduplicatingLogger(host)
-        self._restored: str | None = None  # a snapshot's name, until the log's checksum confirms it
+        # The name of the restored snapshot, until a checksum in the log confirms it.
+        self._restored: str | None = None
         self._distrusted: dict[str, None] = {}
-        self._catch_up = 0  # the position at which it becomes ready; 0: not known yet
+        self._catch_up = 0  # the log's tail when the rebuild began; 0 if not known yet
         # The last entry whose messages were delivered or skipped; None if not known yet.
         self._delivered: int | None = None
         self._loop = asyncio.get_running_loop()
@@ -107,6 +108,8 @@ class Follower:
         progress.generation += 1
         generation = progress.generation
         self.ready, self._catch_up = False, 0
+        # Messages up to the old commit position were already delivered. The replay must not repeat
+        # them.
         if self._delivered is not None:
             self._delivered = max(self._delivered, self._tracker.committed)
         self._tracker.reset()
@@ -131,6 +134,7 @@ class Follower:
         if self._restored is not None and progress.n > tail.n:
             self._reject_snapshot(f"its position is {progress.id}, the log ends at {tail}")
             return
+        # Serve reads only after reaching this tail, so that a restart never shows an older state.
         self._catch_up = tail.n
         if self._delivered is None:
             self._delivered = max(tail.n, progress.n)
@@ -159,7 +163,7 @@ class Follower:
         self.begin(after_s)
 
     async def _restore_snapshot(self, found: Snapshot | None) -> bool:
-        """Restore a snapshot, if there is one; return whether to continue from there."""
+        """Restore a snapshot, if there is one; return whether this rebuild should continue."""
         self._restored = None
         if found is None:
             return True
@@ -190,21 +194,23 @@ class Follower:
         progress = self._progress
         if self.ready or not (tail_known or self._catch_up) or progress.n < self._catch_up:
             return
-        # A snapshot is stored only after a checksum that follows it in the log has confirmed it.
+        # A snapshot is stored only after a later checksum in the log has confirmed it. A correct
+        # snapshot is therefore confirmed by the time that the node reaches the tail.
         if self._restored is not None:
             self._reject_snapshot(f"no checksum in the log up to {progress.id} confirms it")
         else:
             self.ready = True
             self._once.forget()
+            # No node can hold a lease on an empty log.
             if progress.id == ZERO:
                 self._election.waive_backoff()
             self._host.log(f"role: replica, has applied the log up to {progress.id}")
             self._owner.on_topology_change()
 
-    # --- the log
+    # --- applying the log
 
     def _apply(self, batch: Batch) -> None:
-        """Apply committed entries, after those that are being applied."""
+        """Apply a committed batch as soon as the engine has finished its earlier work."""
         generation = self._progress.generation
         self._lane.when_free(lambda: self._lane.do(self._apply_all(batch, generation)))
 
@@ -212,7 +218,7 @@ class Follower:
         progress = self._progress
         if progress.generation != generation:
             sometimes("entries arrived after the role had changed")
-            return  # it was delivered before the data were cleared, or the role changed
+            return  # the batch belongs to an earlier rebuild or role
         if batch.last <= progress.n:
             return
         learned = False
@@ -279,7 +285,10 @@ class Follower:
         return True
 
     def _halt_at_newer_version(self, batch: Batch, version: int) -> None:
-        """Stop applying: later entries are of a newer engine version, and must not be skipped."""
+        """Stop following the log at an entry of a newer engine version.
+
+        This node cannot apply such entries, and must not skip them.
+        """
         sometimes("a replica stopped before entries of a newer version")
         self._host.log(
             f"role: from {batch.id} on the log is of engine version {version}, this node's is "
@@ -309,7 +318,7 @@ class Follower:
         return False
 
     def _reject_snapshot(self, why: str) -> None:
-        """Rebuild again, avoiding the snapshot that this node started from."""
+        """Start another rebuild that avoids the snapshot from which this node started."""
         assert self._restored is not None
         sometimes("a replica rejected the snapshot that it had begun with")
         self._host.log(f"snapshots: {self._restored} is wrong: {why}")

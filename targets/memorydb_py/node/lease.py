@@ -22,9 +22,9 @@ from targets.memorydb_py.node.settings import Settings
 
 MS = 1_000_000
 LONG_WORK = 10_000  # work on at least this many elements needs a long lease
-WORK_MS = 5000  # minimum time allowed for such work
+WORK_MS = 5000  # the least time that a long lease allows for slow work
 ELEMENTS_PER_MS = 100  # assumed worst-case speed on a busy machine
-WORK_MS_MAX = 30_000  # maximum time allowed; also bounds the outage if the primary hangs
+WORK_MS_MAX = 30_000  # the most time allowed; also bounds the outage if the primary hangs
 LONG_LEASE_MARGIN_MS = 1000  # margin by which a long lease exceeds the work
 LONG_LEASES_MIN_VERSION = 2  # the first engine version that supports long leases
 LONG_RENEWAL_PERIOD_MS = 300  # how long renewals stay long after slow work is expected
@@ -42,7 +42,11 @@ class Lease:
     def __init__(
         self, host: Host, settings: Settings, renew: Callable[[int], Awaitable[bool]]
     ) -> None:
-        """`renew`: appends a renewal for a duration in ms; returns whether it committed."""
+        """Create the state of a node that holds no lease.
+
+        Args:
+            renew: Appends a renewal for a duration in ms, and returns whether it committed.
+        """
         self.until = self.long_until = 0
         self._host = host
         self._settings = settings
@@ -50,14 +54,14 @@ class Lease:
         self._loop = asyncio.get_running_loop()
         self._requested_ns = 0  # when the last renewal was requested
         self._latest = 0  # the latest end that any renewal has requested
-        self._pending_expiries: deque[int] = (
-            deque()
-        )  # the ends requested by unacknowledged renewals
-        self._term = 0  # incremented by `begin` and `end`, to detect stale renewals
-        self._work_ms = 0  # the work that a long lease must outlast
-        self._work_until = 0  # until then, shorter work does not lower `_work_ms`
-        self._waiting: list[Callable[[], None]] = []  # callbacks waiting for a long lease
-        self._undecided: list[Callable[[], None]] = []  # callbacks of `when_decided`
+        # The lease ends that the unacknowledged renewals have requested, oldest first.
+        self._pending_expiries: deque[int] = deque()
+        # Incremented whenever the lease is acquired or given up, to detect stale renewals.
+        self._term = 0
+        self._work_ms = 0  # the duration of work that a long lease must cover
+        self._work_until = 0  # until this time, shorter work does not lower `_work_ms`
+        self._waiting: list[Callable[[], None]] = []  # called when a long lease commits
+        self._undecided: list[Callable[[], None]] = []  # called when a late renewal is resolved
         self._task: asyncio.Task[None] | None = None
 
     def begin(self, asked: int) -> None:
@@ -68,7 +72,7 @@ class Lease:
         self.until = self._latest = asked + self._settings.lease_ms * MS
 
     def end(self) -> None:
-        """Stop serving at once."""
+        """Give up the lease immediately, and wake all commands that wait for a renewal."""
         self._term += 1
         self.until = 0
         self._pending_expiries.clear()
@@ -77,7 +81,7 @@ class Lease:
 
     @property
     def is_over(self) -> bool:
-        """Whether the lease expired so long ago that another node may hold one."""
+        """Whether the lease expired so long ago that another node may be the primary."""
         return self._host.lease_ns() - self.until > self._settings.backoff_ms * MS
 
     @property
@@ -98,7 +102,11 @@ class Lease:
             then()
 
     def renew_if_due(self, *, long: bool) -> None:
-        """Renew the lease if that is due. Set `long` when renewals are slow to commit."""
+        """Renew the lease if the renewal interval has passed.
+
+        Args:
+            long: Whether to request a long lease, because the log has a large backlog.
+        """
         now = self._host.lease_ns()
         if self._undecided and not self.is_in_doubt:
             self._decide()
@@ -138,15 +146,15 @@ class Lease:
     async def _extend(self, asked: int) -> None:
         """Append a renewal, which records its duration so that replicas wait long enough.
 
-        A renewal can shorten the lease. The primary adopts the shorter end before sending it,
-        because a replica that observes it no longer waits for the longer lease.
+        A renewal can shorten the lease. The primary adopts the shorter end before sending the
+        renewal, because a replica that observes it no longer waits for the longer lease.
         """
         term = self._term
-        if not self.until:  # it has ended meanwhile
+        if not self.until:  # the lease was given up before this task started
             sometimes("a renewal was due after the lease had ended")
             self._wake()
             return
-        # A short renewal would cut short a long one that is still unacknowledged.
+        # While commands wait for a long lease, a short renewal would cancel the long one in flight.
         long = asked < self.long_until or len(self._waiting) > 0
         long = long and self._settings.engine_version >= LONG_LEASES_MIN_VERSION
         lease_ms = max(self._settings.lease_ms, self._work_ms + LONG_LEASE_MARGIN_MS if long else 0)
@@ -160,11 +168,13 @@ class Lease:
             return
         self._pending_expiries.popleft()
         if done:
+            # A later renewal in flight may be shorter, and replicas may already have observed it.
             self._prolong(min([end, *self._pending_expiries]))
         if long or not done:
             self._wake()
 
     def _prolong(self, end: int) -> None:
+        """Set the lease's end, checking that some renewal has requested that much time."""
         if end > self._latest:
             raise Broken(
                 f"the lease was extended until {end}, but was requested only until {self._latest}"
@@ -174,7 +184,7 @@ class Lease:
         self.until = end
 
     def _wake(self) -> None:
-        """Wake the commands that wait for a long lease, and keep it long until they start."""
+        """Wake the commands that wait for a long lease, and keep renewals long until they start."""
         waiting, self._waiting = self._waiting, []
         if waiting:
             self.long_until = self._work_until = self._host.lease_ns() + LONG_RENEWAL_PERIOD_MS * MS
