@@ -52,15 +52,19 @@ UNBLOCKED = Error(
 
 COMMANDS_PER_CLOCK_READ = 16  # fast commands executed between two clock reads
 MAX_FAST_COMMAND_NS = 100_000  # assumed upper bound on the duration of a fast command
+# The commands that execute immediately between MULTI and EXEC, as in Redis.
 _NOT_QUEUED = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
 
-# The function of one of the node's own commands: it replies, or blocks the session.
+# A handler for a command that the node implements itself. It must reply, or block the session.
 Run = Callable[["Node", Connection, Command], None]
 OwnCommands = Mapping[bytes, CommandSpec[Run]]
 
 
 class Node:
-    """The `Server` of its sessions, and the `Owner` of its shard."""
+    """A database node: serves client connections, and reacts to the events of its shard.
+
+    It implements `Server` for its sessions and `ShardListener` for its shard.
+    """
 
     def __init__(
         self,
@@ -78,7 +82,7 @@ class Node:
 
         Args:
             commands: The commands that the node implements in addition to the engine's.
-            logs: Opens another shard's log under a client name.
+            logs: Opens another shard's log for a slot migration, given the shard and a client name.
         """
         self.host = host
         self.engine = engine
@@ -87,7 +91,7 @@ class Node:
         self.sessions: dict[int, Connection] = {}
         self.committed = 0
         self.parked = 0
-        self.since = 0.0  # the start, by the loop's clock
+        self.since = 0.0  # the loop time at which the node started
         if isinstance(engine, Adjustable):
             engine.answer_as(settings.version)
         self.own = without_restricted(commands) if settings.restricted_commands else commands
@@ -150,6 +154,7 @@ class Node:
         letters = settings.notify_keyspace_events
         if isinstance(self.engine, Adjustable):
             self.engine.adjust(self.encodings, events="K" in letters or "E" in letters)
+        # Fast paths bypass keymiss events and per-command timing, so either setting disables them.
         self._notes_reads = "m" in letters or self.activity.long_ns < MAX_FAST_COMMAND_NS
 
     @property
@@ -163,6 +168,8 @@ class Node:
         return self.parked if self.front is None else self.parked + self.front.core.held()
 
     def _authority(self) -> Hashable:
+        """Return a value that changes whenever another node may start to accept this node's
+        writes."""
         shard = self.shard
         slots = tuple(shard.slots.ranges), tuple(self.routing.frozen)
         return shard.serves(), shard.progress.generation, slots
@@ -225,15 +232,18 @@ class Node:
                 session.block()
                 self._lane.when_free(session.unblock)
             return
-        # Check the lease now, after the request arrived, which may have waited in a buffer.
+        # Check the lease now, because the request may have waited in a buffer while the lease
+        # expired.
         self.admission.check_lease()
         try:
             self._handle_all(session, todo)
         except Exception:
-            self.shard.demote()  # the data may differ from the log
+            # A partly executed command may have changed data that is not in the log.
+            self.shard.demote()
             raise
 
     def _handle_all(self, session: Connection, todo: deque[Command]) -> None:
+        """Execute a client's pending commands until it blocks or its time slice ends."""
         admission, done, look = self.admission, 0, COMMANDS_PER_CLOCK_READ
         usual = session.can_use_fast_path and self.ordinary and not self.scripts.busy
         while True:
@@ -247,6 +257,7 @@ class Node:
                     session.last_command = spec.name
                     self.execution.execute(session, command, spec)
                     if spec.name not in admission.brief:
+                        # The command may have been slow, so check the time slice now.
                         look = 0
                 else:
                     self._handle_any(session, command)
@@ -266,8 +277,10 @@ class Node:
         self.statistics.commands += done
 
     def _handle_any(self, session: Connection, command: Command) -> None:
-        """Handle any command, also one of the node's own, an unknown one, or one in MULTI."""
+        """Handle a command of any kind: the node's own, an unknown command, or one inside MULTI."""
         tracking = session.tracking if session.queued is None else None
+        # CLIENT CACHING applies to the next command or transaction only. A postponed command keeps
+        # the flag for its retry.
         if tracking is not None:
             tracking.turned, tracking.turns_next = tracking.turns_next, False
         self._dispatch(session, command)
@@ -309,7 +322,7 @@ class Node:
             self.execution.execute(session, command, spec)
 
     def run_own(self, session: Connection, command: Command) -> None:
-        """Execute one of the node's own commands."""
+        """Execute a command that the node implements itself, not the engine."""
         spec = find(self.table, command)
         assert spec is not None
         began, self.statistics.last_error = self.host.spent_ns(), None
@@ -400,6 +413,7 @@ class Node:
         self.reclaim_held_replies()
         self._waiters.clear()
         for session in list(self.sessions.values()):
+            # The data will be rebuilt, so every WATCH must fail.
             session.touched = session.touched or bool(session.watched)
             if session.parked or session in self.waits:
                 sometimes("a demotion disconnected a client that waited for a commit")

@@ -9,7 +9,7 @@ A script that has written cannot be killed, because its partial writes would rem
 `script-limit-ms` the primary steps down instead and rebuilds its data from the log, which contains
 none of the script's writes.
 
-During a slot migration a script does not pause and is subject to the engine's own limits. The
+During a slot migration a script does not pause, and is subject to the engine's own limits. The
 migration copies keys between commands and would otherwise copy partial writes.
 """
 
@@ -76,7 +76,8 @@ class RunningScript:
 
     Attributes:
         ended: The error with which the script must abort, or None.
-        position: The log position that the node commands called by the script must wait for.
+        position: The log position that the script's reply must wait for because of the node-level
+            commands that the script called.
     """
 
     def __init__(
@@ -129,9 +130,11 @@ class RunningScript:
             reply = session.capture_reply(own.run, node, command)
             self.position = max(self.position, session.diverted_position)
         node.activity.record_command(session, spec, command, began, reply)
-        if node.activity.monitors and reply is not READ_ONLY:  # Redis shows no refused command
+        if node.activity.monitors and reply is not READ_ONLY:  # MONITOR shows no refused command
             node.activity.feed_monitors("lua", spec, command)
         if session.tracking is not None and "readonly" in spec.flags:
+            # Before Redis 7.2, a read in a script also tracks all the keys that the script
+            # declared.
             declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys
             node.caches.read(session, (*declared, *spec.keys_of(command)))
         return reply
@@ -153,11 +156,12 @@ class RunningScript:
 
 
 class Scripts:
-    """Runs scripts.
+    """Runs scripts in greenlets, and handles other clients while a script is paused.
 
     Attributes:
         running: The paused script, or None.
-        busy: Whether it has run so long that other clients receive BUSY instead of waiting.
+        busy: Whether that script has run so long that other clients receive BUSY instead of
+            waiting.
     """
 
     def __init__(self, node: ScriptNode) -> None:
@@ -170,6 +174,7 @@ class Scripts:
         self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
     ) -> Outcome | Awaitable[Outcome]:
         """Execute a script command, with the same contract as `Engine.execute`."""
+        # Copy the context, because the shared object changes while the script is paused.
         own = copy(context)
         own.caller = running = RunningScript(self._node, session, command, spec)
         script = greenlet(self._run)
@@ -186,6 +191,7 @@ class Scripts:
         outcome = self._node.engine.execute(running.command, own)
         shared.room = own.room  # the remaining size budget of an enclosing transaction
         if isinstance(outcome, Outcome) and running.position > self._node.shard.tracker.committed:
+            # Make the reply wait for all uncommitted entries, which include `running.position`.
             outcome.whole = True
         return outcome
 
@@ -195,7 +201,8 @@ class Scripts:
             while True:
                 host.charge(COMMANDS_PER_PAUSE)
                 turn: asyncio.Future[None] = loop.create_future()
-                loop.call_later(0, turn.set_result, None)  # as in `SessionScheduler`
+                # Resume by a timer, as `SessionScheduler` does, so that other work runs first.
+                loop.call_later(0, turn.set_result, None)
                 await turn
                 self._watch(running, generation)
                 outcome: Outcome = script.switch()
@@ -236,7 +243,7 @@ class Scripts:
             session.unblock()
 
     def refusal(self) -> Error:
-        """Return BUSY."""
+        """Return the BUSY error that other clients receive while a long script runs."""
         assert self.running is not None
         kind = "FUNCTION" if self.running.is_function else "SCRIPT"
         return Error(

@@ -1,4 +1,4 @@
-"""Options of a node."""
+"""The options of a node: defaults, parsing and validation."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from targets.memorydb_py.node.channels import normalize_event_flags
 from targets.servers.options import option
 from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits, size_of
 
-ENGINE_VERSION = 4  # to be raised when effects change so that older nodes can't apply them
+ENGINE_VERSION = 4  # Increase this when effects change in a way that older nodes cannot apply.
 VERSIONS = {"redis-7.0": REFERENCE, "valkey-8.0": Version("valkey", (8, 0))}
-MARGIN_MS = 20  # from the end of a lease to the first campaign of another node
+MARGIN_MS = 20  # safety margin between the end of a lease and the earliest campaign
 
 
 @dataclass(frozen=True, kw_only=True)
 class Settings:
-    """The options of a node; names on the command line have hyphens."""
+    """The options of a node. On the command line, their names have hyphens for underscores."""
 
     lease_ms: int = option(
         600,
@@ -88,9 +88,10 @@ class Settings:
         return VERSIONS[self.answers_as]
 
     def backoff_of(self, lease_ms: int) -> int:
-        """Return how long a replica waits after a renewal for `lease_ms`."""
+        """Return how many ms a replica must wait after observing a lease of `lease_ms`."""
         if lease_ms <= self.lease_ms:
             return self.backoff_ms
+        # Assume that the primary's clock is slow and the replica's clock is fast.
         drift = self.drift_percent / 100
         return max(self.backoff_ms, math.ceil((lease_ms / (1 - drift) + MARGIN_MS) * (1 + drift)))
 
@@ -101,12 +102,12 @@ class Settings:
 
     @property
     def renew_ms(self) -> int:
-        """How often a primary renews its lease."""
+        """The interval between lease renewals: a quarter of the lease."""
         return self.lease_ms // 4
 
     @classmethod
     def parse(cls, options: Mapping[str, str]) -> Settings:
-        """Return the settings of some options; raises ValueError that names a wrong one."""
+        """Parse options given as text. Raises ValueError that names an invalid option."""
         known = {f.name.replace("_", "-"): f for f in fields(cls)}
         given: dict[str, int | str] = {}
         for name, text in options.items():

@@ -30,9 +30,8 @@ from targets.servers.engine_queue import EngineWorkQueue
 
 WATCH_S = 0.02
 LEADERSHIP_TRANSFER_TIMEOUT_S = 5.0
-LONG_LEASE_BACKLOG_BYTES = (
-    8 << 20
-)  # with more bytes in flight, renewals are slow and request a long lease
+# With more bytes in flight, renewals are slow to commit, so the primary requests a long lease.
+LONG_LEASE_BACKLOG_BYTES = 8 << 20
 
 Role = Literal["replica", "primary", "releasing"]
 
@@ -41,7 +40,7 @@ class Owner(FollowerListener, Protocol):
     """What a node implements to be notified by its `Shard`."""
 
     def commit(self, position: int) -> None:
-        """All entries up to a position are committed: send the replies that waited for them."""
+        """Send the replies that waited for entries up to `position`, which are now committed."""
         ...
 
     def moved(self, positions: Mapping[str, int]) -> None:
@@ -50,7 +49,12 @@ class Owner(FollowerListener, Protocol):
 
 
 class Shard:
-    """The role state machine. `moves` has the slot migrations, `progress` the log position."""
+    """The state machine of a node's role: replica, primary, or releasing its lease.
+
+    Attributes:
+        progress: The log position of the node's data.
+        moves: The shard's slots and slot migrations.
+    """
 
     def __init__(
         self,
@@ -114,7 +118,9 @@ class Shard:
         self.log.unfollow()
         entry, progress = won.entry, self.progress
         if entry.first > 1:
-            sometimes("a replica took over from an earlier primary")  # `takeover_point`
+            # The harness waits for this exact text, as `MemoryDB.takeover_point`.
+            sometimes("a replica took over from an earlier primary")
+        # The follower may already have applied this node's own leadership entry.
         if progress.n < entry.last:
             progress.add(entry)
         progress.generation += 1
@@ -160,14 +166,17 @@ class Shard:
         self.appends.begin()
 
     def stop_serving(self) -> bool:
-        """Stop serving, for `hand_over`; return whether this node was the primary."""
+        """Stop serving before a planned failover; return whether this node was the primary."""
         if was_primary := self.role == "primary":
             self.role = "releasing"
             self.lease.end()
         return was_primary
 
     async def hand_over(self, successor: str | None) -> bool:
-        """Append a `Release`, after `stop_serving`; return whether it is known to be committed."""
+        """Append a `Release` entry and step down; return whether it is known to be committed.
+
+        Call `stop_serving` first, because the successor may campaign as soon as it sees the entry.
+        """
         sometimes("a primary handed over")
         self._host.log(f"role: hands over to {successor or 'any node'}")
         try:

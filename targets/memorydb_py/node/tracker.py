@@ -1,7 +1,9 @@
 """A node's position in the log, and the tracker of keys with uncommitted changes.
 
 Section 3.2 of the MemoryDB paper (SIGMOD 2024) calls such keys key-level hazards. A reply that
-reveals one is held until the key's last change commits. Example, with the log committed up to 10:
+reveals such a key is held until the key's last change commits.
+
+Example: the log is committed up to entry 10, and each command comes from a different client.
 
     event        dirty     reply
     SET a 1      {a: 11}   held until entry 11 commits
@@ -80,7 +82,7 @@ class Tracker:
         self._pending.clear()
 
     def wrote(self, position: int, keys: Collection[bytes]) -> None:
-        """Note that an appended entry changes these keys, or deletes them."""
+        """Mark the keys that the entry at `position` changes or deletes as dirty."""
         for key in keys:
             self.dirty[key] = position
         self._pending.append((position, keys))
@@ -99,12 +101,13 @@ class Tracker:
         return self._pending[-1][0] if self._pending else 0
 
     def commit(self, position: int) -> None:
-        """Note that all entries up to a position are committed."""
+        """Mark the entries up to `position` as committed, and clean the keys that they changed."""
         self.committed = position
         pending, dirty = self._pending, self.dirty
         while pending and pending[0][0] <= position:
             at, keys = pending.popleft()
             for key in keys:
+                # A key that a later entry has changed again stays dirty.
                 if dirty.get(key) == at:
                     del dirty[key]
         self.waiting = len(pending)

@@ -16,8 +16,11 @@ from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.connection import Connection
 
 MAX_ACL_LOG_ENTRIES = 128
-NAME_BYTES_MAX = 1024  # limits ACL LOG entries, which unauthenticated clients can create
-SAME_MS, SAME_AMONG = 60_000, 10  # equal entries are merged within this time and this many entries
+# Unauthenticated clients can create ACL LOG entries, so the size of each field is limited.
+NAME_BYTES_MAX = 1024
+# As in Redis, an ACL LOG entry is merged with an equal one that is this recent and this near the
+# head.
+SAME_MS, SAME_AMONG = 60_000, 10
 
 
 @dataclass
@@ -42,7 +45,11 @@ def describe_denial(denial: Denial) -> str:
 
 
 class Guard:
-    """Enforces ACL rules. `log` has the ACL LOG entries, newest first."""
+    """Enforces ACL rules.
+
+    Attributes:
+        log: The ACL LOG entries, newest first.
+    """
 
     def __init__(
         self, users: Users, time_ms: Callable[[], int], described: Callable[[Connection], bytes]
@@ -53,6 +60,7 @@ class Guard:
         self._describe_client = described
 
     def authenticate(self, session: Connection, name: bytes, password: bytes) -> bool:
+        """Switch a session to the named user if the password is valid; return whether it is."""
         user = self.users.get(name)
         if user is None or not user.accepts(password):
             self._log_denial(session, b"auth", b"toplevel", b"AUTH", name)
@@ -63,7 +71,11 @@ class Guard:
     def denial(
         self, session: Connection, spec: CommandSpec[Any], command: Command, context: bytes
     ) -> Denial | None:
-        """Return why a client may not send a command, or None. `context`: for the log."""
+        """Return why a client may not run a command, or None. A denial is added to ACL LOG.
+
+        Args:
+            context: Where the command ran, as ACL LOG reports it: `toplevel`, `multi` or `lua`.
+        """
         denial = session.user.denial(spec, command)
         if denial is not None:
             self._log_denial(
@@ -74,7 +86,7 @@ class Guard:
     def refusal(
         self, session: Connection, spec: CommandSpec[Any], command: Command
     ) -> Error | None:
-        """Return NOPERM if a client may not send a command."""
+        """Return the NOPERM error if a client may not run a command, otherwise None."""
         context = b"toplevel" if session.queued is None else b"multi"
         denial = self.denial(session, spec, command, context)
         return None if denial is None else Error(f"NOPERM this {describe_denial(denial)}")

@@ -26,7 +26,7 @@ _RULE_ALIASES = {
 
 
 class Denial(NamedTuple):
-    """Why a command is refused, and the name of what may not be used."""
+    """The reason for an ACL denial, and the name of the denied command, key or channel."""
 
     reason: Literal["command", "key", "channel"]
     name: bytes
@@ -46,7 +46,8 @@ class Selector:
         self.rules = [b"-@all"]
         self._table = table
         self._has_all_keys = False
-        self._commands: set[bytes] = set()  # also as `SELECT|0`, with a first argument
+        # The allowed commands. `SELECT|0` allows a command only with that first argument.
+        self._commands: set[bytes] = set()
 
     def copy(self) -> Selector:
         clone = Selector(self._table)
@@ -100,6 +101,7 @@ class Selector:
         self.rules = [rule] if rule[1:] == b"@all" else [*self.rules, rule]
 
     def _is_among(self, command: bytes, names: set[bytes]) -> bool:
+        """Return whether `names` covers a command. `SELECT|0` is covered by `SELECT`."""
         return (command if command in self._table else command.partition(b"|")[0]) in names
 
     def _expand_command_name(self, name: bytes, *, adding: bool) -> set[bytes]:
@@ -117,7 +119,7 @@ class Selector:
         raise ValueError(UNKNOWN_NAME_ERROR)
 
     def describe_rules(self) -> tuple[bytes, bytes, bytes]:
-        """Return the rules of commands, keys and channels."""
+        """Return the command, key and channel rules as text, as ACL GETUSER reports them."""
         keys = (
             b"~" + pattern
             if len(letters) == 2 and (self._has_all_keys or pattern != b"*")
@@ -127,7 +129,7 @@ class Selector:
         return b" ".join(self.rules), b" ".join(keys), b" ".join(b"&" + c for c in self.channels)
 
     def line(self) -> bytes:
-        """Return all rules, as ACL LIST has them."""
+        """Return all rules in the format of ACL LIST."""
         commands, keys, channels = self.describe_rules()
         if b"*" not in self.channels:
             channels = (b"resetchannels " + channels).strip()
@@ -136,7 +138,7 @@ class Selector:
     # --- commands
 
     def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
-        """Return why a command of matching arity is not allowed, or None."""
+        """Return why a command is not allowed, or None. The command's arity must be valid."""
         name = spec.name.encode()
         with_first = b"%s|%s" % (name, command[1].upper()) if len(command) > 1 else name
         if "no_auth" not in spec.flags and self._commands.isdisjoint((name, with_first)):
@@ -151,12 +153,14 @@ class Selector:
         return None
 
     def allows_channel(self, name: bytes, *, is_pattern: bool) -> bool:
+        # As in Redis, a PSUBSCRIBE pattern is not glob-matched: it must equal an allowed pattern.
         if b"*" in self.channels or is_pattern:
             return b"*" in self.channels or name in self.channels
         return any(matches(name, pattern) for pattern in self.channels)
 
 
 def _pattern(word: bytes) -> bytes:
+    """Return a key or channel pattern. Raises ValueError if it contains whitespace or NUL."""
     if word.split() not in ([word], []) or b"\0" in word:
         raise ValueError(SYNTAX)
     return word

@@ -39,7 +39,7 @@ class User:
         self._table = table
 
     def change(self, rules: Iterable[bytes]) -> None:
-        """Apply all rules, or none and raise ValueError that names the wrong one."""
+        """Apply ACL rules atomically. Raises ValueError that names an invalid rule."""
         trial = User(self.name, self._table)
         trial.on, trial.nopass, trial.passwords = self.on, self.nopass, {**self.passwords}
         trial.selectors = [each.copy() for each in self.selectors]
@@ -50,6 +50,7 @@ class User:
                 redacted = printable(rule[:1] + b"..." if rule[:1] in (b">", b"<") else rule)
                 raise ValueError(f"Error in ACL SETUSER modifier '{redacted}': {e}") from None
         trial.allows_all = trial.selectors[0].allows_all
+        # Update in place, because open connections refer to this object.
         vars(self).update(vars(trial))
 
     def _apply(self, rule: bytes) -> None:
@@ -68,7 +69,9 @@ class User:
             self.selectors.append(Selector(self._table))
             for each in rule[1:-1].split():
                 self.selectors[-1].apply(each)
-        elif word not in (b"", b"sanitize-payload", b"skip-sanitize-payload"):  # always sanitized
+        # These rules are accepted but have no effect, because RESTORE payloads are always
+        # sanitized.
+        elif word not in (b"", b"sanitize-payload", b"skip-sanitize-payload"):
             self.selectors[0].apply(rule)
 
     def _change_passwords(self, sign: bytes, text: bytes) -> None:
@@ -92,7 +95,7 @@ class User:
         )
 
     def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
-        """Return why a command of matching arity is not allowed, or None."""
+        """Return why a command is not allowed, or None. The command's arity must be valid."""
         found = []
         for selector in () if self.allows_all else self.selectors:
             denial = selector.denial(spec, command)
@@ -106,7 +109,7 @@ class User:
         return [b"on" if self.on else b"off", *([b"nopass"] if self.nopass else [])]
 
     def line(self) -> bytes:
-        """Return the user as ACL LIST and a file have it."""
+        """Return the user's line for ACL LIST or an ACL file."""
         own, *others = (each.line() for each in self.selectors)
         hashes = (b"#" + each for each in self.passwords)
         return b" ".join(
@@ -170,8 +173,14 @@ class Users(dict[bytes, User]):
             self.change(words[1], (b"reset", *words[2:]))
 
     def load(self, file: bytes, password: str, *, may_be_open: bool) -> None:
-        """Replace all users by those of a file, or raise ValueError and change nothing. A user that
-        remains is changed in place, so its connections follow the new rules."""
+        """Replace all users with the users of an ACL file, atomically. Raises ValueError.
+
+        A user that remains is changed in place, so that its connections follow the new rules.
+
+        Args:
+            password: The password of the default user; empty to use the file's.
+            may_be_open: Whether the default user may be left without a password.
+        """
         loaded = Users(self._table, password, file, unique=True)
         if loaded.allow_anonymous and not may_be_open:
             raise ValueError(
@@ -183,7 +192,7 @@ class Users(dict[bytes, User]):
             vars(self.setdefault(name, user)).update(vars(user))
 
     def change(self, name: bytes, rules: Iterable[bytes]) -> User:
-        """Make or change a user, or raise ValueError and change nothing."""
+        """Create or change a user, as ACL SETUSER does. On ValueError, nothing is changed."""
         if name.split() != [name] or b"\0" in name:
             raise ValueError("Usernames can't contain spaces or null characters")
         user = self.get(name) or User(name, self._table)
@@ -192,7 +201,7 @@ class Users(dict[bytes, User]):
         return user
 
     def set_default_password(self, password: str) -> None:
-        """Give the default user this password alone; none if it is empty."""
+        """Replace the default user's passwords with `password`; if empty, require no password."""
         text = password.encode(errors="surrogateescape")
         self.default.change((b"resetpass", b">" + text if text else b"nopass"))
 

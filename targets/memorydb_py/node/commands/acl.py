@@ -1,4 +1,4 @@
-"""ACL: the users of a node, see `access`."""
+"""The ACL command, which manages the users of a node. `node.access` implements the rules."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _users(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("ACL|LIST", 2, _ADMIN)
 def _list(node: Node, session: Connection, command: Command) -> None:
-    """Return all users, as lines of a file."""
+    """Return all users and their rules, in the format of an ACL file."""
     session.reply([user.line() for _, user in sorted(node.guard.users.items())])
 
 
@@ -65,7 +65,7 @@ def _rules(selector: Selector) -> Map:
 
 @COMMANDS.command("ACL|SETUSER", -3, _ADMIN)
 def _setuser(node: Node, session: Connection, command: Command) -> None:
-    """<name> [<rule> ...]: make or change a user, on this node and until it ends."""
+    """<name> [<rule> ...]: create or change a user, on this node only and until it restarts."""
     try:
         user = node.guard.users.change(command[2], command[3:])
     except ValueError as e:
@@ -77,7 +77,7 @@ def _setuser(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("ACL|LOAD", 2, _ADMIN)
 def _load(node: Node, session: Connection, command: Command) -> None:
-    """Replace the users of this node by those of its ACL file, or change nothing."""
+    """Replace the users of this node with the users of its ACL file."""
     try:
         _read_users(node)
     except Error as e:
@@ -85,7 +85,8 @@ def _load(node: Node, session: Connection, command: Command) -> None:
         return
     session.reply(OK)
     sessions = list(node.sessions.values())
-    if node.settings.version.kind != "valkey":  # Redis 7.0 also disconnects the users that remain
+    # Redis 7.0 disconnects all clients except the default user's, even if their user still exists.
+    if node.settings.version.kind != "valkey":
         default = node.guard.users.default
         disconnect(session, [each for each in sessions if each.user is not default])
         sessions = [each for each in sessions if each.user is default]
@@ -111,8 +112,8 @@ def _read_users(node: Node) -> None:
 def _enforce(node: Node, caller: Connection, sessions: Sequence[Connection]) -> None:
     """Apply ACL changes to existing connections.
 
-    Restricted connections leave the native fast path. Those of a removed user, or with a
-    subscription that is no longer allowed, are closed.
+    A connection whose user is now restricted leaves the native fast path. A connection is closed if
+    its user was removed, or if it has a subscription that is no longer allowed.
     """
     users = node.guard.users
     for each in sessions:
@@ -142,7 +143,7 @@ def _deluser(node: Node, session: Connection, command: Command) -> None:
 @COMMANDS.command("ACL|CAT", -2, _FLAGS)
 @as_command_handler
 def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
-    """[<category>]: return the categories, or the commands of one."""
+    """[<category>]: return the ACL categories, or the commands in a category."""
     if len(command) > 3:
         raise wrong_subcommand_args(command)
     if len(command) == 2:
@@ -191,7 +192,7 @@ def _dryrun(node: Node, session: Connection, command: Command) -> bytes:
 @COMMANDS.command("ACL|LOG", -2, _ADMIN)
 @as_command_handler
 def _log(node: Node, session: Connection, command: Command) -> Any:
-    """[<count>|RESET]: return what was refused, the newest first."""
+    """[<count>|RESET]: return the recent ACL denials, newest first."""
     log = node.guard.log
     if len(command) > 3:
         raise wrong_subcommand_args(command)
