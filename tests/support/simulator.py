@@ -17,6 +17,7 @@ Rule = Callable[[Op], tuple[int, OpType]]
 
 
 def quick(op: Op) -> tuple[int, OpType]:
+    """The default rule: every operation completes after 10 ns."""
     return 10, "info" if op.process == NEMESIS else "ok"
 
 
