@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from isolation import SIZES, operations
+from isolation import SIZES, generate_transaction_events
 
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.verdict import Verdict
@@ -52,13 +52,19 @@ def anomaly_events(transactions: list[list[tuple[str, bool | int]]], writes: str
     Args:
         writes: The write type: `append` for lists or `w` for registers.
     """
-    seen = {True: [1], False: []} if writes == "append" else {True: 1, False: None}
-    done = [
-        [["r", key, seen[what]] if isinstance(what, bool) else [writes, key, what]
-         for key, what in steps]
+    read_results = {True: [1], False: []} if writes == "append" else {True: 1, False: None}
+    completed = [
+        [
+            ["r", key, read_results[argument]]
+            if isinstance(argument, bool)
+            else [writes, key, argument]
+            for key, argument in steps
+        ]
         for steps in transactions
-    ]  # fmt: skip
-    return [(kind, 100 + i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(done)]
+    ]
+    return [
+        (kind, 100 + i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(completed)
+    ]
 
 
 def encode_events(events: Iterable[tuple[str, int, Any]], first: int, space: int) -> list[bytes]:
@@ -83,26 +89,28 @@ def time_check(text: Sequence[bytes], level: str) -> tuple[Verdict, float]:
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--most", type=int, default=SIZES[-1])
-    most = parser.parse_args().most
-    for count in (size for size in SIZES if size <= most):
+    max_transactions = parser.parse_args().most
+    for count in (size for size in SIZES if size <= max_transactions):
         for writes in ("append", "w"):
-            text = encode_events(operations(count, writes), 0, INDEX_STRIDE)
+            text = encode_events(generate_transaction_events(count, writes), 0, INDEX_STRIDE)
             for name, (level, transactions) in ANOMALIES.items():
-                _, valid = time_check(text, level)
+                _, valid_s = time_check(text, level)
                 for share in ANOMALY_POSITIONS:
                     at = int(share * len(text))
-                    bad = encode_events(
+                    anomaly_lines = encode_events(
                         anomaly_events(transactions, writes),
                         INDEX_STRIDE * at - INDEX_STRIDE + 1,
                         1,
                     )
-                    verdict, took = time_check([*text[:at], *bad, *text[at:]], level)
-                    named = ", ".join(a["name"] for a in verdict.evidence.get("anomalies", ()))
+                    verdict, took = time_check([*text[:at], *anomaly_lines, *text[at:]], level)
+                    anomaly_names = ", ".join(
+                        a["name"] for a in verdict.evidence.get("anomalies", ())
+                    )
                     steps = len(verdict.evidence.get("cycle", ()))
                     cycle = f"cycle of {steps}" if steps else "no cycle"
                     print(f"{writes:7} {count:8,} {name:26} at {share:4.1%} {level:19} "
-                          f"{verdict.valid!s:8} {named:28} {cycle:10} {took:7.3f} s, "
-                          f"valid {valid:7.3f} s", flush=True)  # fmt: skip
+                          f"{verdict.valid!s:8} {anomaly_names:28} {cycle:10} {took:7.3f} s, "
+                          f"valid {valid_s:7.3f} s", flush=True)  # fmt: skip
 
 
 if __name__ == "__main__":

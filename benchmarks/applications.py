@@ -28,12 +28,12 @@ PIPELINE_DEPTH = 10
 
 def random_request(rng: random.Random, number: int) -> bytes:
     user = rng.randrange(USERS)
-    words = rng.choice((
+    arguments = rng.choice((
         f"SET session:{user} token{number}", f"GET session:{user}", f"GET session:{user}",
         f"HSET cart:{user} item{number % 5} {number}", f"HGET cart:{user} item{number % 5}",
         f"INCR views:{user % 500}", f"RPUSH jobs:{user % 50} {number}", f"LPOP jobs:{user % 50}",
     )).split()  # fmt: skip
-    return (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)).encode()
+    return (f"*{len(arguments)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in arguments)).encode()
 
 
 def run_shop_workload(address: tuple[str, int], commands: int, connections: int) -> None:
@@ -62,7 +62,7 @@ def wait_for_resource_usage(process: subprocess.Popen[bytes]) -> tuple[float, fl
     return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
 
 
-def server_cpu_s(commands: int, connections: int, folder: Path) -> float:
+def measure_direct_server_cpu_s(commands: int, connections: int, folder: Path) -> float:
     """Run the shop workload directly against redis-server; return the server's CPU seconds."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
@@ -77,12 +77,12 @@ def server_cpu_s(commands: int, connections: int, folder: Path) -> float:
     return wait_for_resource_usage(server)[0]
 
 
-def measure(commands: int, connections: int, folder: Path) -> None:
+def measure_harness_overhead(commands: int, connections: int, folder: Path) -> None:
     """Print one table row: the CPU time that the harness adds, and its peak memory."""
-    server_s = server_cpu_s(commands, connections, folder)
-    spent = folder / "shop-cpu"
+    server_s = measure_direct_server_cpu_s(commands, connections, folder)
+    shop_cpu_file = folder / "shop-cpu"
     program = [sys.executable, __file__, "--commands", str(commands)]
-    program += ["--connections", str(connections), "--shop", str(spent)]
+    program += ["--connections", str(connections), "--shop", str(shop_cpu_file)]
     run = subprocess.Popen(
         [sys.executable, "-m", "harness", "run", "--target", "redis", "--nodes", "1", "--quiet",
          "--results", str(folder), "--application", shlex.join(program)],
@@ -91,7 +91,7 @@ def measure(commands: int, connections: int, folder: Path) -> None:
     total_s, peak_mb = wait_for_resource_usage(run)
     if run.returncode:
         sys.exit(f"the run with {connections} connections ended with exit code {run.returncode}")
-    added_s = total_s - float(spent.read_text()) - server_s
+    added_s = total_s - float(shop_cpu_file.read_text()) - server_s
     print(f"{commands:>10,}{connections:>13}{server_s:>10.2f}{added_s:>9.1f}"
           f"{added_s / server_s:>7.1f}{peak_mb:>6.0f}", flush=True)  # fmt: skip
 
@@ -111,7 +111,7 @@ def main() -> None:
     for commands in args.commands:
         for connections in args.connections:
             with tempfile.TemporaryDirectory() as folder:
-                measure(commands, connections, Path(folder))
+                measure_harness_overhead(commands, connections, Path(folder))
 
 
 if __name__ == "__main__":

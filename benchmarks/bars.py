@@ -4,8 +4,8 @@
 
 Each result is the CPU time of a fixed workload divided by that of a comparison workload. The two
 alternate, so load on the machine affects both. Exits with status 1 and lists each ratio that
-exceeds its baseline in `FIGURES` by more than `SPREAD`. Needs redis-server and redis-benchmark on
-PATH, and `.[bench]`.
+exceeds its baseline in `FIGURES` by more than `TOLERANCE`. Needs redis-server and redis-benchmark
+on PATH, and `.[bench]`.
 
 Update `FIGURES` after a speedup or a deliberate slowdown, and justify a slowdown in the commit.
 Baselines are fixed because comparing with the previous commit lets small regressions accumulate.
@@ -44,9 +44,9 @@ FIGURES = {
     "serializable": (0.41, "b88464c"),
     "causal": (0.19, "952a347"),
 }
-SPREAD = 0.2  # Tolerated slowdown: the noise of five rounds on a busy machine.
+TOLERANCE = 0.2  # Tolerated slowdown: the noise of five rounds on a busy machine.
 
-Work = Callable[[], Any]
+Workload = Callable[[], Any]
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class BenchmarkPair:
     peer: Callable[[], float]
 
 
-def cpu_time_of(work: Work) -> float:
+def cpu_time_of(work: Workload) -> float:
     """Return the CPU seconds that `work` takes in this process."""
     gc.collect()  # Keep garbage from earlier work out of the measurement.
     began = time.process_time()
@@ -109,30 +109,30 @@ def process_cpu_seconds(pid: int) -> float:
 # --- simulation and checkers
 
 
-def python_baseline(count: int) -> None:
+def run_python_baseline(count: int) -> None:
     """Run a typical Python workload of object allocations and dictionary lookups."""
     seen: dict[tuple[int, int], list[int]] = {}
     for i in range(count):
         seen.setdefault((i % 1000, i & 7), []).append(i)
 
 
-async def asyncio_baseline(count: int) -> None:
+async def run_asyncio_baseline(count: int) -> None:
     """Pass `count` messages back and forth between two asyncio tasks."""
     there: asyncio.Queue[int] = asyncio.Queue()
     back: asyncio.Queue[int] = asyncio.Queue()
 
-    async def answer() -> None:
+    async def echo_messages() -> None:
         for _ in range(count):
             back.put_nowait(await there.get())
 
-    other = asyncio.create_task(answer())
+    other = asyncio.create_task(echo_messages())
     for i in range(count):
         there.put_nowait(i)
         await back.get()
     await other
 
 
-def simulation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
+def simulation_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
     """Yield benchmarks for simulating two seconds of MemoryDB and for checking that run."""
     from harness import Run, Spec, pipeline
 
@@ -140,56 +140,60 @@ def simulation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[Benchma
     runs = [Run(folder / "run-0")]
     pipeline.execute(spec, runs[0])
 
-    def run() -> None:
+    def execute_run() -> None:
         runs.append(Run(folder / f"run-{len(runs)}"))
         pipeline.execute(spec, runs[-1])
 
-    peer = partial(cpu_time_of, lambda: asyncio.run(asyncio_baseline(10_000 // divisor)))
-    yield BenchmarkPair("simulated run", partial(cpu_time_of, run), peer)
-    peer = partial(cpu_time_of, partial(python_baseline, 100_000 // divisor))
+    peer = partial(cpu_time_of, lambda: asyncio.run(run_asyncio_baseline(10_000 // divisor)))
+    yield BenchmarkPair("simulated run", partial(cpu_time_of, execute_run), peer)
+    peer = partial(cpu_time_of, partial(run_python_baseline, 100_000 // divisor))
     yield BenchmarkPair("judging it", partial(cpu_time_of, lambda: pipeline.judge(runs[0])), peer)
 
 
-def linearizability(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
+def linearizability_benchmarks(
+    divisor: int, folder: Path, stack: ExitStack
+) -> Iterator[BenchmarkPair]:
     """Yield benchmarks that compare the native checker with a NumPy sort, which is also native."""
     import numpy as np
-    from histories import generate_container_history, registers
+    from histories import generate_container_history, generate_register_history
     from linearizable import FIVE_VALUE_CAS, prepare_check
 
     numbers = np.random.default_rng(1).integers(0, 1 << 60, 1_000_000 // divisor)
     peer = partial(cpu_time_of, partial(np.sort, numbers, kind="stable"))
     for name, history in (
-        ("register", registers(200_000 // divisor, 10, **FIVE_VALUE_CAS)),
+        ("register", generate_register_history(200_000 // divisor, 10, **FIVE_VALUE_CAS)),
         ("queue", generate_container_history(500_000 // divisor, 20, "first")),
     ):
         yield BenchmarkPair(name, partial(cpu_time_of, prepare_check(history, 1, 20_000_000)), peer)
 
 
-def isolation(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
+def isolation_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
     """Yield benchmarks that compare checking 5,000 transactions with a plain Python workload."""
-    from isolation import operations
+    from isolation import generate_transaction_events
 
     from harness.checkers.isolation import Isolation
     from harness.history import History, Op
     from harness.history.recorded import Recorded
 
-    def check(ops: Sequence[Op], level: str) -> None:
+    def check_isolation(ops: Sequence[Op], level: str) -> None:
         Isolation(level).check(Recorded(History(ops)))
 
-    peer = partial(cpu_time_of, partial(python_baseline, 200_000 // divisor))
+    peer = partial(cpu_time_of, partial(run_python_baseline, 200_000 // divisor))
     for level, writes in (("serializable", "append"), ("causal", "w")):
         ops = [
             Op(i, i, kind, process, "txn", steps)  # type: ignore[arg-type]
-            for i, (kind, process, steps) in enumerate(operations(5_000 // divisor, writes))
+            for i, (kind, process, steps) in enumerate(
+                generate_transaction_events(5_000 // divisor, writes)
+            )
         ]
-        yield BenchmarkPair(level, partial(cpu_time_of, partial(check, ops, level)), peer)
+        yield BenchmarkPair(level, partial(cpu_time_of, partial(check_isolation, ops, level)), peer)
 
 
-PARTS = {
+BENCHMARK_GROUPS = {
     server_benchmarks: tuple(REQUESTS),
-    simulation: ("simulated run", "judging it"),
-    linearizability: ("register", "queue"),
-    isolation: ("serializable", "causal"),
+    simulation_benchmarks: ("simulated run", "judging it"),
+    linearizability_benchmarks: ("register", "queue"),
+    isolation_benchmarks: ("serializable", "causal"),
 }
 
 
@@ -198,9 +202,9 @@ def measure_ratios(pairs: Sequence[BenchmarkPair], rounds: int) -> Iterator[tupl
 
     Rounds are interleaved, so a burst of load affects only a few rounds of each benchmark.
     """
-    found = [[pair.ours() / pair.peer() for pair in pairs] for _ in range(rounds + 1)]
+    ratios_by_round = [[pair.ours() / pair.peer() for pair in pairs] for _ in range(rounds + 1)]
     # The first round is a warm-up and is discarded.
-    for pair, ratios in zip(pairs, zip(*found[1:], strict=True), strict=True):
+    for pair, ratios in zip(pairs, zip(*ratios_by_round[1:], strict=True), strict=True):
         yield pair.name, statistics.median(ratios)
 
 
@@ -214,7 +218,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         pairs = [
             pair
-            for part, names in PARTS.items()
+            for part, names in BENCHMARK_GROUPS.items()
             if any(args.only in name for name in names)
             for pair in part(100 if args.quick else 1, Path(folder), stack)
             if args.only in pair.name
@@ -223,7 +227,7 @@ def main() -> None:
         for name, ratio in measure_ratios(pairs, args.rounds):
             figure, commit = FIGURES[name]
             print(f"{name:16}{ratio:>8.2f}{figure:>10.2f}")
-            if ratio > figure * (1 + SPREAD):
+            if ratio > figure * (1 + TOLERANCE):
                 regressions.append(f"{name}: {ratio / figure - 1:.0%} slower than {commit}")
     if regressions and not args.quick:
         sys.exit("\n".join(regressions))

@@ -23,7 +23,7 @@ from harness.spec import Spec
 CLIENTS_PER_PROCESS = 25
 
 
-class Meter:
+class CpuTimeListener:
     """Counts operations, and samples CPU times at each phase and at the first recorded success."""
 
     def __init__(self) -> None:
@@ -32,26 +32,26 @@ class Meter:
 
     def __call__(self, event: Event) -> None:
         if isinstance(event, PhaseBegan):
-            self.times[event.phase] = _cpu_times()
+            self.times[event.phase] = _own_and_child_cpu_times()
         elif isinstance(event, Op) and event.type == "ok" and "heal" not in self.times:
             self.operations += 1
             if "written" not in self.times:
-                self.times["written"] = _cpu_times()
+                self.times["written"] = _own_and_child_cpu_times()
 
 
-def _cpu_times() -> tuple[float, float]:
+def _own_and_child_cpu_times() -> tuple[float, float]:
     own, children = (
         resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
     )
     return own.ru_utime + own.ru_stime, children.ru_utime + children.ru_stime
 
 
-def measure(processes: int | None, seconds: float) -> str:
+def measure_throughput(processes: int | None, seconds: float) -> str:
     """Run a workload and describe its throughput. None runs the clients in the harness."""
     spec = Spec(workload="counter", nodes=1, rate=0, time_limit_s=seconds,
                 concurrency=CLIENTS_PER_PROCESS * (processes or 1),
                 client_processes=processes)  # fmt: skip
-    meter = Meter()
+    meter = CpuTimeListener()
     with tempfile.TemporaryDirectory() as folder:
         pipeline.execute(spec, Run(Path(folder) / "run"), listeners=[meter])
     began, written, ended = (meter.times[name] for name in ("drive", "written", "heal"))
@@ -72,7 +72,7 @@ def main() -> None:
     parser.add_argument("--most", type=int, default=max(4, os.cpu_count() or 1))
     args = parser.parse_args()
     for processes in (None, *(1 << n for n in range(args.most.bit_length()))):
-        print(measure(processes, args.seconds), flush=True)
+        print(measure_throughput(processes, args.seconds), flush=True)
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ from harness.history.operations import Pair
 from harness.redis.checkers.commands import error_in
 from harness.redis.workloads.command_arguments import KEYS_PER_KIND
 from harness.redis.workloads.command_docs import read_docs
-from harness.redis.workloads.command_generator import LONG_TIMES, CommandGenerator
+from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
@@ -37,25 +37,27 @@ Errors = set[tuple[str, str]]
 def possible_errors(model: CommandModel) -> Errors:
     """Return the errors that commands can return. All reject a wrong argument count with ERR."""
     names, rng = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))], random.Random(1)
-    found: Errors = set()
+    errors_found: Errors = set()
     for command in filter(lambda c: model.supports_name(c.words), read_docs(*model.command_docs())):
         generator, name = CommandGenerator(model, [command]), " ".join(command.words)
-        found.add((name, "ERR"))
+        errors_found.add((name, "ERR"))
         calls = [
-            generator.draw(
-                rng, model.init(), names, reads=not command.writes, time_ms=0, times=LONG_TIMES
+            generator.generate(
+                rng, model.init(), names, reads=not command.writes, time_ms=0, times=LONG_TTLS
             ).words
             for _ in range(SAMPLES_PER_COMMAND)
         ]
         calls = [
-            words
-            for words in calls
-            if model.name_of(words) == name and model.understands(words, names)
+            arguments
+            for arguments in calls
+            if model.name_of(arguments) == name and model.can_check(arguments, names)
         ]
         for code in CODES:
-            if any(model.is_possible_reply_kind(words, (("error", code),)) for words in calls):
-                found.add((name, code))
-    return found
+            if any(
+                model.is_possible_reply_kind(arguments, (("error", code),)) for arguments in calls
+            ):
+                errors_found.add((name, code))
+    return errors_found
 
 
 def observed_errors(pairs: Sequence[Pair], model: CommandModel) -> Iterator[tuple[str, str]]:
@@ -63,15 +65,15 @@ def observed_errors(pairs: Sequence[Pair], model: CommandModel) -> Iterator[tupl
     clients: dict[int | str, list[Pair]] = {}
     for p in pairs:
         clients.setdefault(p.invoke.process, []).append(p)
-    for own in clients.values():
-        for p, after in pairwise(own):
+    for client_pairs in clients.values():
+        for p, after in pairwise(client_pairs):
             if p.invoke.f not in ("read", "write") or {p.type, after.type} != {"ok"}:
                 continue
-            words, seen = p.value[1][:2]
-            code, named = error_in(seen), set(model.keys_of(words))
+            arguments, reply = p.value[1][:2]
+            code, keys = error_in(reply), set(model.keys_of(arguments))
             read = model.keys_of(after.value[1][0]) if after.invoke.f == "read" else []
-            if code and len(read) == 1 and (not named or named.issuperset(read)):
-                yield model.name_of(words), code
+            if code and len(read) == 1 and (not keys or keys.issuperset(read)):
+                yield model.name_of(arguments), code
 
 
 def main() -> None:
@@ -82,7 +84,7 @@ def main() -> None:
     parser.add_argument("--folder", type=Path, help="keep the runs here, and count those again")
     args = parser.parse_args()
     root = args.folder or Path(tempfile.mkdtemp())
-    found: Errors = set()
+    errors_found: Errors = set()
     server = ""
     for seed in range(1, args.runs + 1):
         test = root / str(seed)
@@ -94,24 +96,30 @@ def main() -> None:
                 nemesis="none", time_limit_s=args.seconds, seed=seed,
             )  # fmt: skip
             pipeline.execute(spec, folder)
-        judged = pipeline.judge(folder)
-        server = judged.record.target.version
-        errors = list(observed_errors(judged.recorded.pairs, CommandModel.of(server)))
-        found.update(errors)
-        effects = (judged.results.tested and judged.results.tested.effects) or {"none": 0}
+        checked = pipeline.judge(folder)
+        server = checked.record.target.version
+        errors = list(observed_errors(checked.recorded.pairs, CommandModel.of(server)))
+        errors_found.update(errors)
+        effects = (checked.results.tested and checked.results.tested.effects) or {"none": 0}
         rarest = min(effects, key=lambda name: effects[name])
-        valid, operations = VERDICT_NAMES[judged.results.valid], len(judged.recorded.pairs)
+        valid, operations = VERDICT_NAMES[checked.results.valid], len(checked.recorded.pairs)
         print(
             f"run {seed}: {valid}, {operations:,} operations, "
             f"rarest effect {rarest} {effects[rarest]}, {len(errors)} errors, "
             f"{len(set(errors))} different ones",
             flush=True,
         )
-    every = possible_errors(CommandModel.of(server))
-    print(f"{len(found & every)} of {len(every)} errors occurred, each followed by a read")
-    for kind, odd in (("missing", every - found), ("not expected", found - every)):
-        if odd:
-            print(f"{kind}: " + ", ".join(" ".join(each) for each in sorted(odd)))
+    possible = possible_errors(CommandModel.of(server))
+    print(
+        f"{len(errors_found & possible)} of {len(possible)} errors occurred, "
+        "each followed by a read"
+    )
+    for kind, differences in (
+        ("missing", possible - errors_found),
+        ("not expected", errors_found - possible),
+    ):
+        if differences:
+            print(f"{kind}: " + ", ".join(" ".join(each) for each in sorted(differences)))
 
 
 if __name__ == "__main__":

@@ -27,10 +27,13 @@ from harness.running.resolving import resolved
 from harness.spec import Spec
 
 PRIMARY = {"victim": "primary"}
-DURABLE = {"appendonly": "yes", "appendfsync": "always"}  # so that only a failover loses writes
-BEGINS_S = 2.0
+DURABLE_OPTIONS = {
+    "appendonly": "yes",
+    "appendfsync": "always",
+}  # so that only a failover loses writes
+FAULT_START_S = 2.0
 # How long the primary stays down. The `redis` target has no failover and waits for the restart.
-KILLED_S = {"redis": 2.0, "sentinel": 7.0, "cluster": 7.0}
+DOWNTIME_S = {"redis": 2.0, "sentinel": 7.0, "cluster": 7.0}
 TARGETS = {"redis": "one address", "sentinel": "Sentinel", "cluster": "Cluster"}
 
 
@@ -38,17 +41,17 @@ def fault_plan(fault: str, target: str) -> tuple[Plan, float]:
     """Return the fault plan and the run's duration in seconds."""
     if fault == "reset":  # Slow the links so that commands are in flight at each reset.
         slow = PlannedFault(
-            at_s=BEGINS_S - 1, fault="slow", arguments={**PRIMARY, "delay_ms": 20}, until_s=8.0
+            at_s=FAULT_START_S - 1, fault="slow", arguments={**PRIMARY, "delay_ms": 20}, until_s=8.0
         )
-        resets = [_fault(fault, BEGINS_S + i / 2, 0.2) for i in range(10)]
+        resets = [_planned_fault(fault, FAULT_START_S + i / 2, 0.2) for i in range(10)]
         return Plan(faults=(slow, *resets)), 10.0
     if fault == "server-failover":  # Sentinels take ten seconds to demote the old primary.
-        return Plan(faults=(_fault(fault, BEGINS_S, 1.0),)), 18.0
-    lasts_s = KILLED_S[target] if fault == "kill" else 7.0
-    return Plan(faults=(_fault(fault, BEGINS_S, lasts_s),)), 12.0
+        return Plan(faults=(_planned_fault(fault, FAULT_START_S, 1.0),)), 18.0
+    lasts_s = DOWNTIME_S[target] if fault == "kill" else 7.0
+    return Plan(faults=(_planned_fault(fault, FAULT_START_S, lasts_s),)), 12.0
 
 
-def _fault(fault: str, at_s: float, lasts_s: float) -> PlannedFault:
+def _planned_fault(fault: str, at_s: float, lasts_s: float) -> PlannedFault:
     arguments = {} if fault == "server-failover" else PRIMARY
     return PlannedFault(at_s=at_s, fault=fault, arguments=arguments, until_s=at_s + lasts_s)
 
@@ -56,11 +59,11 @@ def _fault(fault: str, at_s: float, lasts_s: float) -> PlannedFault:
 FAULTS = ("kill", "server-failover", "pause", "reset")
 
 
-def measure(driver: str, target: str, fault: str, folder: Path, seed: int) -> str:
+def measure_driver(driver: str, target: str, fault: str, folder: Path, seed: int) -> str:
     """Run a driver once; return its cell of the table."""
     plan, seconds = fault_plan(fault, target)
     spec = resolved(
-        Spec(target=target, driver=driver, time_limit_s=seconds, seed=seed, options=DURABLE)
+        Spec(target=target, driver=driver, time_limit_s=seconds, seed=seed, options=DURABLE_OPTIONS)
     )
     try:
         results = pipeline.run(spec, plan_run(folder, spec.directory_name), plan=plan)
@@ -72,7 +75,7 @@ def measure(driver: str, target: str, fault: str, folder: Path, seed: int) -> st
 
 def format_table_cell(results: Results) -> str:
     """Summarize a driver's longest outage and error counts as a table cell."""
-    callers, driver, kept = (
+    callers, driver, durability = (
         results.claims[name].evidence for name in ("callers", "driver", "kept-writes")
     )
     counts = {
@@ -80,7 +83,7 @@ def format_table_cell(results: Results) -> str:
         "perhaps twice": driver["perhaps_twice"],
         "failed": driver["failed"],
         "never back": len(callers["never"]),
-        "lost": kept.get("violations", {}).get(WRITE_LOST, 0),
+        "lost": durability.get("violations", {}).get(WRITE_LOST, 0),
     }
     seconds = callers["longest_s"]
     # a shorter wait does not count as an outage
@@ -113,7 +116,9 @@ def main() -> None:
                 cells[name] = []
                 for fault in faults:
                     where = args.results or Path(folder)
-                    cells[name].append(measure(command or name, target, fault, where, args.seed))
+                    cells[name].append(
+                        measure_driver(command or name, target, fault, where, args.seed)
+                    )
                     print(target, name, fault, cells[name][-1], file=sys.stderr, flush=True)
             print_table(target, cells, faults)
 

@@ -19,14 +19,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import isolation
-from histories import OPEN, READ, Columns, registers
+from histories import NEVER_COMPLETED, READ, RegisterHistory, generate_register_history
 
 from harness.history import Op, encode
 
-NAMES = ("read", "write", "cas")
+FUNCTION_NAMES = ("read", "write", "cas")
 
 
-def events(history: Columns) -> Iterator[Op]:
+def history_events(history: RegisterHistory) -> Iterator[Op]:
     """Yield the invocations and completions of a register history, a microsecond apart."""
     found: list[Op | None] = [None] * (2 * len(history))
     for process, call, ret, f, a in zip(
@@ -34,10 +34,10 @@ def events(history: Columns) -> Iterator[Op]:
         history.a.tolist(), strict=True,
     ):  # fmt: skip
         value = None if a < 0 else a
-        found[call] = Op(call, call * 1000, "invoke", process, NAMES[f],
+        found[call] = Op(call, call * 1000, "invoke", process, FUNCTION_NAMES[f],
                          None if f == READ else value)  # fmt: skip
-        if ret != OPEN:
-            found[ret] = Op(ret, ret * 1000, "ok", process, NAMES[f], value)
+        if ret != NEVER_COMPLETED:
+            found[ret] = Op(ret, ret * 1000, "ok", process, FUNCTION_NAMES[f], value)
     return (op for op in found if op is not None)
 
 
@@ -50,10 +50,10 @@ def format_edn(op: Op) -> bytes:
     ).encode()
 
 
-def write(path: Path, operations: int, stale_at: float | None) -> None:
+def write_register_history(path: Path, operations: int, stale_at: float | None) -> None:
     """Write a register history as EDN or JSON Lines, depending on the file's suffix."""
     with path.open("wb") as file:
-        for op in events(registers(operations, 20, stale_at=stale_at)):
+        for op in history_events(generate_register_history(operations, 20, stale_at=stale_at)):
             file.write(format_edn(op) if path.suffix == ".edn" else encode(op) + b"\n")
 
 
@@ -72,7 +72,7 @@ def time_check(path: Path, model: str, expected: int) -> tuple[float, float]:
     return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
 
 
-def measure(name: str, path: Path, model: str, expected: int, rounds: int) -> None:
+def print_check_cost(name: str, path: Path, model: str, expected: int, rounds: int) -> None:
     """Print the median CPU time and memory of checking a file, with exit code `expected`."""
     costs = [time_check(path, model, expected) for _ in range(rounds)]
     took, memory = (statistics.median(column) for column in zip(*costs, strict=True))
@@ -90,14 +90,16 @@ def main() -> None:
         for about, stale_at in (("valid", None), ("one stale read", 0.9)):
             for suffix in ("jsonl", "edn"):
                 path = Path(folder, f"history.{suffix}")
-                isolation.run_in_subprocess(write, path, args.operations, stale_at)
+                isolation.run_in_subprocess(write_register_history, path, args.operations, stale_at)
                 name = f"{args.operations:,} operations in {suffix}, {about}"
-                measure(name, path, "register", 0 if stale_at is None else 1, args.rounds)
+                print_check_cost(name, path, "register", 0 if stale_at is None else 1, args.rounds)
         if args.transactions:
             path = Path(folder, "transactions.jsonl")
-            isolation.run_in_subprocess(isolation.write, path, args.transactions, "append")
+            isolation.run_in_subprocess(
+                isolation.write_transaction_history, path, args.transactions, "append"
+            )
             name = f"{args.transactions:,} transactions in jsonl"
-            measure(name, path, "serializable", 0, args.rounds)
+            print_check_cost(name, path, "serializable", 0, args.rounds)
 
 
 if __name__ == "__main__":

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import argparse
 
-from histories import registers
-from linearizable import FIVE_VALUE_CAS, measure
+from histories import generate_register_history
+from linearizable import FIVE_VALUE_CAS, measure_check
 
-from harness.checkers.linearizability.outcome import budget_of
+from harness.checkers.linearizability.outcome import default_budget
 
 CLIENTS = (5, 10, 20, 50)
-WORDS = {1: "valid", 0: "invalid", -1: "unknown"}
+VERDICT_NAMES = {1: "valid", 0: "invalid", -1: "unknown"}
 
 
 def main() -> None:
@@ -33,13 +33,19 @@ def main() -> None:
             for clients in CLIENTS:
                 runs = []
                 for seed in range(1, args.seeds + 1):
-                    history = registers(n, clients, unknown=unknown, seed=seed, **FIVE_VALUE_CAS)
-                    result = measure(history, rounds=1, configurations=budget_of(n).configurations)
+                    history = generate_register_history(
+                        n, clients, unknown=unknown, seed=seed, **FIVE_VALUE_CAS
+                    )
+                    result = measure_check(
+                        history, rounds=1, configurations=default_budget(n).configurations
+                    )
                     assert result.verdict != 0, "a linearizable history was refuted"
                     runs.append(result)
                 worst = max(runs, key=lambda r: (r.verdict < 0, r.seconds))
-                word = WORDS[worst.verdict] + (f" ({worst.how})" if worst.verdict < 0 else "")
-                cells.append(f"{worst.seconds * 1e3:,.1f} ms {worst.mb:,.0f} MB {word}")
+                verdict_name = VERDICT_NAMES[worst.verdict] + (
+                    f" ({worst.how})" if worst.verdict < 0 else ""
+                )
+                cells.append(f"{worst.seconds * 1e3:,.1f} ms {worst.mb:,.0f} MB {verdict_name}")
             print(f"{unknown:>8.0%}{n:>12,}" + "".join(f"{c:>42}" for c in cells), flush=True)
 
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import matplotlib as mpl
-from histories import registers
-from linearizable import FIVE_VALUE_CAS, measure
+from histories import generate_register_history
+from linearizable import FIVE_VALUE_CAS, measure_check
 from peer import Porcupine
 
 mpl.use("svg")
@@ -24,7 +24,7 @@ from matplotlib import pyplot as plt
 LENGTHS = (1_000, 10_000, 100_000, 1_000_000, 10_000_000)
 # Porcupine's recorded seconds, by (values, clients) and history length. Each series stops where the
 # next length exceeded 20 s or 8 GB.
-RECORDED = {
+PORCUPINE_RECORDED_S = {
     ("unique", 5): {1_000: 0.0021, 10_000: 0.058, 100_000: 18.3},
     ("unique", 10): {1_000: 0.063, 10_000: 2.3},
     ("five", 5): {1_000: 0.0015, 10_000: 0.055, 100_000: 5.1},
@@ -48,25 +48,43 @@ def main() -> None:
     figure, axes = plt.subplots(1, 2, figsize=(11, 4.6), sharey=True)
     for axis, (values, title, clients, longest, more) in zip(axes, PANELS, strict=True):
         for c in clients:
-            ours: dict[int, float] = {}
-            theirs = {} if peer else RECORDED.get((values, c), {})
+            harness_seconds: dict[int, float] = {}
+            porcupine_seconds = {} if peer else PORCUPINE_RECORDED_S.get((values, c), {})
             for n in (n for n in LENGTHS if n <= min(longest, args.longest)):
-                history = registers(n, c, **more)
-                result = measure(history, rounds=3)
+                history = generate_register_history(n, c, **more)
+                result = measure_check(history, rounds=3)
                 assert result.verdict == 1, result
-                ours[n] = result.seconds
-                if peer and len(theirs) == LENGTHS.index(n):
+                harness_seconds[n] = result.seconds
+                if peer and len(porcupine_seconds) == LENGTHS.index(n):
                     took = peer.check(history).seconds
-                    theirs |= {n: took} if took else {}
+                    porcupine_seconds |= {n: took} if took else {}
                 print(f"{values} c{c} {n:,}: {result.seconds * 1e3:.2f} ms, {result.mb:.0f} MB, "
-                      f"Porcupine {theirs.get(n, '-')} s", flush=True)  # fmt: skip
-            axis.plot(list(ours), list(ours.values()), "o-", ms=4, color=COLOURS[c],
-                      label=f"harness, {c} clients")  # fmt: skip
-            if theirs:
-                axis.plot(list(theirs), list(theirs.values()), "s--", ms=4, color=COLOURS[c],
-                          label=f"Porcupine, {c} clients")  # fmt: skip
-                axis.plot(list(theirs)[-1:], list(theirs.values())[-1:], "x", ms=11, mew=2,
-                          color=COLOURS[c])  # fmt: skip
+                      f"Porcupine {porcupine_seconds.get(n, '-')} s", flush=True)  # fmt: skip
+            axis.plot(
+                list(harness_seconds),
+                list(harness_seconds.values()),
+                "o-",
+                ms=4,
+                color=COLOURS[c],
+                label=f"harness, {c} clients",
+            )
+            if porcupine_seconds:
+                axis.plot(
+                    list(porcupine_seconds),
+                    list(porcupine_seconds.values()),
+                    "s--",
+                    ms=4,
+                    color=COLOURS[c],
+                    label=f"Porcupine, {c} clients",
+                )
+                axis.plot(
+                    list(porcupine_seconds)[-1:],
+                    list(porcupine_seconds.values())[-1:],
+                    "x",
+                    ms=11,
+                    mew=2,
+                    color=COLOURS[c],
+                )
         axis.set(xscale="log", yscale="log", title=title, xlabel="operations on one register")
         axis.grid(alpha=0.3)
         axis.legend(fontsize=8, frameon=False)

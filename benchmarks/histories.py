@@ -14,12 +14,12 @@ from typing import Any
 import numpy as np
 
 READ, WRITE, CAS = 0, 1, 2
-OPEN = (1 << 63) - 1
-NOTHING = -1
+NEVER_COMPLETED = (1 << 63) - 1
+NO_VALUE = -1
 
 
 @dataclass
-class Columns:
+class RegisterHistory:
     """A register history as arrays, with one row per operation in invocation order.
 
     Attributes:
@@ -45,7 +45,7 @@ class Columns:
         return len(self.call)
 
 
-def registers(
+def generate_register_history(
     n: int,
     clients: int,
     *,
@@ -58,7 +58,7 @@ def registers(
     stale_at: float | None = None,
     phantom_at: float | None = None,
     seed: int = 1,
-) -> Columns:
+) -> RegisterHistory:
     """Generate a history of `n` register operations.
 
     Args:
@@ -73,29 +73,31 @@ def registers(
         phantom_at: After this fraction of the reads, one read returns a value never written.
     """
     rng = np.random.default_rng(seed)
-    each = n // clients + 1
-    shape = (clients, each)
+    per_client = n // clients + 1
+    shape = (clients, per_client)
     f: Any = np.full(shape, READ, np.int8)
-    draw = rng.random(shape)
-    f[draw < writes + swaps] = CAS
-    f[draw < writes] = WRITE
-    takes = rng.exponential(1.0, shape) + 0.05
-    lost = (f != READ) & (rng.random(shape) < unknown)
+    sample = rng.random(shape)
+    f[sample < writes + swaps] = CAS
+    f[sample < writes] = WRITE
+    duration = rng.exponential(1.0, shape) + 0.05
+    is_unknown = (f != READ) & (rng.random(shape) < unknown)
     pause = rng.exponential(think, shape) if think else 1e-6 * (0.1 + rng.random(shape))
-    step = np.where(lost, 5.0, takes) + pause
+    step = np.where(is_unknown, 5.0, duration) + pause
     call: Any = np.cumsum(step, axis=1) - step + rng.random((clients, 1))
-    ret = call + takes
-    effect = call + takes * rng.random(shape)
+    ret = call + duration
+    effect = call + duration * rng.random(shape)
     lag = rng.exponential(1.0, shape) * np.where(rng.random(shape) < 0.1, 50, 1)
-    effect = np.where(lost, np.where(rng.random(shape) < 0.5, call + lag, np.inf), effect)
-    ret = np.where(lost, np.inf, ret)
-    process = np.arange(clients)[:, None] + clients * np.cumsum(lost, axis=1) - clients * lost
+    effect = np.where(is_unknown, np.where(rng.random(shape) < 0.5, call + lag, np.inf), effect)
+    ret = np.where(is_unknown, np.inf, ret)
+    process = (
+        np.arange(clients)[:, None] + clients * np.cumsum(is_unknown, axis=1) - clients * is_unknown
+    )
     order = np.argsort(call, axis=None, kind="stable")[:n]
-    f, call, ret, effect, process, lost = (
-        x.reshape(-1)[order] for x in (f, call, ret, effect, process, lost)
+    f, call, ret, effect, process, is_unknown = (
+        x.reshape(-1)[order] for x in (f, call, ret, effect, process, is_unknown)
     )
     key = rng.integers(keys, size=n, dtype=np.int32) if keys > 1 else np.zeros(n, np.int32)
-    a, b = np.full(n, NOTHING, np.int64), np.full(n, NOTHING, np.int64)
+    a, b = np.full(n, NO_VALUE, np.int64), np.full(n, NO_VALUE, np.int64)
     if values is None:
         a = np.where(f == WRITE, np.arange(n), a)
         b = np.where(f == CAS, np.arange(n), b)
@@ -104,20 +106,20 @@ def registers(
         b = np.where(f == CAS, rng.integers(values, size=n), b)
     swapped = np.zeros(n, bool)
     if swaps:
-        _apply(
+        _apply_in_effect_order(
             np.argsort(effect, kind="stable"), effect, f, key, a, b, swapped, values is None, rng
         )
     else:
         _fill_read_results(effect, f, key, a)
-    call, ret = _positions(call, ret)
-    history = Columns(process, call, ret, key, f, a, b, swapped)
+    call, ret = _times_to_event_indices(call, ret)
+    history = RegisterHistory(process, call, ret, key, f, a, b, swapped)
     if stale_at is not None:
-        _make_stale(history, stale_at)
+        _make_one_read_stale(history, stale_at)
     if phantom_at is not None:
-        reads = np.flatnonzero((f == READ) & (ret != OPEN))
+        reads = np.flatnonzero((f == READ) & (ret != NEVER_COMPLETED))
         a[reads[int(len(reads) * phantom_at)]] = n + 1
         history.valid = False
-    keep = (f != READ) | (ret != OPEN)
+    keep = (f != READ) | (ret != NEVER_COMPLETED)
     assert keep.all()
     return history
 
@@ -156,44 +158,44 @@ def generate_container_history(
             results of two removals whose values were in the container together.
     """
     rng = np.random.default_rng(seed)
-    each = n // clients + 1
-    takes = rng.exponential(1.0, (clients, each)) + 0.05
-    step = takes + 1e-6 * (0.1 + rng.random((clients, each)))
+    per_client = n // clients + 1
+    duration = rng.exponential(1.0, (clients, per_client)) + 0.05
+    step = duration + 1e-6 * (0.1 + rng.random((clients, per_client)))
     call = np.cumsum(step, axis=1) - step + rng.random((clients, 1))
-    effect = call + takes * rng.random((clients, each))
-    ret = call + takes
+    effect = call + duration * rng.random((clients, per_client))
+    ret = call + duration
     order = np.argsort(call, axis=None, kind="stable")[:n]
     call, ret, effect = (x.reshape(-1)[order] for x in (call, ret, effect))
     kind = (rng.random(n) < 0.5).astype(np.int32)
-    value = np.where(kind == INSERT, rng.permutation(n), NOTHING)
+    value = np.where(kind == INSERT, rng.permutation(n), NO_VALUE)
     values, kinds = value.tolist(), kind.tolist()
-    inside: Any = deque() if goes_next == "first" else []
+    contents: Any = deque() if goes_next == "first" else []
     for i in np.argsort(effect, kind="stable").tolist():
         if kinds[i] == INSERT:
-            heappush(inside, values[i]) if goes_next == "least" else inside.append(values[i])
-        elif inside:
+            heappush(contents, values[i]) if goes_next == "least" else contents.append(values[i])
+        elif contents:
             values[i] = (
-                heappop(inside) if goes_next == "least"
-                else inside.popleft() if goes_next == "first" else inside.pop()
+                heappop(contents) if goes_next == "least"
+                else contents.popleft() if goes_next == "first" else contents.pop()
             )  # fmt: skip
     value = np.array(values, np.int64)
     valid = swapped_at is None
     if swapped_at is not None:
         inserted = np.full(n, n, np.int64)
         inserted[value[kind == INSERT]] = np.flatnonzero(kind == INSERT)
-        taken = np.flatnonzero((kind == REMOVE) & (value != NOTHING))
+        taken = np.flatnonzero((kind == REMOVE) & (value != NO_VALUE))
         for at in range(int(len(taken) * swapped_at), len(taken)):
             a, earlier = taken[at], taken[max(0, at - 100 * clients) : at]
             # From this time on, the value is certainly in the container.
             since = ret[inserted[value[a]]]
             others = earlier[(call[earlier] > since) & (ret[earlier] < call[a])]
-            came = inserted[value[others]]
-            above = (call[came] > since) & (ret[came] < call[others])
-            others = others[above if goes_next == "last" else ret[came] < since]
+            insertions = inserted[value[others]]
+            above = (call[insertions] > since) & (ret[insertions] < call[others])
+            others = others[above if goes_next == "last" else ret[insertions] < since]
             if len(others) and (goes_next != "least" or value[others[-1]] < value[a]):
                 value[a], value[others[-1]] = value[others[-1]], value[a]
                 break
-    call, ret = _positions(call, ret)
+    call, ret = _times_to_event_indices(call, ret)
     return ContainerHistory(call, ret, kind, value, goes_next, valid)
 
 
@@ -205,12 +207,12 @@ def _fill_read_results(effect: np.ndarray, f: np.ndarray, key: np.ndarray, a: np
     first = np.r_[True, key[order][1:] != key[order][:-1]]
     begin = np.maximum.accumulate(np.where(first, place, 0))
     last = np.maximum.accumulate(np.where(f[order] == WRITE, place, -1))
-    seen = np.where(last >= begin, a[order[np.maximum(last, 0)]], NOTHING)
+    seen = np.where(last >= begin, a[order[np.maximum(last, 0)]], NO_VALUE)
     reads = f[order] == READ
     a[order[reads]] = seen[reads]
 
 
-def _apply(
+def _apply_in_effect_order(
     order: np.ndarray,
     effect: np.ndarray,
     f: np.ndarray,
@@ -227,43 +229,43 @@ def _apply(
     mostly fail.
     """
     state: dict[int, int] = {}
-    before: dict[int, int] = {}
+    previous: dict[int, int] = {}
     stale = rng.random(len(order)) < 0.6
     kinds, keys_of, compared, new = f.tolist(), key.tolist(), a.tolist(), b.tolist()
     never = ~np.isfinite(effect)
-    late = never.tolist()
+    never_applied = never.tolist()
     for i in order.tolist():
         k = keys_of[i]
-        now = state.get(k, NOTHING)
+        current = state.get(k, NO_VALUE)
         if kinds[i] == READ:
-            compared[i] = now
+            compared[i] = current
             continue
         if kinds[i] == CAS:
             if unique:
-                compared[i] = before.get(k, NOTHING) if stale[i] else now
-            if late[i] or compared[i] != now:
+                compared[i] = previous.get(k, NO_VALUE) if stale[i] else current
+            if never_applied[i] or compared[i] != current:
                 continue
             swapped[i] = True
-        elif late[i]:
+        elif never_applied[i]:
             continue
-        before[k] = now
+        previous[k] = current
         state[k] = new[i] if kinds[i] == CAS else compared[i]
     a[:] = compared
 
 
-def _positions(call: np.ndarray, ret: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+def _times_to_event_indices(call: np.ndarray, ret: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Replace invocation and completion times by their ranks among all events."""
     n = len(call)
     times = np.concatenate([call, ret])
     order = np.argsort(times, kind="stable")
     rank = np.empty(2 * n, np.int64)
     rank[order] = np.arange(2 * n)
-    return rank[:n].copy(), np.where(np.isfinite(ret), rank[n:], OPEN)
+    return rank[:n].copy(), np.where(np.isfinite(ret), rank[n:], NEVER_COMPLETED)
 
 
-def _make_stale(history: Columns, at: float) -> None:
+def _make_one_read_stale(history: RegisterHistory, at: float) -> None:
     """Make one read return an overwritten value, after the fraction `at` of all reads."""
-    reads = np.flatnonzero((history.f == READ) & (history.ret != OPEN))
+    reads = np.flatnonzero((history.f == READ) & (history.ret != NEVER_COMPLETED))
     for i in reads[int(len(reads) * at) :]:
         writes = (
             (history.key[:i] == history.key[i])

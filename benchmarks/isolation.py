@@ -41,7 +41,7 @@ SIZES = (1_000, 10_000, 100_000, 1_000_000)
 AWDIT_LEVELS = ("read-committed", "read-atomic", "causal")
 
 
-class Shape(NamedTuple):
+class HistoryShape(NamedTuple):
     """The parameters of a generated history.
 
     Attributes:
@@ -56,10 +56,10 @@ class Shape(NamedTuple):
     writes: int
 
 
-SHAPES: Final = {"append": Shape(20, 4, 4, 50), "w": Shape(10, 1, 4, 32)}
+SHAPES: Final = {"append": HistoryShape(20, 4, 4, 50), "w": HistoryShape(10, 1, 4, 32)}
 
 
-def operations(count: int, writes: str) -> Iterator[tuple[str, int, list[Any]]]:
+def generate_transaction_events(count: int, writes: str) -> Iterator[tuple[str, int, list[Any]]]:
     """Yield the events of `count` transactions, each of which takes effect at its completion.
 
     Args:
@@ -87,30 +87,29 @@ def operations(count: int, writes: str) -> Iterator[tuple[str, int, list[Any]]]:
             yield "invoke", process, steps
         elif process in running:
             done = []
-            for what, key, value in running.pop(process):
-                if what == "append":
+            for f, key, value in running.pop(process):
+                if f == "append":
                     data[key] = [*data.get(key, ()), value]
-                elif what == "w":
+                elif f == "w":
                     data[key] = value
                 seen = data.get(key, [] if writes == "append" else None)
-                done.append([what, key, seen if what == "r" else value])
+                done.append([f, key, seen if f == "r" else value])
             yield "ok", process, done
 
 
-def write(path: Path, count: int, writes: str) -> None:
+def write_transaction_history(path: Path, count: int, writes: str) -> None:
     """Write a list history as JSON Lines, or a register history in Plume's format."""
     with path.open("wb") as file:
         if writes == "append":
-            for i, (kind, process, steps) in enumerate(operations(count, writes)):
+            for i, (kind, process, steps) in enumerate(generate_transaction_events(count, writes)):
                 op = Op(i, i, kind, process, "txn", steps)  # type: ignore[arg-type]
                 file.write(encode(op) + b"\n")
             return
         sessions: list[list[str]] = [[] for _ in range(SHAPES[writes].processes)]
-        done = (o for o in operations(count, writes) if o[0] == "ok")
+        done = (o for o in generate_transaction_events(count, writes) if o[0] == "ok")
         for transaction, (_, process, steps) in enumerate(done):
             sessions[process] += [
-                f"{what}({key},{value or 0},{process},{transaction})\n"
-                for what, key, value in steps
+                f"{f}({key},{value or 0},{process},{transaction})\n" for f, key, value in steps
             ]
         for lines in sessions:  # zero stands for the initial value
             file.write("".join(lines).encode())
@@ -128,7 +127,7 @@ def run_in_subprocess(function: Callable[..., None], *args: Any) -> None:
         raise SystemExit(process.exitcode)
 
 
-class Cost(NamedTuple):
+class CheckCost(NamedTuple):
     """The resources used by one check.
 
     Attributes:
@@ -149,7 +148,7 @@ def peak_memory_mb(who: int = resource.RUSAGE_SELF) -> float:
     return resource.getrusage(who).ru_maxrss / 1024
 
 
-def measure(path: Path, writes: str, level: str, *, objects: bool) -> Cost:
+def measure_isolation_check(path: Path, writes: str, level: str, *, objects: bool) -> CheckCost:
     """Measure one check. With `objects`, read the history from Python objects, as a run does."""
     lists = writes == "append"
     lines = path.read_bytes().splitlines() if objects else ()
@@ -166,10 +165,10 @@ def measure(path: Path, writes: str, level: str, *, objects: bool) -> Cost:
     verdict = levels.verdict(level)
     if verdict.valid is not True:
         raise SystemExit(verdict.why)
-    return Cost(read - began, time.process_time() - read, peak_memory_mb(), before)
+    return CheckCost(read - began, time.process_time() - read, peak_memory_mb(), before)
 
 
-def measure_awdit(program: str, path: Path, level: str) -> Cost:
+def measure_awdit(program: str, path: Path, level: str) -> CheckCost:
     """Measure AWDIT, using GNU time so that this process's memory is not counted."""
     command = [program, "check", "--stack-size", "4096", "--isolation", level, str(path)]
     done = subprocess.run(["time", "-f", "%M", *command], capture_output=True, text=True,
@@ -178,29 +177,33 @@ def measure_awdit(program: str, path: Path, level: str) -> Cost:
     if took is None or "Inconsistent" in done.stdout:
         raise SystemExit(f"AWDIT, exit code {done.returncode}: {done.stdout[-200:]}")
     used, check = resource.getrusage(resource.RUSAGE_CHILDREN), int(took[1]) / 1000
-    return Cost(used.ru_utime + used.ru_stime - check, check, int(done.stderr.split()[-1]) / 1024)
+    return CheckCost(
+        used.ru_utime + used.ru_stime - check, check, int(done.stderr.split()[-1]) / 1024
+    )
 
 
-def compare(lines: Mapping[str, Sequence[str]], most: int, rounds: int) -> None:
+def print_cost_table(rows: Mapping[str, Sequence[str]], max_transactions: int, rounds: int) -> None:
     """Print median costs. Measurements are interleaved because the machine's speed varies.
 
     Args:
-        lines: The arguments of each row's subprocess, starting with the write type.
+        rows: The arguments of each row's subprocess, starting with the write type.
     """
-    sizes = [size for size in SIZES if size <= most]
+    sizes = [size for size in SIZES if size <= max_transactions]
     costs: dict[tuple[int, str], list[list[float]]] = {
-        (n, name): [] for n in sizes for name in lines
+        (n, name): [] for n in sizes for name in rows
     }
     with tempfile.TemporaryDirectory() as folder:
-        for count, writes in dict.fromkeys((count, lines[name][0]) for count, name in costs):
-            run_in_subprocess(write, Path(folder, f"{writes}{count}"), count, writes)
-        for name, count in [*itertools.product(lines, sizes)] * rounds:
-            path = Path(folder, f"{lines[name][0]}{count}")
-            command = [sys.executable, __file__, "--one", str(path), *lines[name]]
+        for count, writes in dict.fromkeys((count, rows[name][0]) for count, name in costs):
+            run_in_subprocess(
+                write_transaction_history, Path(folder, f"{writes}{count}"), count, writes
+            )
+        for name, count in [*itertools.product(rows, sizes)] * rounds:
+            path = Path(folder, f"{rows[name][0]}{count}")
+            command = [sys.executable, __file__, "--one", str(path), *rows[name]]
             costs[count, name].append([*map(float, subprocess.check_output(command).split())])
     smaller: dict[str, float] = {}
     for (count, name), all in costs.items():
-        cost = Cost(*map(statistics.median, zip(*all, strict=True)))
+        cost = CheckCost(*map(statistics.median, zip(*all, strict=True)))
         took = cost.read + cost.check
         growth = f" {took / smaller[name]:5.1f} times the last" if name in smaller else ""
         smaller[name] = took
@@ -223,7 +226,7 @@ def main() -> None:
         if args.awdit:
             print(*measure_awdit(args.awdit, Path(path), level))
         else:
-            print(*measure(Path(path), writes, level, objects=args.objects))
+            print(*measure_isolation_check(Path(path), writes, level, objects=args.objects))
         return
     lines = {f"append {level}": ["append", level] for level in LEVELS}
     if args.objects:
@@ -232,7 +235,7 @@ def main() -> None:
     for level in AWDIT_LEVELS if args.awdit else ():
         lines[f"w {level}, AWDIT"] = ["w", level, "--awdit", args.awdit]
     wanted = {name: entry for name, entry in lines.items() if re.search(args.only, name)}
-    compare(wanted, args.most, args.rounds)
+    print_cost_table(wanted, args.most, args.rounds)
 
 
 if __name__ == "__main__":

@@ -22,11 +22,11 @@ from harness.running.resolving import workload_of
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
 
-GOAL_US = 50
+GOAL_US_PER_OPERATION = 50
 TARGETS = {"simulated": "memorydb", "local": "redis"}
 
 
-def record(folder: Run, spec: Spec) -> None:
+def record_run(folder: Run, spec: Spec) -> None:
     pipeline.execute(spec, folder)
 
 
@@ -34,28 +34,28 @@ def measure_check_cost(folder: Run) -> str:
     """Check a recorded run and return the cost as a table cell."""
     pipeline.judge(folder)  # Warm up: lazy imports take longer than checking a short run.
     began = time.process_time()
-    judged = pipeline.judge(folder)
-    operations = len(judged.recorded.pairs)
+    checked = pipeline.judge(folder)
+    operations = len(checked.recorded.pairs)
     us = (time.process_time() - began) * 1e6 / operations
     cell = f"{us:.0f} µs, {operations:,}"
-    if judged.results.valid is not True:
-        cell += f", {VERDICT_NAMES[judged.results.valid]}"
-    if us > GOAL_US:
-        cell += f", {slowest_check(judged)}"
+    if checked.results.valid is not True:
+        cell += f", {VERDICT_NAMES[checked.results.valid]}"
+    if us > GOAL_US_PER_OPERATION:
+        cell += f", {slowest_check(checked)}"
     return cell
 
 
-def slowest_check(judged: pipeline.CheckedRun) -> str:
+def slowest_check(checked: pipeline.CheckedRun) -> str:
     """Return the name of the workload's slowest check and its CPU time per operation."""
-    record = judged.record
+    record = checked.record
     workload = workload_of(record)
     took = {}
     for name, claim in workload.claims().items():
         began = time.process_time()
-        claim.check(judged.recorded)
-        took[name] = (time.process_time() - began) * 1e6 / len(judged.recorded.pairs)
-    most = max(took, key=lambda name: took[name])
-    return f"{most} {took[most]:.0f} µs"
+        claim.check(checked.recorded)
+        took[name] = (time.process_time() - began) * 1e6 / len(checked.recorded.pairs)
+    slowest = max(took, key=lambda name: took[name])
+    return f"{slowest} {took[slowest]:.0f} µs"
 
 
 def main() -> None:
@@ -70,7 +70,7 @@ def main() -> None:
     clients = [int(n) for n in args.clients.split(",")]
     print(f"{'workload':<16}" + "".join(f"{f'{n} clients':<44}" for n in clients), flush=True)
     root = args.folder or Path(tempfile.mkdtemp())
-    fresh = multiprocessing.get_context("spawn")
+    spawn_context = multiprocessing.get_context("spawn")
     for workload in args.workload.split(","):
         print(f"{workload:<16}", end="", flush=True)
         for n in clients:
@@ -84,9 +84,9 @@ def main() -> None:
                     time_limit_s=args.seconds, timeout_s=10.0, seed=1,
                 )  # fmt: skip
                 folder = plan_run(test, workload)
-                with fresh.Pool(1) as pool:
-                    pool.apply(record, (folder, spec))
-            with fresh.Pool(1) as pool:
+                with spawn_context.Pool(1) as pool:
+                    pool.apply(record_run, (folder, spec))
+            with spawn_context.Pool(1) as pool:
                 try:
                     cell = pool.apply_async(measure_check_cost, (folder,)).get(args.most)
                 except multiprocessing.TimeoutError:

@@ -22,14 +22,14 @@ from typing import Any
 import numpy as np
 from histories import (
     CAS,
-    NOTHING,
-    OPEN,
+    NEVER_COMPLETED,
+    NO_VALUE,
     READ,
     WRITE,
-    Columns,
     ContainerHistory,
+    RegisterHistory,
     generate_container_history,
-    registers,
+    generate_register_history,
 )
 from peer import Porcupine
 
@@ -40,7 +40,7 @@ FIVE_VALUE_CAS: dict[str, Any] = {"values": 5, "writes": 0.3, "swaps": 0.3}
 
 
 @dataclass
-class Case:
+class BenchmarkCase:
     """One history to check.
 
     Attributes:
@@ -51,22 +51,28 @@ class Case:
     """
 
     name: str
-    make: Callable[[], Columns | ContainerHistory]
+    make: Callable[[], RegisterHistory | ContainerHistory]
     goal_ms: float | None = None
     porcupine_s: float | None = None
     threads: int = 1
     quick: bool = True
 
 
-def case(name: str, goal_ms: float | None, porcupine_s: float | None, n: int, clients: int,
-         threads: int = 1, **more: Any) -> Case:  # fmt: skip
-    return Case(name, lambda: registers(n, clients, **more), goal_ms, porcupine_s, threads,
-                n <= 1_000_000)  # fmt: skip
+def register_case(name: str, goal_ms: float | None, porcupine_s: float | None, n: int, clients: int,
+         threads: int = 1, **more: Any) -> BenchmarkCase:  # fmt: skip
+    return BenchmarkCase(
+        name,
+        lambda: generate_register_history(n, clients, **more),
+        goal_ms,
+        porcupine_s,
+        threads,
+        n <= 1_000_000,
+    )
 
 
 def container_case(name: str, goal_ms: float | None, n: int, clients: int, goes_next: str,
-              **more: Any) -> Case:  # fmt: skip
-    return Case(
+              **more: Any) -> BenchmarkCase:  # fmt: skip
+    return BenchmarkCase(
         name,
         lambda: generate_container_history(n, clients, goes_next, **more),
         goal_ms,
@@ -77,31 +83,41 @@ def container_case(name: str, goal_ms: float | None, n: int, clients: int, goes_
 
 
 CASES = [
-    case("A unique writes, c5, 1e5", 4, 18.3, 100_000, 5),
-    case("A unique writes, c5, 1e6", 40, None, 1_000_000, 5),
-    case("A unique writes, c100, 1e6", 40, None, 1_000_000, 100),
-    case("A unique writes, c5, 1e7", None, None, 10_000_000, 5),
-    case("A unique writes, c100, 1e7", None, None, 10_000_000, 100),
-    case("B one stale read, c100, 1e6", 40, None, 1_000_000, 100, stale_at=0.9),
-    case("B one stale read, c100, 1e7", None, None, 10_000_000, 100, stale_at=0.9),
-    case("C unique, failing CAS, c20, 1e6", 250, None, 1_000_000, 20, writes=0.25, swaps=0.25),
-    case("D five values, CAS, c5, 1e5", None, 5.1, 100_000, 5, **FIVE_VALUE_CAS),
-    case("D five values, CAS, c10, 1e5", 60, None, 100_000, 10, **FIVE_VALUE_CAS),
-    case("D five values, CAS, c20, 1e5", 200, None, 100_000, 20, **FIVE_VALUE_CAS),
-    case("D five values, CAS, c50, 1e4", 1000, None, 10_000, 50, seed=2, **FIVE_VALUE_CAS),
-    case("D five values, CAS, c10, 1e6", None, None, 1_000_000, 10, **FIVE_VALUE_CAS),
-    case("E phantom read, c10, 1e5", None, None, 100_000, 10, phantom_at=0.9, **FIVE_VALUE_CAS),
-    case(
+    register_case("A unique writes, c5, 1e5", 4, 18.3, 100_000, 5),
+    register_case("A unique writes, c5, 1e6", 40, None, 1_000_000, 5),
+    register_case("A unique writes, c100, 1e6", 40, None, 1_000_000, 100),
+    register_case("A unique writes, c5, 1e7", None, None, 10_000_000, 5),
+    register_case("A unique writes, c100, 1e7", None, None, 10_000_000, 100),
+    register_case("B one stale read, c100, 1e6", 40, None, 1_000_000, 100, stale_at=0.9),
+    register_case("B one stale read, c100, 1e7", None, None, 10_000_000, 100, stale_at=0.9),
+    register_case(
+        "C unique, failing CAS, c20, 1e6", 250, None, 1_000_000, 20, writes=0.25, swaps=0.25
+    ),
+    register_case("D five values, CAS, c5, 1e5", None, 5.1, 100_000, 5, **FIVE_VALUE_CAS),
+    register_case("D five values, CAS, c10, 1e5", 60, None, 100_000, 10, **FIVE_VALUE_CAS),
+    register_case("D five values, CAS, c20, 1e5", 200, None, 100_000, 20, **FIVE_VALUE_CAS),
+    register_case("D five values, CAS, c50, 1e4", 1000, None, 10_000, 50, seed=2, **FIVE_VALUE_CAS),
+    register_case("D five values, CAS, c10, 1e6", None, None, 1_000_000, 10, **FIVE_VALUE_CAS),
+    register_case(
+        "E phantom read, c10, 1e5", None, None, 100_000, 10, phantom_at=0.9, **FIVE_VALUE_CAS
+    ),
+    register_case(
         "H five values, 1 % unknown, c5, 1e5", None, 2.7, 100_000, 5, unknown=0.01, **FIVE_VALUE_CAS
     ),
-    case(
+    register_case(
         "H five values, 5 % unknown, c5, 1e5", 120, None, 100_000, 5, unknown=0.05, **FIVE_VALUE_CAS
     ),
-    case("I 1000 keys, unique, c50, 1e6", None, 3.5, 1_000_000, 50, keys=1000),
-    case("I 1000 keys, unique, c50, 1e6, 2 threads", 30, 3.5, 1_000_000, 50, 2, keys=1000),
-    case("J 10 keys, 1 % unknown, c20, 1e6", None, None, 1_000_000, 20, keys=10, unknown=0.01),
-    case("K 100 keys, five values, c20, 1e6", None, 6.8, 1_000_000, 20, keys=100, **FIVE_VALUE_CAS),
-    case("L 100 keys, one stale read, c20, 1e6", None, 5.7, 1_000_000, 20, keys=100, stale_at=0.9),
+    register_case("I 1000 keys, unique, c50, 1e6", None, 3.5, 1_000_000, 50, keys=1000),
+    register_case("I 1000 keys, unique, c50, 1e6, 2 threads", 30, 3.5, 1_000_000, 50, 2, keys=1000),
+    register_case(
+        "J 10 keys, 1 % unknown, c20, 1e6", None, None, 1_000_000, 20, keys=10, unknown=0.01
+    ),
+    register_case(
+        "K 100 keys, five values, c20, 1e6", None, 6.8, 1_000_000, 20, keys=100, **FIVE_VALUE_CAS
+    ),
+    register_case(
+        "L 100 keys, one stale read, c20, 1e6", None, 5.7, 1_000_000, 20, keys=100, stale_at=0.9
+    ),
     container_case("FIFO queue, c20, 1e6", 120, 1_000_000, 20, "first"),
     container_case(
         "FIFO queue, two exchanged, c20, 1e6", 120, 1_000_000, 20, "first", swapped_at=0.9
@@ -135,44 +151,47 @@ class CheckMeasurement:
     configurations: int
 
 
-def encode_transitions(history: Columns) -> tuple[Any, Any, int]:
+def encode_transitions(history: RegisterHistory) -> tuple[Any, Any, int]:
     """Return the state that each operation requires, the state it writes, and the state count.
 
     This is the native checker's input. State 0 is the initial value.
     """
-    failed = (history.f == CAS) & ~history.swapped & (history.ret != OPEN)
+    failed = (history.f == CAS) & ~history.swapped & (history.ret != NEVER_COMPLETED)
     requires = np.where(history.f == WRITE, ANY, history.a + 1)
     requires = np.where(failed, -3 - (history.a + 1), requires)
     installs = np.where(history.f == WRITE, history.a + 1, history.b + 1)
     installs = np.where((history.f == READ) | failed, KEEP, installs)
-    states = int(max(history.a.max(), history.b.max(), NOTHING)) + 2
+    states = int(max(history.a.max(), history.b.max(), NO_VALUE)) + 2
     return requires.astype(np.int32), installs.astype(np.int32), states
 
 
-def column(values: Any, kind: Any) -> Any:
+def as_native_column(values: Any, kind: Any) -> Any:
     """Convert an array to the element type that the native checker expects."""
     return values.astype(kind)
 
 
 def prepare_check(
-    history: Columns | ContainerHistory, threads: int, configurations: int
+    history: RegisterHistory | ContainerHistory, threads: int, configurations: int
 ) -> Callable[[], list[Any]]:
     """Return a function that checks the columns and returns the outcomes."""
-    call, ret = column(history.call, np.int64), column(history.ret, np.int64)
+    call, ret = as_native_column(history.call, np.int64), as_native_column(history.ret, np.int64)
     if isinstance(history, ContainerHistory):
-        kind, value = column(history.kind, np.int32), column(history.value, np.int32)
+        kind, value = (
+            as_native_column(history.kind, np.int32),
+            as_native_column(history.value, np.int32),
+        )
         discipline = DISCIPLINES[history.goes_next]
         return lambda: _core.containers(discipline, call, ret, None, kind, value, 1)
     requires, installs, states = encode_transitions(history)
-    key = column(history.key, np.int32) if history.key.max() else None
+    key = as_native_column(history.key, np.int32) if history.key.max() else None
     return lambda: _core.check(
         call, ret, key, None, requires, installs, states, True, None, None, None,
         configurations, 4 << 30, None, True, False, threads,
     )[1]  # fmt: skip
 
 
-def measure(
-    history: Columns | ContainerHistory,
+def measure_check(
+    history: RegisterHistory | ContainerHistory,
     threads: int = 1,
     rounds: int = 5,
     configurations: int = 20_000_000,
@@ -216,21 +235,23 @@ def main() -> None:
         if (args.quick and not c.quick) or args.only not in c.name:
             continue
         history = c.make()
-        result = measure(history, c.threads, args.rounds)
+        result = measure_check(history, c.threads, args.rounds)
         assert result.verdict < 0 or bool(result.verdict) is history.valid, f"{c.name}: {result}"
-        word = {1: "valid", 0: "invalid", -1: "unknown"}[result.verdict]
+        verdict_name = {1: "valid", 0: "invalid", -1: "unknown"}[result.verdict]
         seconds, mark = c.porcupine_s, "*"
-        if peer is not None and isinstance(history, Columns):
-            theirs = peer.check(history, c.threads)
-            seconds, mark = theirs.seconds, ""
-            assert theirs.verdict in ("Unknown", "Ok" if history.valid else "Illegal"), theirs
+        if peer is not None and isinstance(history, RegisterHistory):
+            porcupine_result = peer.check(history, c.threads)
+            seconds, mark = porcupine_result.seconds, ""
+            assert porcupine_result.verdict in ("Unknown", "Ok" if history.valid else "Illegal"), (
+                porcupine_result
+            )
         if isinstance(
             history, ContainerHistory
         ):  # Porcupine takes over 15 s for 1,000 queue operations.
             seconds, mark = None, "*"
         porcupine = f"{seconds:.3g}{mark}" if seconds else f"> 20{mark}"
         ratio = f"{(seconds or 20) / result.seconds:,.0f}"
-        print(f"{c.name:42}{len(history):>11,}{word:>9}{result.seconds * 1e3:>9.2f}"
+        print(f"{c.name:42}{len(history):>11,}{verdict_name:>9}{result.seconds * 1e3:>9.2f}"
               f"{c.goal_ms if c.goal_ms else '':>7}{result.mb:>7.0f}{porcupine:>13}"
               f"{ratio if seconds else '> ' + ratio:>9}  {result.how}", flush=True)  # fmt: skip
 

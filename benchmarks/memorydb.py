@@ -38,7 +38,9 @@ TESTS = (("set", 1), ("get", 1), ("set", 16), ("get", 16))  # (command, pipeline
 LOG_ONE_WAY_S = 0.01
 
 
-def benchmark(port: int, test: str, pipeline: int, requests: int, clients: int = 50) -> float:
+def run_redis_benchmark(
+    port: int, test: str, pipeline: int, requests: int, clients: int = 50
+) -> float:
     """Run redis-benchmark and return requests per second."""
     done = subprocess.run(
         ["redis-benchmark", "-p", str(port), "-c", str(clients), "-P", str(pipeline), "-n",
@@ -55,7 +57,7 @@ def user_and_system_seconds(pids: list[int]) -> list[float]:
     return [sum(int(each[i]) for each in fields) / os.sysconf("SC_CLK_TCK") for i in (11, 12)]
 
 
-def cpu_s(pids: list[int]) -> float:
+def total_cpu_seconds(pids: list[int]) -> float:
     return sum(user_and_system_seconds(pids))
 
 
@@ -64,10 +66,10 @@ def measure_server(server: Server, load: Callable[..., float], requests: int) ->
 
     The times are the total, the server's user and system time, and the log's user and system time.
     """
-    *log, own = (process.pid for process in server.processes)
-    before = [*user_and_system_seconds([own]), *user_and_system_seconds(log)]
+    *log, server_pid = (process.pid for process in server.processes)
+    before = [*user_and_system_seconds([server_pid]), *user_and_system_seconds(log)]
     rate = load(server.port, requests=requests)
-    after = [*user_and_system_seconds([own]), *user_and_system_seconds(log)]
+    after = [*user_and_system_seconds([server_pid]), *user_and_system_seconds(log)]
     us = [(b - a) / requests * 1e6 for a, b in zip(before, after, strict=True)]
     return [rate, max(sum(us), 0.01), *us]
 
@@ -82,23 +84,23 @@ def start_servers(folder: Path, earlier: str | None, stack: ExitStack) -> dict[s
     Args:
         earlier: A Python interpreter with an earlier release to include, or None.
     """
-    found = dict(
+    servers = dict(
         zip(
             ("redis", "memorydb"),
             stack.enter_context(running(("redis", "memorydb"), folder)),
             strict=True,
         )
     )
-    (found["redis, fsync"],) = stack.enter_context(running(["redis"], folder / "fsync"))
-    with found["redis, fsync"].client() as client:
+    (servers["redis, fsync"],) = stack.enter_context(running(["redis"], folder / "fsync"))
+    with servers["redis, fsync"].client() as client:
         client.config_set("appendfsync", "always", "appendonly", "yes")
     python = running(["memorydb"], folder / "python", ["native-front=0"])
-    (found["no front"],) = stack.enter_context(python)
+    (servers["no front"],) = stack.enter_context(python)
     if earlier is not None:
-        (found["earlier"],) = stack.enter_context(
+        (servers["earlier"],) = stack.enter_context(
             running(["memorydb"], folder / "earlier", python=earlier)
         )
-    return found
+    return servers
 
 
 def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
@@ -110,14 +112,14 @@ def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
         servers = start_servers(folder, args.earlier, stack)
         print(f"{'':24}{'/s':>9}{'ratio':>7}{'µs':>7}{'ratio':>7}   server, log: user, system")
         for test, pipeline in TESTS:
-            load = partial(benchmark, test=test, pipeline=pipeline, clients=args.clients)
-            first = {
+            load = partial(run_redis_benchmark, test=test, pipeline=pipeline, clients=args.clients)
+            calibration_rates = {
                 name: load(server.port, requests=CALIBRATION_REQUESTS)
                 for name, server in servers.items()
             }
             counts = {
                 name: int(rate * args.seconds) + CALIBRATION_REQUESTS
-                for name, rate in first.items()
+                for name, rate in calibration_rates.items()
             }
             rounds = [
                 {
@@ -130,12 +132,12 @@ def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
                 rate, total, *us = map(
                     statistics.median, zip(*(r[name] for r in rounds), strict=True)
                 )
-                of_rate, of_total = (
+                rate_ratio, cpu_ratio = (
                     statistics.median(r[name][i] / r["redis"][i] for r in rounds) for i in (0, 1)
                 )
                 parts = "".join(f"{each:>6.1f}" for each in us)
-                print(f"{test.upper()} -P {pipeline:<3}{name:14}{rate:>9,.0f}{of_rate:>7.2f}"
-                      f"{total:>7.1f}{of_total:>7.2f}  {parts}")  # fmt: skip
+                print(f"{test.upper()} -P {pipeline:<3}{name:14}{rate:>9,.0f}{rate_ratio:>7.2f}"
+                      f"{total:>7.1f}{cpu_ratio:>7.2f}  {parts}")  # fmt: skip
 
 
 async def median_latency_ms(connection: Any, *commands: tuple[Any, ...]) -> float:
@@ -169,13 +171,13 @@ async def measure_with_slow_log(folder: Path) -> None:
                 await env.network.shape(az, "n1", delay_s=one_way_s)
             stop = asyncio.Event()
 
-            async def writing(until: asyncio.Event = stop) -> float:
+            async def write_until_stopped(until: asyncio.Event = stop) -> float:
                 took: list[float] = []
                 while not until.is_set():
                     took.append(await median_latency_ms(writer, ("SET", "dirty", len(took))))
                 return statistics.median(took)
 
-            writes = asyncio.create_task(writing())
+            writes = asyncio.create_task(write_until_stopped())
             read = await median_latency_ms(reader, *[("GET", "clean")] * 5000)
             await asyncio.sleep(1.0)
             stop.set()

@@ -34,7 +34,7 @@ from targets.memorydb_py.target import MemoryDB
 
 RATE, CLIENTS = 2000.0, 20
 LAST_MIGRATED_SLOT = 4000  # Slots from 0 up to this one are migrated.
-BEFORE_S = 4.0
+BASELINE_S = 4.0
 
 
 class RequestTiming(NamedTuple):
@@ -45,14 +45,14 @@ class RequestTiming(NamedTuple):
     write: bool
 
 
-class Clients:
+class LoadClients:
     """Rate-limited cluster clients that record the timing of each request in `timings`."""
 
     def __init__(self, addresses: Sequence[Address], keys: Sequence[str]) -> None:
-        self.seen: list[RequestTiming] = []
+        self.timings: list[RequestTiming] = []
         self._addresses = addresses
         self._keys = keys
-        self._tasks = [asyncio.create_task(self._run(i)) for i in range(CLIENTS)]
+        self._tasks = [asyncio.create_task(self._run_client(i)) for i in range(CLIENTS)]
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -61,7 +61,7 @@ class Clients:
             if isinstance(failed, Exception):
                 raise failed
 
-    async def _run(self, number: int) -> None:
+    async def _run_client(self, number: int) -> None:
         rng = random.Random(number)
         connections: dict[int, RedisConnection] = {}
         port = self._addresses[0][1]
@@ -80,7 +80,7 @@ class Clients:
                     break
                 except rx.MovedError as e:
                     port = e.port
-            self.seen.append(RequestTiming(began, time.monotonic() - began, write))
+            self.timings.append(RequestTiming(began, time.monotonic() - began, write))
 
 
 async def connect_to_node(address: Address) -> RedisConnection:
@@ -89,7 +89,7 @@ async def connect_to_node(address: Address) -> RedisConnection:
     return connection
 
 
-async def measure(
+async def measure_migration(
     name: str, count: int, addresses: Sequence[Address], move: Callable[[], Awaitable[None]]
 ) -> None:
     """Fill the slots with `count` keys, migrate them under load, and print one table row.
@@ -106,20 +106,20 @@ async def measure(
     first = await connect_to_node(addresses[0])
     for start in range(0, count, 500):
         await first.calls(*(("SET", key, "x" * 50) for key in keys[start : start + 500]))
-    clients = Clients(addresses, keys)
-    await asyncio.sleep(BEFORE_S)
+    clients = LoadClients(addresses, keys)
+    await asyncio.sleep(BASELINE_S)
     began = time.monotonic()
     await move()
-    over = time.monotonic()
+    finished = time.monotonic()
     await asyncio.sleep(1)
     await clients.stop()
     # The first second is a warm-up and is left out of the baseline.
-    before = [s for s in clients.seen if began - BEFORE_S + 1 <= s.at < began]
-    during = [s for s in clients.seen if began <= s.at < over]
+    before = [s for s in clients.timings if began - BASELINE_S + 1 <= s.at < began]
+    during = [s for s in clients.timings if began <= s.at < finished]
     p99 = [percentile([s.took for s in seen if s.write], 0.99) for seen in (before, during)]
     worst = max(s.took for s in during)
-    print(f"{name:10}{over - began:8.2f}{len(before) / (BEFORE_S - 1):14.0f}"
-          f"{len(during) / (over - began):14.0f}{1000 * p99[0]:12.1f}{1000 * p99[1]:12.1f}"
+    print(f"{name:10}{finished - began:8.2f}{len(before) / (BASELINE_S - 1):14.0f}"
+          f"{len(during) / (finished - began):14.0f}{1000 * p99[0]:12.1f}{1000 * p99[1]:12.1f}"
           f"{1000 * worst:12.1f}{max(50, 5000 * p99[0]):10.1f}")  # fmt: skip
 
 
@@ -127,7 +127,7 @@ def percentile(values: Sequence[float], part: float) -> float:
     return sorted(values)[int(part * (len(values) - 1))]
 
 
-async def ended(ask: Callable[[], Awaitable[Any]], done: Callable[[Any], bool]) -> None:
+async def poll_until(ask: Callable[[], Awaitable[Any]], done: Callable[[Any], bool]) -> None:
     """Poll until `done` accepts the reply."""
     while not done(await ask()):  # noqa: ASYNC110
         await asyncio.sleep(0.02)
@@ -148,11 +148,13 @@ async def measure_memorydb(folder: Path, count: int) -> None:
         await env.open()
         await target.start()
 
-        async def move() -> None:
+        async def migrate_slots() -> None:
             await target.move_slots(0, LAST_MIGRATED_SLOT, "s2")
-            await ended(target.moves_under_way, lambda moves: not moves)
+            await poll_until(target.moves_under_way, lambda moves: not moves)
 
-        await measure("memorydb", count, [env.control_address(n) for n in env.nodes], move)
+        await measure_migration(
+            "memorydb", count, [env.control_address(n) for n in env.nodes], migrate_slots
+        )
     finally:
         await target.close()
         await env.close()
@@ -170,7 +172,7 @@ async def run_valkey_cluster(folder: Path) -> AsyncIterator[list[Address]]:
         await connections[0].call("CLUSTER", "ADDSLOTSRANGE", 0, half - 1)
         await connections[1].call("CLUSTER", "ADDSLOTSRANGE", half, SLOTS - 1)
         await connections[0].call("CLUSTER", "MEET", "127.0.0.1", ports[1])
-        await ended(
+        await poll_until(
             lambda: connections[0].call("CLUSTER", "INFO"), lambda reply: "state:ok" in str(reply)
         )
         yield [("127.0.0.1", port) for port in ports]
@@ -185,16 +187,16 @@ async def measure_valkey(folder: Path, count: int) -> None:
         source, target = [await connect_to_node(address) for address in addresses]
         name = await target.call("CLUSTER", "MYID")
 
-        async def move() -> None:
+        async def migrate_slots() -> None:
             await source.call(
                 "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, LAST_MIGRATED_SLOT, "NODE", name
             )
-            await ended(
+            await poll_until(
                 lambda: source.call("CLUSTER", "GETSLOTMIGRATIONS"),
                 lambda reply: "success" in str(reply),
             )
 
-        await measure("valkey", count, addresses, move)
+        await measure_migration("valkey", count, addresses, migrate_slots)
 
 
 def main() -> None:

@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
-from histories import OPEN, Columns
+from histories import NEVER_COMPLETED, RegisterHistory
 
-SECONDS, MB = 20, 8000  # Porcupine's time and memory limits per history.
+TIME_LIMIT_S, MEMORY_LIMIT_MB = 20, 8000  # Porcupine's time and memory limits per history.
 
 
 @dataclass(frozen=True)
-class Result:
+class PorcupineResult:
     """Porcupine's result for one history.
 
     Attributes:
@@ -64,29 +64,31 @@ class Porcupine:
             raise SystemExit(f"can't build Porcupine's driver: {built.stderr}")
         self._driver = work / "driver"
 
-    def check(self, history: Columns, threads: int = 1) -> Result:
+    def check(self, history: RegisterHistory, threads: int = 1) -> PorcupineResult:
         path = self._driver.with_name("history")
-        ret = np.where(history.ret == OPEN, -1, history.ret)
+        ret = np.where(history.ret == NEVER_COMPLETED, -1, history.ret)
         np.savetxt(path, np.column_stack([history.call, ret, history.key, history.f, history.a,
                                           history.b, history.swapped]), fmt="%d")  # fmt: skip
-        running = subprocess.Popen([self._driver, path, str(SECONDS)], text=True,
+        process = subprocess.Popen([self._driver, path, str(TIME_LIMIT_S)], text=True,
                                    stdout=subprocess.PIPE,
                                    env={**os.environ, "GOMAXPROCS": str(threads)})  # fmt: skip
         peak_mb = 0.0
-        until = time.monotonic() + 3 * SECONDS  # reading the file takes time, too
-        while running.poll() is None:
-            peak_mb = max(peak_mb, _resident_mb(running.pid))
-            if peak_mb > MB or time.monotonic() > until:
-                running.kill()
-                running.wait()
-                return Result("Unknown", None, peak_mb)
+        until = time.monotonic() + 3 * TIME_LIMIT_S  # reading the file takes time, too
+        while process.poll() is None:
+            peak_mb = max(peak_mb, _resident_mb(process.pid))
+            if peak_mb > MEMORY_LIMIT_MB or time.monotonic() > until:
+                process.kill()
+                process.wait()
+                return PorcupineResult("Unknown", None, peak_mb)
             time.sleep(0.01)
-        assert running.stdout is not None
-        words = running.stdout.read().split()
-        if running.returncode or len(words) != 3:
-            return Result("Unknown", None, peak_mb)
-        verdict, seconds, kb = words
-        return Result(verdict, None if verdict == "Unknown" else float(seconds), int(kb) / 1000)
+        assert process.stdout is not None
+        fields = process.stdout.read().split()
+        if process.returncode or len(fields) != 3:
+            return PorcupineResult("Unknown", None, peak_mb)
+        verdict, seconds, kb = fields
+        return PorcupineResult(
+            verdict, None if verdict == "Unknown" else float(seconds), int(kb) / 1000
+        )
 
 
 def _resident_mb(pid: int) -> float:

@@ -21,7 +21,7 @@ from typing import Any
 
 from harness.checkers.linearizability import search
 from harness.checkers.linearizability.checker import check_columns, decide_columns
-from harness.checkers.linearizability.outcome import budget_of
+from harness.checkers.linearizability.outcome import default_budget
 from harness.formats import FORMATS
 from harness.history import History
 from harness.history.columns import columns_of
@@ -31,7 +31,7 @@ from harness.models.register import CasRegister
 from harness.models.text import Text
 from harness.native import _core
 
-RECORDED_US = {
+PORCUPINE_RECORDED_US = {
     "c01-bad": 46, "c01-ok": 71, "c10-bad": 248, "c10-ok": 359, "c50-bad": 20_100,
     "c50-ok": 156_000, "etcd_002": 207_000, "etcd_007": 167_000, "etcd_057": 59_000,
     "etcd_099": 58_000, "etcd_075": 18_200, "etcd_040": 10_300, "etcd_080": 9_200,
@@ -57,21 +57,21 @@ class _TimedCore:
         return result
 
 
-def median_check_times(act: Callable[[], Any], rounds: int) -> tuple[float, float]:
+def median_check_times(check: Callable[[], Any], rounds: int) -> tuple[float, float]:
     """Return the median microseconds in the core, and in total."""
-    in_core, whole = [], []
+    in_core, total = [], []
     module: Any = search
     for _ in range(rounds):
         module._core = clock = _TimedCore()
         began = time.perf_counter()
-        act()
-        whole.append(time.perf_counter() - began)
+        check()
+        total.append(time.perf_counter() - began)
         in_core.append(clock.seconds)
     module._core = _core
-    return statistics.median(in_core) * 1e6, statistics.median(whole) * 1e6
+    return statistics.median(in_core) * 1e6, statistics.median(total) * 1e6
 
 
-def by_index(history: History) -> Any:
+def operations_by_index(history: History) -> Any:
     return Recorded(history).by_index
 
 
@@ -91,23 +91,28 @@ def main() -> None:
         columns = columns_of(history.pairs(), independent=form.keyed)
         if not len(columns):
             continue
-        budget = budget_of(len(columns))
+        budget = default_budget(len(columns))
         check = partial(decide_columns, columns, model, budget)
         in_core, whole = median_check_times(check, args.rounds)
         if path.suffix == ".log":
             etcd.append(in_core)
-        theirs = RECORDED_US.get(path.stem, ETCD_MEDIAN_US)
-        ratios.append(theirs / in_core)
-        if path.stem in RECORDED_US:
+        porcupine_us = PORCUPINE_RECORDED_US.get(path.stem, ETCD_MEDIAN_US)
+        ratios.append(porcupine_us / in_core)
+        if path.stem in PORCUPINE_RECORDED_US:
             began = time.perf_counter()
-            verdict = check_columns(columns, model, partial(by_index, history), witnesses=10)
+            verdict = check_columns(
+                columns, model, partial(operations_by_index, history), witnesses=10
+            )
             seconds = time.perf_counter() - began
             cores = [len(w["operations"]) for w in verdict.evidence.get("witnesses", [])]
             minimal = all(w["minimal"] for w in verdict.evidence.get("witnesses", []))
             summary = f"cores of {cores} operations, all minimal: {minimal}" if cores else ""
-            print(f"{path.stem:9} {len(columns):5} operations: {in_core:8.1f} us in the core, "
-                  f"{whole:8.1f} from Python; Porcupine {theirs:,}* us, ratio {ratios[-1]:,.1f}; "
-                  f"verdict {verdict.valid} in {seconds * 1e3:.1f} ms {summary}")  # fmt: skip
+            print(
+                f"{path.stem:9} {len(columns):5} operations: {in_core:8.1f} us in the core, "
+                f"{whole:8.1f} from Python; Porcupine {porcupine_us:,}* us, "
+                f"ratio {ratios[-1]:,.1f}; verdict {verdict.valid} "
+                f"in {seconds * 1e3:.1f} ms {summary}"
+            )
     if etcd:
         print(f"{len(etcd)} logs of etcd: {sum(etcd) / 1e3:.2f} ms together, median "
               f"{statistics.median(etcd):.1f} us, max {max(etcd):.0f}; Porcupine's median "

@@ -14,10 +14,10 @@ import time
 from array import array
 from typing import Any
 
-from histories import Columns, registers
+from histories import RegisterHistory, generate_register_history
 
 from harness.checkers.linearizability.checker import decide_columns
-from harness.checkers.linearizability.outcome import budget_of
+from harness.checkers.linearizability.outcome import default_budget
 from harness.history import columns
 from harness.models.base import INCONSISTENT, Model
 from harness.models.register import Register
@@ -35,7 +35,7 @@ class PythonRegisterModel:
         return state if value == state else INCONSISTENT
 
 
-def to_columns(history: Columns) -> columns.Columns:
+def to_checker_columns(history: RegisterHistory) -> columns.Columns:
     """Convert a generated history to the checker's columns, as a file reader would produce."""
     return columns.Columns(
         call=array("q", history.call.tolist()),
@@ -56,14 +56,14 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     args = parser.parse_args()
     for clients in (5, 10, 20):
-        history = registers(args.operations, clients, values=5)
-        rows = to_columns(history)
+        history = generate_register_history(args.operations, clients, values=5)
+        rows = to_checker_columns(history)
         models: list[Model] = [PythonRegisterModel(), Register()]
         took: list[list[float]] = [[], []]
         for _ in range(args.rounds):
             for model, seconds in zip(models, took, strict=True):
                 began = time.perf_counter()
-                _, (outcome,) = decide_columns(rows, model, budget_of(len(rows)))
+                _, (outcome,) = decide_columns(rows, model, default_budget(len(rows)))
                 seconds.append(time.perf_counter() - began)
                 assert outcome.valid, outcome
         in_python, built_in = (statistics.median(seconds) * 1e3 for seconds in took)

@@ -15,7 +15,7 @@ import statistics
 import tempfile
 from pathlib import Path
 
-from memorydb import CALIBRATION_REQUESTS, benchmark, cpu_s
+from memorydb import CALIBRATION_REQUESTS, run_redis_benchmark, total_cpu_seconds
 
 from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
@@ -23,10 +23,10 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.registry import load
 
 # The allowed recording overhead in CPU microseconds per request, by pipeline depth.
-BARS = {1: 10.0, 16: 2.0}
+MAX_OVERHEAD_US = {1: 10.0, 16: 2.0}
 
 
-def memory_mb(pid: int) -> float:
+def resident_memory_mb(pid: int) -> float:
     """Return the resident memory of a process."""
     (line,) = (
         line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "VmRSS" in line
@@ -34,7 +34,7 @@ def memory_mb(pid: int) -> float:
     return int(line.split()[1]) / 1024
 
 
-def compare(env: LocalEnvironment, rounds: int, seconds: float) -> None:
+def print_recording_overhead(env: LocalEnvironment, rounds: int, seconds: float) -> None:
     """Print the proxy's cost with and without recording for each pipeline depth."""
     pid = env.proxy.pid
     ports = {
@@ -43,20 +43,22 @@ def compare(env: LocalEnvironment, rounds: int, seconds: float) -> None:
     }
     print(f"{'':14}{'link µs/op':>12}{'recorded':>10}{'ratio':>7}{'more µs':>9}{'bar':>6}"
           f"{'link/s':>10}{'recorded/s':>12}{'MB':>6}")  # fmt: skip
-    for pipeline, bar in BARS.items():
-        count = int(benchmark(ports["link"], "set", pipeline, CALIBRATION_REQUESTS) * seconds)
+    for pipeline, bar in MAX_OVERHEAD_US.items():
+        count = int(
+            run_redis_benchmark(ports["link"], "set", pipeline, CALIBRATION_REQUESTS) * seconds
+        )
         cpu: dict[str, list[float]] = {name: [] for name in ports}
         rate: dict[str, list[float]] = {name: [] for name in ports}
         for _ in range(rounds):
             for name, port in ports.items():
-                before = cpu_s([pid])
-                rate[name].append(benchmark(port, "set", pipeline, count))
-                cpu[name].append((cpu_s([pid]) - before) / count * 1e6)
+                before = total_cpu_seconds([pid])
+                rate[name].append(run_redis_benchmark(port, "set", pipeline, count))
+                cpu[name].append((total_cpu_seconds([pid]) - before) / count * 1e6)
         link, recorded = (statistics.median(cpu[name]) for name in ports)
         rates = [statistics.median(rate[name]) for name in ports]
         print(f"SET -c 50 -P {pipeline:<3}{link:>10.2f}{recorded:>10.2f}{recorded / link:>7.2f}"
               f"{recorded - link:>9.2f}{bar:>6}{rates[0]:>10,.0f}{rates[1]:>12,.0f}"
-              f"{memory_mb(pid):>6.0f}")  # fmt: skip
+              f"{resident_memory_mb(pid):>6.0f}")  # fmt: skip
 
 
 async def main() -> None:
@@ -71,7 +73,7 @@ async def main() -> None:
         try:
             await env.open()
             await target.start()
-            await asyncio.to_thread(compare, env, args.rounds, args.seconds)
+            await asyncio.to_thread(print_recording_overhead, env, args.rounds, args.seconds)
             print(f"recorded: {(await env.heard()).commands:,} commands")
         finally:
             await target.close()

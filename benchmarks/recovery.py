@@ -20,45 +20,45 @@ import redis
 from harness.redis.bench.servers import free_ports, is_primary_serving
 
 KEYS = 1_000_000
-TAIL = 50_000  # SETs sent after the snapshot, capped at the number of keys.
+TAIL_WRITES = 50_000  # SETs sent after the snapshot, capped at the number of keys.
 VALUE_BYTES = 100
 
 
-class Shard:
+class LocalShard:
     """Starts and kills the processes of one shard on this machine, by name."""
 
     def __init__(self, where: Path) -> None:
-        self._where = where
+        self._folder = where
         self.node, *azs = free_ports(4)
         self._azs = [f"az{i + 1}=127.0.0.1:{port}" for i, port in enumerate(azs)]
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         for az in self._azs:
-            self._start("az", az[:3], az[4:], "--create")
+            self._start_process("az", az[:3], az[4:], "--create")
 
-    def _start(self, role: str, name: str, listen: str, *more: str) -> None:
+    def _start_process(self, role: str, name: str, listen: str, *more: str) -> None:
         argv = [sys.executable, "-m", "targets.memorydb_py", role, "--name", name]
-        argv += ["--listen", listen, "--dir", str(self._where / name)]
+        argv += ["--listen", listen, "--dir", str(self._folder / name)]
         for az in self._azs:
             argv += ["--az", az]
-        with (self._where / f"{name}.log").open("ab") as log:
+        with (self._folder / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen([*argv, *more], stdout=log, stderr=log)
 
     def start_node(self, *more: str) -> float:
         """Start the node; return the seconds until it serves."""
         began = time.monotonic()
         address = f"127.0.0.1:{self.node}"
-        self._start("node", "n1", address, "--node", f"n1={address}", *more)
+        self._start_process("node", "n1", address, "--node", f"n1={address}", *more)
         while not is_primary_serving(self.node):
             time.sleep(0.05)
         return time.monotonic() - began
 
     def start_snapshotter(self) -> None:
-        self._start("snapshotter", "s1", "127.0.0.1:1", "--snapshots", self.snapshots,
+        self._start_process("snapshotter", "s1", "127.0.0.1:1", "--snapshots", self.snapshot_folder,
                     "--every", "1000")  # fmt: skip
 
     @property
-    def snapshots(self) -> str:
-        return str(self._where / "snapshots")
+    def snapshot_folder(self) -> str:
+        return str(self._folder / "snapshots")
 
     def kill(self, name: str) -> None:
         self._processes[name].kill()
@@ -68,13 +68,13 @@ class Shard:
         for name in self._processes:
             self.kill(name)
 
-    def peak_mb(self, name: str) -> int:
+    def peak_memory_mb(self, name: str) -> int:
         """Return the peak memory of a process so far."""
         status = Path(f"/proc/{self._processes[name].pid}/status").read_text()
         line = next(line for line in status.splitlines() if line.startswith("VmHWM"))
         return int(line.split()[1]) // 1024
 
-    def fill(self, first: int, count: int) -> None:
+    def write_keys(self, first: int, count: int) -> None:
         value = b"x" * VALUE_BYTES
         with redis.Redis(port=self.node) as client:
             for start in range(first, first + count, 10_000):
@@ -92,31 +92,34 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("keys", type=int, nargs="?", default=KEYS)
     keys = parser.parse_args().keys
-    tail = min(TAIL, keys)
+    tail = min(TAIL_WRITES, keys)
     with tempfile.TemporaryDirectory() as folder:
-        shard = Shard(Path(folder))
+        shard = LocalShard(Path(folder))
         try:
             shard.start_node()
-            shard.fill(0, keys)
+            shard.write_keys(0, keys)
             began = time.monotonic()
             shard.start_snapshotter()
             found: list[Path] = []
             while not found:
                 time.sleep(0.1)
-                found = sorted(Path(shard.snapshots).glob("*.rdb"))
+                found = sorted(Path(shard.snapshot_folder).glob("*.rdb"))
             took = time.monotonic() - began
             size = found[-1].stat().st_size >> 20
             print(f"{keys:,} keys of {VALUE_BYTES} bytes, in a log of {keys:,} entries")
-            print(f"snapshot             {took:6.1f} s   {shard.peak_mb('s1'):6,} MB   "
+            print(f"snapshot             {took:6.1f} s   {shard.peak_memory_mb('s1'):6,} MB   "
                   f"{size} MB in the store")  # fmt: skip
             shard.kill("s1")
-            shard.fill(keys, tail)
+            shard.write_keys(keys, tail)
             shard.kill("n1")
-            for what, more in (("snapshot and tail", ("--snapshots", shard.snapshots)),
+            for what, more in (("snapshot and tail", ("--snapshots", shard.snapshot_folder)),
                                ("the whole log", ())):  # fmt: skip
                 took = shard.start_node(*more)
                 assert shard.keys() == keys + tail
-                print(f"{what:20} {took:6.1f} s   {shard.peak_mb('n1'):6,} MB   until it serves")
+                print(
+                    f"{what:20} {took:6.1f} s   "
+                    f"{shard.peak_memory_mb('n1'):6,} MB   until it serves"
+                )
                 shard.kill("n1")
         finally:
             shard.kill_all()

@@ -40,7 +40,7 @@ CLIENTS, KEYS = 50, 100
 GAP_NS, TAKES_NS = 60_000, (100_000, 3_000_000)
 
 # A script that records when the page has finished rendering.
-WATCH = """
+RENDER_TIME_SCRIPT = """
     const look = () => {
       const grid = document.querySelector(".table-grid");
       if (grid?.getAttribute("aria-busy") === "false" && document.readyState === "complete")
@@ -48,7 +48,7 @@ WATCH = """
       else setTimeout(look, 10);
     };
     look();"""
-TOOLS = """
+ACTION_HELPERS_SCRIPT = """
     const done = arguments[0];
     const frame = () => new Promise((go) => requestAnimationFrame(() => setTimeout(go)));
     const idle = async () => {
@@ -125,7 +125,7 @@ def write_run_folder(folder: Path, count: int) -> None:
     writer.close()
 
 
-def peak_mb() -> float:
+def peak_memory_mb() -> float:
     status = Path("/proc/self/status").read_text(encoding="ascii")
     return int(status.partition("VmHWM:")[2].split()[0]) / 1024
 
@@ -133,14 +133,14 @@ def peak_mb() -> float:
 def measure_report_writing(folder: Path) -> dict[str, float]:
     """Check a run and write its report; return the CPU times, memory growth and file size."""
     began = time.process_time()
-    judged = pipeline.judge(Run(folder))
-    checked_at, before = time.process_time(), peak_mb()
-    pipeline.report(judged)
+    checked = pipeline.judge(Run(folder))
+    checked_at, before = time.process_time(), peak_memory_mb()
+    pipeline.report(checked)
     return {
-        "operations": len(judged.recorded.pairs),
+        "operations": len(checked.recorded.pairs),
         "judge": checked_at - began,
         "write": time.process_time() - checked_at,
-        "memory": peak_mb() - before,
+        "memory": peak_memory_mb() - before,
         "MB": (folder / "report.html").stat().st_size / 1e6,
     }
 
@@ -158,18 +158,22 @@ def measure_in_browser(page: Path) -> dict[str, float]:
     browser = Chrome(options, webdriver.ChromeService(str(shutil.which("chromedriver"))))
     try:
         browser.set_script_timeout(120)
-        browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
+        browser.execute_cdp_cmd(
+            "Page.addScriptToEvaluateOnNewDocument", {"source": RENDER_TIME_SCRIPT}
+        )
         browser.get(page.as_uri())
         for name, action in USER_ACTIONS.items():
             done = f"await idle(); performance.mark('{name}'); done();"
-            browser.execute_async_script(f"{TOOLS} (async () => {{ {action} {done} }})()")
+            browser.execute_async_script(
+                f"{ACTION_HELPERS_SCRIPT} (async () => {{ {action} {done} }})()"
+            )
         drawn = browser.execute_script("return window.drawn") / 1000
-        return {"drawn": drawn, **longest_browser_tasks(trace(browser))}
+        return {"drawn": drawn, **longest_browser_tasks(read_performance_trace(browser))}
     finally:
         browser.quit()
 
 
-def trace(browser: Chrome) -> list[dict[str, Any]]:
+def read_performance_trace(browser: Chrome) -> list[dict[str, Any]]:
     """Return the browser's performance trace events."""
     found: list[dict[str, Any]] = []
     for _ in range(2):  # the first call may come before the trace has been written

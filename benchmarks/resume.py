@@ -21,18 +21,18 @@ from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from harness.redis.client import ConnectFailed
-from targets.memorydb_py.node.election import JITTER_MS
+from targets.memorydb_py.node.election import MAX_BACKOFF_JITTER_MS
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.node.shard import WATCH_S
+from targets.memorydb_py.node.shard import ROLE_CHECK_INTERVAL_S
 from targets.memorydb_py.target import AZS, MemoryDB
 
 RETRY_INTERVAL_S = 0.005
 LOG_BOUND_MS = 300
-ELECTION_MS = JITTER_MS + WATCH_S * 1000 + LOG_BOUND_MS
+ELECTION_MS = MAX_BACKOFF_JITTER_MS + ROLE_CHECK_INTERVAL_S * 1000 + LOG_BOUND_MS
 RETRYABLE_ERRORS = (ConnectFailed, rx.RedisError, OSError, TimeoutError)
 
 
-async def write(target: Any, nodes: list[str]) -> None:
+async def write_until_accepted(target: Any, nodes: list[str]) -> None:
     """Send a write to each of the nodes in turn, until one accepts it."""
     while True:
         for node in nodes:
@@ -48,7 +48,7 @@ async def write(target: Any, nodes: list[str]) -> None:
         await asyncio.sleep(RETRY_INTERVAL_S)
 
 
-async def leader(env: Any) -> str:
+async def current_log_leader(env: Any) -> str:
     """Return the log replica (AZ) that most recently logged that it is the leader."""
     lines = []
     for az in AZS:
@@ -64,7 +64,7 @@ async def measure_az_failure(env: Any, target: Any, how: str, rounds: int) -> li
     took = []
     for i in range(rounds):
         primary = target.topology().shards[0].primary
-        az = await leader(env) if i % 2 == 0 else AZS[i // 2 % 3]
+        az = await current_log_leader(env) if i % 2 == 0 else AZS[i // 2 % 3]
         connection = target.open_to(primary, "c1")
         await connection.open()
         if how == "kill":
@@ -97,7 +97,7 @@ async def measure_primary_failure(env: Any, target: Any, how: str, rounds: int) 
                 {primary: frozenset(AZS)} | {az: frozenset({primary}) for az in AZS}
             )
         began = env.now()
-        await write(target, [n for n in env.nodes if n != primary])
+        await write_until_accepted(target, [n for n in env.nodes if n != primary])
         took.append((env.now() - began) / 1e6)
         if how == "kill":
             await target.restart(primary)
@@ -131,7 +131,7 @@ def main() -> None:
             env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=Path(folder), seed=1))
             target = MemoryDB(env, TargetOptions(timeout_s=5.0))
 
-            async def scenario(
+            async def run_scenario(
                 env: Any = env, target: Any = target, play: Any = play, how: str = how,
                 what: str = what, bound: float = bound,
             ) -> None:  # fmt: skip
@@ -141,7 +141,7 @@ def main() -> None:
                 await target.close()
                 await env.close()
 
-            env.run(scenario())
+            env.run(run_scenario())
 
 
 if __name__ == "__main__":

@@ -24,10 +24,13 @@ from harness.environments.protocol import EnvironmentOptions
 from targets.memorydb_py.target import MemoryDB
 
 SHARDS = (1, 3, 6)
-PIPELINED = {1: 1, 16: 6}  # Maps the pipeline depth to a multiplier for the request count.
+REQUEST_FACTOR_BY_DEPTH = {
+    1: 1,
+    16: 6,
+}  # Maps the pipeline depth to a multiplier for the request count.
 
 
-async def rate(shards: int, pipeline: int, requests: int) -> float:
+async def measure_write_rate(shards: int, pipeline: int, requests: int) -> float:
     """Start a cluster with `shards` shards, and return its writes per second."""
     with tempfile.TemporaryDirectory() as folder:
         env = LocalEnvironment(EnvironmentOptions(nodes=shards, run_dir=Path(folder)))
@@ -55,15 +58,19 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--requests", type=int, default=10_000)
     args = parser.parse_args()
-    seen: dict[tuple[int, int], list[float]] = {(s, p): [] for p in PIPELINED for s in SHARDS}
+    rates_by_setup: dict[tuple[int, int], list[float]] = {
+        (s, p): [] for p in REQUEST_FACTOR_BY_DEPTH for s in SHARDS
+    }
     for _ in range(args.rounds):
-        for shards, pipeline in seen:
-            requests = args.requests * PIPELINED[pipeline]
-            seen[shards, pipeline].append(asyncio.run(rate(shards, pipeline, requests)))
+        for shards, pipeline in rates_by_setup:
+            requests = args.requests * REQUEST_FACTOR_BY_DEPTH[pipeline]
+            rates_by_setup[shards, pipeline].append(
+                asyncio.run(measure_write_rate(shards, pipeline, requests))
+            )
     print(f"{'shards':>8}{'pipelined':>11}{'writes/s':>10}{'ratio':>7}")
-    for (shards, pipeline), rates in seen.items():
+    for (shards, pipeline), rates in rates_by_setup.items():
         median = statistics.median(rates)
-        ratio = median / statistics.median(seen[SHARDS[0], pipeline])
+        ratio = median / statistics.median(rates_by_setup[SHARDS[0], pipeline])
         print(f"{shards:8}{pipeline:11}{median:10.0f}{ratio:7.2f}")
 
 

@@ -27,7 +27,7 @@ from targets.replicated.redis_model.target import RedisModel
 CLIENTS = 20
 
 
-class BareConnection:
+class MinimalRespConnection:
     """A minimal RESP client on asyncio streams, which parses only the model's replies."""
 
     asking = fenced = False  # Workloads expect these attributes of `RedisConnection`.
@@ -53,13 +53,13 @@ class BareConnection:
         assert self._writer is not None
         parts = []
         for command in commands:
-            words = [str(w).encode() for w in command]
-            parts.append(b"*%d\r\n" % len(words))
-            parts += [b"$%d\r\n%s\r\n" % (len(w), w) for w in words]
+            arguments = [str(w).encode() for w in command]
+            parts.append(b"*%d\r\n" % len(arguments))
+            parts += [b"$%d\r\n%s\r\n" % (len(w), w) for w in arguments]
         self._writer.write(b"".join(parts))
-        return [await self._reply() for _ in commands]
+        return [await self._read_reply() for _ in commands]
 
-    async def _reply(self) -> Any:
+    async def _read_reply(self) -> Any:
         line = await self._reader.readline()
         kind, rest = line[:1], line[1:-2]
         if kind == b"+":
@@ -71,7 +71,7 @@ class BareConnection:
         if kind == b"$":
             size = int(rest)
             return None if size < 0 else (await self._reader.readexactly(size + 2))[:-2].decode()
-        return None if rest == b"-1" else [await self._reply() for _ in range(int(rest))]
+        return None if rest == b"-1" else [await self._read_reply() for _ in range(int(rest))]
 
     async def close(self) -> None:
         if self._writer is not None:
@@ -83,10 +83,10 @@ class BareModel(RedisModel):
     """The redis-model target, with minimal RESP clients instead of redis-py."""
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> Any:
-        return BareConnection(self.env.address(node, seen_from=client_host))
+        return MinimalRespConnection(self.env.address(node, seen_from=client_host))
 
 
-def measure(target: str, rate: float, time_limit_s: float) -> tuple[float, float]:
+def measure_simulation_speed(target: str, rate: float, time_limit_s: float) -> tuple[float, float]:
     """Return simulated seconds and successful operations, each per second of wall time."""
     spec = Spec(
         target=target,
@@ -113,16 +113,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=30.0, help="simulated, of the first part")
     args = parser.parse_args()
-    factors = [measure("redis-model", 100, args.seconds)[0] for _ in range(args.rounds)]
+    factors = [
+        measure_simulation_speed("redis-model", 100, args.seconds)[0] for _ in range(args.rounds)
+    ]
     redis_py, bare = [], []
     for _ in range(args.rounds):
-        redis_py.append(measure("redis-model", 0, 0.5)[1])
-        bare.append(measure("__main__:BareModel", 0, 0.5)[1])
-    ours, theirs = statistics.median(redis_py), statistics.median(bare)
+        redis_py.append(measure_simulation_speed("redis-model", 0, 0.5)[1])
+        bare.append(measure_simulation_speed("__main__:BareModel", 0, 0.5)[1])
+    redis_py_rate, bare_rate = statistics.median(redis_py), statistics.median(bare)
     print(f"at 100 ops/s: {statistics.median(factors):.1f} x real time")
-    print(f"flat out, redis-py's connection: {ours:.0f} ops per second of wall time")
-    print(f"flat out, a bare client:         {theirs:.0f} ops per second of wall time")
-    print(f"redis-py / bare: {ours / theirs:.2f}")
+    print(f"flat out, redis-py's connection: {redis_py_rate:.0f} ops per second of wall time")
+    print(f"flat out, a bare client:         {bare_rate:.0f} ops per second of wall time")
+    print(f"redis-py / bare: {redis_py_rate / bare_rate:.2f}")
 
 
 if __name__ == "__main__":

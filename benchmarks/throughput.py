@@ -32,6 +32,7 @@ from harness.generators import TimeLimit, seconds
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import Nemesis
 from harness.nemesis.system import System
+from harness.random_streams import stream
 from harness.redis.bindings.register import _CAS
 from harness.redis.client import RedisConnection
 from harness.redis.client.worker import RedisWorker
@@ -40,7 +41,6 @@ from harness.running.interpreter import Interpreter
 from harness.running.resolving import make_workload
 from harness.running.worker import WorkerOptions
 from harness.spec import Spec
-from harness.streams import stream
 from harness.topology import Topology
 
 CONCURRENCY = 20
@@ -49,18 +49,18 @@ CONCURRENCY = 20
 async def measure_bare_client(address: tuple[str, int], duration: float, mixed: bool) -> float:
     counts = [0] * CONCURRENCY
 
-    async def loop(i: int) -> None:
+    async def run_client(i: int) -> None:
         client = Redis(host=address[0], port=address[1])
         rng = random.Random(i)
         end = time.monotonic() + duration
         key = f"bare{i % 4}"
         while time.monotonic() < end:
-            draw = rng.randrange(8) if mixed else (0 if counts[i] % 2 else 3)
-            if draw < 3:
+            choice = rng.randrange(8) if mixed else (0 if counts[i] % 2 else 3)
+            if choice < 3:
                 await client.get(key)
-            elif draw < 5:
+            elif choice < 5:
                 await client.set(key, counts[i])
-            elif draw < 7:
+            elif choice < 7:
                 await client.eval(_CAS, 1, key, counts[i], counts[i] + 1)
             else:
                 pipeline: Any = client.pipeline(transaction=True)
@@ -72,7 +72,7 @@ async def measure_bare_client(address: tuple[str, int], duration: float, mixed: 
         await client.aclose()
 
     started = time.monotonic()
-    await asyncio.gather(*(loop(i) for i in range(CONCURRENCY)))
+    await asyncio.gather(*(run_client(i) for i in range(CONCURRENCY)))
     return sum(counts) / (time.monotonic() - started)
 
 
@@ -91,7 +91,9 @@ class DirectRouter:
         )
 
 
-async def harness(target: Any, folder: Path, duration: float, direct: bool, round: int) -> float:
+async def measure_harness_client(
+    target: Any, folder: Path, duration: float, direct: bool, round: int
+) -> float:
     """Run the `register` workload; return the successful operations per second."""
     env = target.env
     workload = make_workload(
@@ -103,7 +105,7 @@ async def harness(target: Any, folder: Path, duration: float, direct: bool, roun
     )
     router = DirectRouter(target) if direct else target
 
-    def client(worker: int) -> RedisWorker:
+    def make_client(worker: int) -> RedisWorker:
         host = env.client_hosts[worker % 3]
         options = WorkerOptions(host=host, timeout_s=1.0, keys_of=workload.keys_of)
         return RedisWorker(router, workload, options)
@@ -118,7 +120,7 @@ async def harness(target: Any, folder: Path, duration: float, direct: bool, roun
     await Interpreter(
         generator,
         CONCURRENCY,
-        client,
+        make_client,
         nemesis,
         record=recorder,
         now=lambda: env.now() - base,
@@ -144,8 +146,12 @@ async def main() -> None:
             measure: dict[str, Callable[[int], Awaitable[float]]] = {
                 "bare": lambda _: measure_bare_client(address, args.seconds, False),
                 "mix": lambda _: measure_bare_client(address, args.seconds, True),
-                "harness": lambda r: harness(target, Path(folder), args.seconds, False, r),
-                "direct": lambda r: harness(target, Path(folder), args.seconds, True, r),
+                "harness": lambda r: measure_harness_client(
+                    target, Path(folder), args.seconds, False, r
+                ),
+                "direct": lambda r: measure_harness_client(
+                    target, Path(folder), args.seconds, True, r
+                ),
             }
             rates: dict[str, list[float]] = {name: [] for name in measure}
             for r in range(args.rounds):

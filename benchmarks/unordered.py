@@ -31,7 +31,7 @@ from harness.history import History, Op
 from harness.history.recorded import Recorded
 
 
-class Shape(NamedTuple):
+class WorkloadShape(NamedTuple):
     """The parameters of a generated workload.
 
     Attributes:
@@ -50,29 +50,29 @@ class Shape(NamedTuple):
 
 
 SHAPES = (
-    Shape("PolySI, default", 20, 2_000, 15, 10_000, 0.5, 1.0),
-    Shape("PolySI, hot keys", 20, 2_000, 15, 1_000, 0.5, 1.0),
-    Shape("PolySI, large", 25, 10_000, 20, 10_000, 0.5, 0.0),
-    Shape("Viper, Cheng RM", 24, 5_000, 8, 10_000, 0.9, 0.0),
-    Shape("Viper, Cheng RW", 24, 5_000, 8, 2_000, 0.5, 0.0),
-    Shape("Cobra, BlindW-RM", 24, 10_000, 8, 10_000, 0.9, 0.0),
-    Shape("Cobra, BlindW-RW", 24, 10_000, 8, 10_000, 0.5, 0.0),
-    Shape("with deletes", 20, 5_000, 8, 10_000, 0.5, 0.0, deletes=0.2),
-    Shape("deletes, hot keys", 20, 1_000, 4, 100, 0.5, 0.0, deletes=0.2),
+    WorkloadShape("PolySI, default", 20, 2_000, 15, 10_000, 0.5, 1.0),
+    WorkloadShape("PolySI, hot keys", 20, 2_000, 15, 1_000, 0.5, 1.0),
+    WorkloadShape("PolySI, large", 25, 10_000, 20, 10_000, 0.5, 0.0),
+    WorkloadShape("Viper, Cheng RM", 24, 5_000, 8, 10_000, 0.9, 0.0),
+    WorkloadShape("Viper, Cheng RW", 24, 5_000, 8, 2_000, 0.5, 0.0),
+    WorkloadShape("Cobra, BlindW-RM", 24, 10_000, 8, 10_000, 0.9, 0.0),
+    WorkloadShape("Cobra, BlindW-RW", 24, 10_000, 8, 10_000, 0.5, 0.0),
+    WorkloadShape("with deletes", 20, 5_000, 8, 10_000, 0.5, 0.0, deletes=0.2),
+    WorkloadShape("deletes, hot keys", 20, 1_000, 4, 100, 0.5, 0.0, deletes=0.2),
 )
 LEVELS = ("serializable", "snapshot-isolation")
-SOLVER = "serializable, SAT"
+SOLVER_ROW_NAME = "serializable, SAT"
 SOLVER_SECONDS = 60  # The solver's CPU time limit per history.
 
 
-class Store:
+class SimulatedDatabase:
     """A simulated database that executes the transactions of concurrent sessions.
 
     Args:
         snapshots: Use snapshot isolation (first committer wins) instead of serial execution.
     """
 
-    def __init__(self, shape: Shape, seed: int, *, snapshots: bool) -> None:
+    def __init__(self, shape: WorkloadShape, seed: int, *, snapshots: bool) -> None:
         self._shape = shape
         self._rng = random.Random(seed)
         self._snapshots = snapshots
@@ -80,60 +80,60 @@ class Store:
         self._weights = list(itertools.accumulate(weights))
         self._written = itertools.count(1)
 
-    def sessions(self) -> list[list[list[Any]]]:
+    def run_sessions(self) -> list[list[list[Any]]]:
         """Execute the workload; return the steps of each committed transaction, by session."""
         shape, rng = self._shape, self._rng
         by_session: list[list[list[Any]]] = [[] for _ in range(shape.sessions)]
         versions: dict[int, list[tuple[int, int | None]]] = {}  # (commit time, value) pairs by key
         running: dict[int, tuple[int, list[tuple[bool, int]]]] = {}
-        left, now = shape.transactions, 0
-        while left or running:
+        remaining, now = shape.transactions, 0
+        while remaining or running:
             now += 1
             session = rng.randrange(shape.sessions)
             if session not in running:
-                if left:
-                    left -= 1
-                    running[session] = now, [self._step() for _ in range(shape.steps)]
+                if remaining:
+                    remaining -= 1
+                    running[session] = now, [self._random_step() for _ in range(shape.steps)]
                 continue
             began, steps = running.pop(session)
             written = {key for is_read, key in steps if not is_read}
-            late = self._snapshots and any(
+            has_write_conflict = self._snapshots and any(
                 versions.get(k, [(0, 0)])[-1][0] > began for k in written
             )
-            if not late:
+            if not has_write_conflict:
                 seen_at = began if self._snapshots else now
-                by_session[session].append(self._execute(steps, versions, seen_at, now))
+                by_session[session].append(self._execute_transaction(steps, versions, seen_at, now))
         return by_session
 
-    def _step(self) -> tuple[bool, int]:
+    def _random_step(self) -> tuple[bool, int]:
         """Return whether a step is a read, and its key, sampled from the Zipf distribution."""
         at = self._rng.random() * self._weights[-1]
         return self._rng.random() < self._shape.reads, bisect.bisect_left(self._weights, at)
 
-    def _execute(
+    def _execute_transaction(
         self,
         steps: list[tuple[bool, int]],
         versions: dict[int, list[tuple[int, int | None]]],
         seen_at: int,
         now: int,
     ) -> list[Any]:
-        own: dict[int, int | None] = {}
+        own_writes: dict[int, int | None] = {}
         done: list[Any] = []
         for is_read, key in steps:
             if not is_read:
                 is_delete = self._rng.random() < self._shape.deletes
-                own[key] = None if is_delete else next(self._written)
-                done.append(["w", key, own[key]])
+                own_writes[key] = None if is_delete else next(self._written)
+                done.append(["w", key, own_writes[key]])
                 continue
             entries = versions.get(key, [])
             before = bisect.bisect_right(entries, seen_at, key=lambda version: version[0])
-            done.append(["r", key, own.get(key, entries[before - 1][1] if before else None)])
-        for key, value in own.items():
+            done.append(["r", key, own_writes.get(key, entries[before - 1][1] if before else None)])
+        for key, value in own_writes.items():
             versions.setdefault(key, []).append((now, value))
         return done
 
 
-def operations(sessions: list[list[list[Any]]]) -> Iterator[Op]:
+def session_events(sessions: list[list[list[Any]]]) -> Iterator[Op]:
     """Yield the invocations and completions of all transactions, one session at a time."""
     index = itertools.count()
     for process, entries in enumerate(sessions):
@@ -143,41 +143,41 @@ def operations(sessions: list[list[list[Any]]]) -> Iterator[Op]:
                 yield Op(at, at, kind, process, "txn", steps)
 
 
-def measure(shape: Shape, level: str, seeds: int) -> None:
-    decided, right, slowest = 0, 0, 0.0
+def measure_checker(shape: WorkloadShape, level: str, seeds: int) -> None:
+    decided, correct, slowest = 0, 0, 0.0
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     for seed in range(seeds):
-        store = Store(shape, seed, snapshots=level == "snapshot-isolation")
-        recorded = Recorded(History(operations(store.sessions())))
+        store = SimulatedDatabase(shape, seed, snapshots=level == "snapshot-isolation")
+        recorded = Recorded(History(session_events(store.run_sessions())))
         began = time.process_time()
         verdict = Isolation(level, timed=False).check(recorded)
         slowest = max(slowest, time.process_time() - began)
         decided += verdict.valid != "unknown"
-        right += verdict.valid is True
+        correct += verdict.valid is True
     grew = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) // 1024
-    print(f"{shape.name:18} {level:20} {right:3} of {seeds} right, {seeds - decided} undecided "
+    print(f"{shape.name:18} {level:20} {correct:3} of {seeds} right, {seeds - decided} undecided "
           f"{slowest:7.2f} s {grew:5} MB", flush=True)  # fmt: skip
 
 
-def measure_solver(shape: Shape, seeds: int) -> None:
+def measure_solver(shape: WorkloadShape, seeds: int) -> None:
     from polygraph import Polygraph  # Imported late because python-sat is optional.
 
-    def stop(*_: object) -> None:
+    def raise_timeout(*_: object) -> None:
         raise TimeoutError
 
-    signal.signal(signal.SIGPROF, stop)
-    right, undecided, slowest = 0, 0, 0.0
+    signal.signal(signal.SIGPROF, raise_timeout)
+    correct, undecided, slowest = 0, 0, 0.0
     for seed in range(seeds):
-        sessions = Store(shape, seed, snapshots=False).sessions()
+        sessions = SimulatedDatabase(shape, seed, snapshots=False).run_sessions()
         began = time.process_time()
         signal.setitimer(signal.ITIMER_PROF, SOLVER_SECONDS)
         try:
-            right += Polygraph(sessions).decide()
+            correct += Polygraph(sessions).is_serializable()
         except TimeoutError:
             undecided += 1
         signal.setitimer(signal.ITIMER_PROF, 0)
         slowest = max(slowest, time.process_time() - began)
-    print(f"{shape.name:18} {SOLVER:20} {right:3} of {seeds} right, {undecided} "
+    print(f"{shape.name:18} {SOLVER_ROW_NAME:20} {correct:3} of {seeds} right, {undecided} "
           f"undecided {slowest:7.2f} s", flush=True)  # fmt: skip
 
 
@@ -192,13 +192,15 @@ def main() -> None:
         name, level = args.one
         shape = next(shape for shape in SHAPES if shape.name == name)
         if level in LEVELS:
-            measure(shape, level, args.seeds)
+            measure_checker(shape, level, args.seeds)
         else:
             measure_solver(shape, args.seeds)
         return
     for shape in SHAPES:
-        for level in (*LEVELS[:1], SOLVER, *LEVELS[1:]) if args.solver else LEVELS:
-            if args.only in f"{shape.name} {level}" and not (shape.deletes and level == SOLVER):
+        for level in (*LEVELS[:1], SOLVER_ROW_NAME, *LEVELS[1:]) if args.solver else LEVELS:
+            if args.only in f"{shape.name} {level}" and not (
+                shape.deletes and level == SOLVER_ROW_NAME
+            ):
                 command = [sys.executable, __file__, "--one", shape.name, level]
                 subprocess.run([*command, "--seeds", str(args.seeds)], check=True)
 

@@ -78,32 +78,34 @@ def _marker_options(marker: pytest.Mark | None) -> Mapping[str, Any]:
 def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     config = item.config
     results = config.rootpath / str(config.getini("harness_results"))
-    path = _load_search_path_module()
-    options, env = dict(options), path.with_users_path()
+    search_path = _load_search_path_module()
+    options, env = dict(options), search_path.with_users_path()
     # Pass the password in the environment, because all local users can see arguments.
     if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
-    words = [
-        *path.python_command("harness", "run", "--results", str(results)),
+    args = [
+        *search_path.python_command("harness", "run", "--results", str(results)),
         *_options_to_args(options),
     ]
-    done = subprocess.run(
-        [*words, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
+    process = subprocess.run(
+        [*args, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
         env=env,
     )  # fmt: skip
-    runs: list[Mapping[str, Any]] = [json.loads(line) for line in done.stdout.splitlines()]
+    runs: list[Mapping[str, Any]] = [json.loads(line) for line in process.stdout.splitlines()]
     runs = [run for run in runs if "report" in run]  # only a run with a report has a verdict
     for run in runs:
         # pytest writes the user properties to its JUnit XML file.
         item.user_properties.append(("harness_report", run["report"]))
-    if done.returncode == 0:
+    if process.returncode == 0:
         return
     failures = [
         f"{run['verdict']}: {run['why']}\nreport  {run['report']}\nagain   {run['again']}"
         for run in runs
         if run["exit_code"] != 0
     ]
-    why = "\n\n".join(failures) or done.stderr.strip() or "`harness run` failed without any output"
+    why = (
+        "\n\n".join(failures) or process.stderr.strip() or "`harness run` failed without any output"
+    )
     pytest.fail(why, pytrace=False)
 
 
@@ -124,16 +126,16 @@ def _options_to_args(options: Mapping[str, Any]) -> list[str]:
     `True` becomes a flag, and `False` and None are omitted. A list repeats the option, a mapping
     becomes `name=value` pairs, and a tuple in a list supplies several arguments to one option.
     """
-    words: list[str] = []
+    args: list[str] = []
     for name, value in options.items():
         flag = f"--{name.replace('_', '-')}"
         if isinstance(value, Mapping):
             value = [f"{key}={each}" for key, each in value.items()]
         for each in value if isinstance(value, list | tuple) else [value]:
             if each is not None and each is not False:
-                several = each if isinstance(each, tuple) else [each]
-                words += [flag] if each is True else [flag, *map(str, several)]
-    return words
+                values = each if isinstance(each, tuple) else [each]
+                args += [flag] if each is True else [flag, *map(str, values)]
+    return args
 
 
 @pytest.fixture
@@ -141,17 +143,17 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     """Start a database into which the test can inject faults. The default target is redis; use the
     marker `harness_target(target=…, nodes=…, option=…)` to change it. The marker's arguments are
     options of `harness run`, or fields of `harness.spec.Spec`."""
-    path = _load_search_path_module()
+    search_path = _load_search_path_module()
     found = find_spec("harness")
     # Do not import a user's `harness.py`: it may be a script that exits pytest.
-    if found is not None and not path.is_installed(found.origin or ""):
-        pytest.fail(f"harness_database: {path.namesake('harness')}", pytrace=False)
+    if found is not None and not search_path.is_installed(found.origin or ""):
+        pytest.fail(f"harness_database: {search_path.namesake('harness')}", pytrace=False)
     try:
         from harness.errors import HarnessError
         from harness.testing.database import Database
         from harness.testing.options import spec_from_options
     except ImportError as e:
-        why = path.namesake(e.name or "harness") or e
+        why = search_path.namesake(e.name or "harness") or e
         raise pytest.fail.Exception(f"harness_database: {why}", pytrace=False) from None
 
     options = _marker_options(request.node.get_closest_marker("harness_target"))

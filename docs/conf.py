@@ -14,13 +14,13 @@ html_theme = "furo"
 html_title = "harness"
 html_copy_source = False
 
-OUTSIDE = re.compile(r"\[([^]]+)\]\(\.\./[^)]+\)")
+LINK_OUTSIDE_DOCS = re.compile(r"\[([^]]+)\]\(\.\./[^)]+\)")
 
 
 def setup(app: Sphinx) -> None:
     """Replace links to repository files outside docs/ by their text."""
 
-    def without_links(app: Sphinx, name: str, source: list[str]) -> None:
-        source[0] = OUTSIDE.sub(r"\1", source[0])
+    def strip_outside_links(app: Sphinx, name: str, source: list[str]) -> None:
+        source[0] = LINK_OUTSIDE_DOCS.sub(r"\1", source[0])
 
-    app.connect("source-read", without_links)
+    app.connect("source-read", strip_outside_links)

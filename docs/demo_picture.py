@@ -11,7 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from harness.redis.demo import SIDES
+from harness.redis.demo import DEMO_RUNS
 from harness.redis.demo.drawing import standalone_svg
 from harness.redis.demo.outcome import execute_demo_run, panels_of
 from harness.results import plan_run
@@ -20,7 +20,7 @@ from harness.results import plan_run
 def main() -> None:
     with tempfile.TemporaryDirectory() as results:
         outcomes = [
-            execute_demo_run(s, s.spec(), plan_run(Path(results), s.name)) for s in SIDES[:2]
+            execute_demo_run(s, s.spec(), plan_run(Path(results), s.name)) for s in DEMO_RUNS[:2]
         ]
     panels = panels_of(outcomes)
     for panel in panels:

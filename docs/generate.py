@@ -38,76 +38,84 @@ EXAMPLES = (
 MARK = re.compile(r"(<!-- generated: ([a-z_. ]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
-def table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
+def markdown_table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
     cells = [list(head), *map(list, rows)]
     cells.insert(1, ["---"] * len(cells[0]))
-    return "".join(f"| {' | '.join(_cell(each) for each in row)} |\n" for row in cells)
+    return "".join(f"| {' | '.join(_escape_cell(each) for each in row)} |\n" for row in cells)
 
 
-def _cell(text: str) -> str:
+def _escape_cell(text: str) -> str:
     return " ".join(text.split()).replace("|", "\\|")
 
 
-def faults() -> str:
+def faults_table() -> str:
     rows = [
         [f"`{fault.name}`", (type(fault).__doc__ or "").split("\n\n")[0]]
         for fault in catalogue.all_faults()
     ]
-    return table(("fault", "what it does"), rows)
+    return markdown_table(("fault", "what it does"), rows)
 
 
-def _fields(names: Iterable[str]) -> str:
+def _format_as_code_list(names: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" for name in names)
 
 
-def _by_fault(head: Sequence[str], cells: Callable[[Definition], Sequence[str]]) -> str:
+def _table_by_fault(head: Sequence[str], cells: Callable[[Definition], Sequence[str]]) -> str:
     """Return a table with a row for each fault. Faults with equal cells share a row."""
     rows: dict[tuple[str, ...], list[str]] = {}
     for fault in sorted(catalogue.all_faults(), key=lambda each: each.name):
         assert isinstance(fault, Definition)
         rows.setdefault(tuple(cells(fault)), []).append(fault.name)
-    return table(("fault", *head), ([_fields(same), *row] for row, same in rows.items()))
+    return markdown_table(
+        ("fault", *head), ([_format_as_code_list(same), *row] for row, same in rows.items())
+    )
 
 
-def fault_requirements() -> str:
-    return _by_fault(["needs"], lambda fault: ["; ".join(each.summary for each in fault.requires)])
+def fault_requirements_table() -> str:
+    return _table_by_fault(
+        ["needs"], lambda fault: ["; ".join(each.summary for each in fault.requires)]
+    )
 
 
-def fault_arguments() -> str:
-    def arguments(fault: Definition) -> str:
+def fault_arguments_table() -> str:
+    def describe_arguments(fault: Definition) -> str:
         return "<br>".join(
             f"`{name}`{' (optional)' if parameter.optional else ''}: {parameter.doc}"
             for name, parameter in fault.parameters.items()
         )
 
-    return _by_fault(["arguments"], lambda fault: [arguments(fault) or "none"])
+    return _table_by_fault(["arguments"], lambda fault: [describe_arguments(fault) or "none"])
 
 
-def fault_effects() -> str:
-    return _by_fault(
+def fault_effects_table() -> str:
+    return _table_by_fault(
         ["`did`", "`effect`", "it had an effect if"],
-        lambda fault: [_fields(fault.records), _fields(fault.measures), fault.effective_if],
+        lambda fault: [
+            _format_as_code_list(fault.records),
+            _format_as_code_list(fault.measures),
+            fault.effective_if,
+        ],
     )
 
 
-def violations() -> str:
-    def meaning(type: ViolationType) -> str:
+def violations_table() -> str:
+    def describe_violation(type: ViolationType) -> str:
         """Return the plural description of a violation type, or else its heading."""
         if type.many != type.id:
             return type.many
         heading = re.sub(r" (on|of) \{\{ on \}\}", "", type.heading) or "A guarantee is broken"
         return heading[0].lower() + heading[1:]
 
-    rows = ([f"`{each.id}`", each.rank, meaning(each)] for each in TYPES.values())
-    return table(("id", "rank", "meaning"), rows)
+    rows = ([f"`{each.id}`", each.rank, describe_violation(each)] for each in TYPES.values())
+    return markdown_table(("id", "rank", "meaning"), rows)
 
 
-def faults_outside_all() -> str:
+def list_faults_excluded_from_all() -> str:
     outside = [f.name for f in catalogue.all_faults() if not f.traits.in_all]
     return ", ".join(f"`{name}`" for name in outside if not name.startswith("partition-")) + "\n"
 
 
-def places_of_faults() -> str:
+def fault_support_table() -> str:
     """Return a table that ticks the targets and environments that support each fault.
 
     Equal rows and equal columns are merged. A fault is possible in each ticked environment in which
@@ -128,15 +136,19 @@ def places_of_faults() -> str:
         if able != {pair for pair in pairs if ticked[fault.name].issuperset(pair)}:
             raise SystemExit(f"ticks can't tell where {fault.name} is possible: give it a column")
     heads = [*found, *sorted({env for _, env in pairs})]
-    columns = _grouped({head: [head in ticks for ticks in ticked.values()] for head in heads})
+    columns = _group_names_by_value(
+        {head: [head in ticks for ticks in ticked.values()] for head in heads}
+    )
     rows = []
-    for same in _grouped({fault: [c[0] in t for c in columns] for fault, t in ticked.items()}):
+    for same in _group_names_by_value(
+        {fault: [c[0] in t for c in columns] for fault, t in ticked.items()}
+    ):
         ticks = ["✓" if column[0] in ticked[same[0]] else "" for column in columns]
         rows.append([", ".join(f"`{fault}`" for fault in same), *ticks])
-    return table(("faults", *map(", ".join, columns)), rows)
+    return markdown_table(("faults", *map(", ".join, columns)), rows)
 
 
-def _grouped(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
+def _group_names_by_value(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
     """Group the names that have equal values."""
     groups: dict[tuple[bool, ...], list[str]] = {}
     for name, value in values.items():
@@ -144,7 +156,7 @@ def _grouped(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
     return [*groups.values()]
 
 
-def promises() -> str:
+def guarantees_table() -> str:
     """Return a table of each target's guarantees, with the supported faults that they cover."""
     found, _ = find_deployments()
     rows: dict[tuple[str, str], list[str]] = {}
@@ -158,27 +170,27 @@ def promises() -> str:
                 says = promise.says if promise.binds else f"**nothing**: {promise.says}"
                 rows.setdefault((shown, says), []).append(f"`{fault.name}`")
     lines = [[shown, ", ".join(kinds), says] for (shown, says), kinds in rows.items()]
-    return table(("target", "under", "it promises"), lines)
+    return markdown_table(("target", "under", "it promises"), lines)
 
 
-def workloads() -> str:
+def workloads_table() -> str:
     rows = []
     for name in names("harness.workloads"):
         options = WorkloadOptions(nodes=("n1", "n2", "n3"), concurrency=10)
         claims = workload_class(name, "redis")(options).claims()
         rows.append([f"`{name}`", ", ".join(f"`{claim}`" for claim in claims)])
-    return table(("workload", "claims"), rows)
+    return markdown_table(("workload", "claims"), rows)
 
 
-def models() -> str:
+def models_table() -> str:
     rows = [[f"`{n}`", load("harness.models", n).__doc__ or ""] for n in names("harness.models")]
-    return table(("model", "operations"), rows)
+    return markdown_table(("model", "operations"), rows)
 
 
-def levels() -> str:
+def isolation_levels_table() -> str:
     heads = ("level", "promise", "has no cycle of", "implies", "source",
              "forbids, unlike those", "allows, unlike stronger ones")  # fmt: skip
-    return table(heads, anomalies.levels())
+    return markdown_table(heads, anomalies.levels())
 
 
 def targets() -> str:
@@ -188,26 +200,26 @@ def targets() -> str:
          ", ".join(e.name for _, e in found[n])]
         for n in names("harness.targets")
     ]  # fmt: skip
-    return table(("target", "what it is", "environments"), rows)
+    return markdown_table(("target", "what it is", "environments"), rows)
 
 
-def target_options() -> str:
+def target_options_table() -> str:
     settings = {name: load("harness.targets", name).settings for name in names("harness.targets")}
-    return table(("target", "--option", "description"), _shared(settings))
+    return markdown_table(("target", "--option", "description"), _merged_option_rows(settings))
 
 
-def environment_options() -> str:
+def environment_options_table() -> str:
     found = {name: environment_option_help(name) for name in names("harness.environments")}
-    return table(("environment", "option", "description"), _shared(found))
+    return markdown_table(("environment", "option", "description"), _merged_option_rows(found))
 
 
-def _shared(options: Mapping[str, Mapping[str, str]]) -> list[list[str]]:
+def _merged_option_rows(options: Mapping[str, Mapping[str, str]]) -> list[list[str]]:
     """Return a table row per option. Targets or environments with an equal option share a row."""
     rows: dict[tuple[str, str], list[str]] = {}
-    for name, its in options.items():
-        for option in its.items():
+    for name, descriptions in options.items():
+        for option in descriptions.items():
             rows.setdefault(option, []).append(f"`{name}`")
-    return [[", ".join(having), f"`{option}`", text] for (option, text), having in rows.items()]
+    return [[", ".join(owners), f"`{option}`", text] for (option, text), owners in rows.items()]
 
 
 def options() -> str:
@@ -221,7 +233,7 @@ def options() -> str:
     return text.rstrip() + "\n"
 
 
-def code_of(name: str) -> Callable[[], str]:
+def example_code_generator(name: str) -> Callable[[], str]:
     """Return a function that formats an example from tests/extensions as a code block.
 
     `tests/test_extensions.py` runs these examples.
@@ -231,24 +243,24 @@ def code_of(name: str) -> Callable[[], str]:
 
 
 TABLES: Mapping[str, Callable[[], str]] = {
-    "faults": faults,
-    "requirements of faults": fault_requirements,
-    "arguments of faults": fault_arguments,
-    "effects of faults": fault_effects,
-    "violations": violations,
-    "faults outside all": faults_outside_all,
-    "places of faults": places_of_faults,
-    "promises": promises,
-    "workloads": workloads,
-    "models": models,
-    "levels of isolation": levels,
+    "faults": faults_table,
+    "requirements of faults": fault_requirements_table,
+    "arguments of faults": fault_arguments_table,
+    "effects of faults": fault_effects_table,
+    "violations": violations_table,
+    "faults outside all": list_faults_excluded_from_all,
+    "places of faults": fault_support_table,
+    "promises": guarantees_table,
+    "workloads": workloads_table,
+    "models": models_table,
+    "levels of isolation": isolation_levels_table,
     "targets": targets,
-    "target options": target_options,
-    "environment options": environment_options,
+    "target options": target_options_table,
+    "environment options": environment_options_table,
     "options": options,
     "anomalies of transactions": anomalies.section(anomalies.TRANSACTIONS),
     "anomalies of objects": anomalies.section(anomalies.OBJECTS),
-    **{name: code_of(name) for name in EXAMPLES},
+    **{name: example_code_generator(name) for name in EXAMPLES},
 }
 
 
@@ -260,9 +272,9 @@ def generated(text: str) -> str:
 def main() -> None:
     for path in sorted(DOCS.glob("*.md")):
         text = path.read_text()
-        made = generated(text)
-        if made != text:
-            path.write_text(made)
+        updated = generated(text)
+        if updated != text:
+            path.write_text(updated)
             print(f"wrote {path.name}")
     for name, text in anomalies.drawings().items():
         (DOCS / "anomalies" / name).write_text(text)

@@ -112,14 +112,14 @@ def invocation(
     return Op(-1, ctx.time, "invoke", ctx.process, f, value, None, node, how=how)
 
 
-class _Stateless(msgspec.Struct, frozen=True):
+class _StatelessGenerator(msgspec.Struct, frozen=True):
     """The base of a generator that ignores updates."""
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self  # type: ignore[return-value]
 
 
-class Nothing(_Stateless, frozen=True):
+class Nothing(_StatelessGenerator, frozen=True):
     """A generator that is exhausted from the start."""
 
     def next(self, ctx: Context, /) -> Step:
@@ -129,7 +129,7 @@ class Nothing(_Stateless, frozen=True):
 _NOTHING: Final = Nothing()
 
 
-class Repeat(_Stateless, frozen=True):
+class Repeat(_StatelessGenerator, frozen=True):
     """Endlessly invokes the operations that `draw(rng)` returns as (f, value) pairs."""
 
     draw: Callable[[random.Random], tuple[str, Any]]
@@ -138,7 +138,7 @@ class Repeat(_Stateless, frozen=True):
         return invocation(ctx, *self.draw(ctx.rng)), self
 
 
-class Once(_Stateless, frozen=True):
+class Once(_StatelessGenerator, frozen=True):
     """A generator that produces a single invocation."""
 
     f: str
@@ -243,7 +243,7 @@ class Mix(msgspec.Struct, frozen=True):
         return self if parts is self.parts else replace(self, parts=parts)
 
 
-class _Wrapper(msgspec.Struct, frozen=True):
+class _GeneratorWrapper(msgspec.Struct, frozen=True):
     """The base of a generator that wraps another one and passes updates to it."""
 
     inner: Generator
@@ -253,7 +253,7 @@ class _Wrapper(msgspec.Struct, frozen=True):
         return self if inner is self.inner else replace(self, inner=inner)  # type: ignore[return-value]
 
 
-class Limit(_Wrapper, frozen=True):
+class Limit(_GeneratorWrapper, frozen=True):
     """Ends the inner generator after `count` operations."""
 
     count: int
@@ -264,7 +264,7 @@ class Limit(_Wrapper, frozen=True):
         return step[0], Limit(step[1], self.count - isinstance(step[0], Op))
 
 
-class TimeLimit(_Wrapper, frozen=True):
+class TimeLimit(_GeneratorWrapper, frozen=True):
     """Ends the inner generator `nanos` nanoseconds after `next` was first called."""
 
     nanos: int
@@ -282,7 +282,7 @@ class TimeLimit(_Wrapper, frozen=True):
         return result, TimeLimit(step[1], self.nanos, ends)
 
 
-class Stagger(_Wrapper, frozen=True):
+class Stagger(_GeneratorWrapper, frozen=True):
     """Spaces invocations `nanos` nanoseconds apart on average, uniformly in [0, 2 * nanos)."""
 
     nanos: int
@@ -302,7 +302,7 @@ class Stagger(_Wrapper, frozen=True):
         return step[0], Stagger(step[1], self.nanos, max(due, ctx.time - NANOS) + gap)
 
 
-class Delay(_Wrapper, frozen=True):
+class Delay(_GeneratorWrapper, frozen=True):
     """Spaces invocations at least `nanos` nanoseconds apart."""
 
     nanos: int
@@ -318,7 +318,7 @@ class Delay(_Wrapper, frozen=True):
         return step[0], Delay(step[1], self.nanos, due)
 
 
-class Synchronize(_Wrapper, frozen=True):
+class Synchronize(_GeneratorWrapper, frozen=True):
     """Waits until every worker that it may use is free, then acts as the inner generator."""
 
     started: bool = False
@@ -330,7 +330,7 @@ class Synchronize(_Wrapper, frozen=True):
         return step and (step[0], Synchronize(step[1], True))
 
 
-class UntilOk(_Wrapper, frozen=True):
+class UntilOk(_GeneratorWrapper, frozen=True):
     """Runs the inner generator until one of its operations completes with `ok`."""
 
     # The processes that have an operation from this generator in flight.
@@ -402,18 +402,18 @@ class AnyOf(msgspec.Struct, frozen=True):
             step = part.next(ctx)
             if step is None:
                 exhausted += 1
-                after: Generator = _NOTHING
+                successor: Generator = _NOTHING
             else:
-                result, after = step
+                result, successor = step
                 if isinstance(result, Op):
-                    return result, AnyOf((*parts[:i], after, *parts[i + 1 :]), (i + 1) % count)
+                    return result, AnyOf((*parts[:i], successor, *parts[i + 1 :]), (i + 1) % count)
                 if isinstance(result, Later):
                     everyone = everyone and result.everyone
                     delay = result if delay is None or result.time < delay.time else delay
                 else:
                     everyone = False
-            if after is not part:
-                parts = (*parts[:i], after, *parts[i + 1 :])
+            if successor is not part:
+                parts = (*parts[:i], successor, *parts[i + 1 :])
         if exhausted == count:
             return None
         return (Later(delay.time, everyone) if delay else PENDING), AnyOf(tuple(parts), self.first)
@@ -425,12 +425,12 @@ class AnyOf(msgspec.Struct, frozen=True):
 
 def _update_all(parts: tuple[Generator, ...], ctx: Context, op: Op) -> tuple[Generator, ...]:
     """Return the parts after an update; the same tuple if none of them changed."""
-    after = parts
+    updated = parts
     for i, part in enumerate(parts):
         changed = part.update(ctx, op)
         if changed is not part:
-            after = (*after[:i], changed, *after[i + 1 :])
-    return after
+            updated = (*updated[:i], changed, *updated[i + 1 :])
+    return updated
 
 
 def phases(*parts: Generator) -> Generator:

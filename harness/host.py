@@ -25,11 +25,13 @@ from pathlib import Path
 from typing import Any, Protocol
 
 Address = tuple[str, int]
-SYNC_THREADS = 2
+FSYNC_THREADS_PER_DISK = 2
 # Unlike CLOCK_MONOTONIC on Linux, CLOCK_BOOTTIME keeps running while the machine is suspended, so a
 # lease cannot outlast its duration because of a suspend.
 _LEASE_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-_Sync = tuple[int, asyncio.AbstractEventLoop, "asyncio.Future[None]"]  # descriptor, loop, result
+_FsyncRequest = tuple[
+    int, asyncio.AbstractEventLoop, "asyncio.Future[None]"
+]  # descriptor, loop, result
 
 
 class Disk(Protocol):
@@ -137,26 +139,26 @@ def check_range(name: str, start: int, length: int | None = None) -> None:
         raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), name)
 
 
-def _fsync_worker(requests: queue.SimpleQueue[_Sync | None]) -> None:
+def _fsync_worker(requests: queue.SimpleQueue[_FsyncRequest | None]) -> None:
     """Execute the queued fsyncs, until None is queued."""
     while (request := requests.get()) is not None:
         file, loop, done = request
-        failed = None
+        error = None
         try:
             os.fsync(file)
         except OSError as e:
-            failed = e
+            error = e
         os.close(file)
         with contextlib.suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(_complete_fsync, done, failed)
+            loop.call_soon_threadsafe(_complete_fsync, done, error)
 
 
-def _complete_fsync(done: asyncio.Future[None], failed: OSError | None) -> None:
+def _complete_fsync(done: asyncio.Future[None], error: OSError | None) -> None:
     if not done.done():
-        if failed is None:
+        if error is None:
             done.set_result(None)
         else:
-            done.set_exception(failed)
+            done.set_exception(error)
 
 
 class RealDisk:
@@ -164,18 +166,18 @@ class RealDisk:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._open: dict[str, int] = {}
-        self._syncs: queue.SimpleQueue[_Sync | None] = queue.SimpleQueue()
+        self._descriptors: dict[str, int] = {}
+        self._fsync_requests: queue.SimpleQueue[_FsyncRequest | None] = queue.SimpleQueue()
         self._threads: list[threading.Thread] = []
 
     def names(self) -> list[str]:
         return sorted(p.name for p in self._folder.iterdir() if p.is_file())
 
     def size(self, name: str) -> int:
-        return os.fstat(self._descriptor(name)).st_size
+        return os.fstat(self._get_descriptor(name)).st_size
 
     def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        file = self._descriptor(name)
+        file = self._get_descriptor(name)
         check_range(name, offset, length)
         end = self.size(name)
         if length is not None:
@@ -190,25 +192,25 @@ class RealDisk:
         return b"".join(parts)
 
     def append(self, name: str, data: bytes) -> None:
-        file = self._descriptor(name, os.O_CREAT)
-        left = memoryview(data)
-        while left:
-            left = left[os.write(file, left) :]
+        file = self._get_descriptor(name, os.O_CREAT)
+        remaining = memoryview(data)
+        while remaining:
+            remaining = remaining[os.write(file, remaining) :]
 
     def truncate(self, name: str, size: int) -> None:
         check_range(name, size)
         if size > self.size(name):
             raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
-        os.ftruncate(self._descriptor(name), size)
+        os.ftruncate(self._get_descriptor(name), size)
 
     def rename(self, old: str, new: str) -> None:
-        file = self._descriptor(old)
+        file = self._get_descriptor(old)
         if old == new:
             return
         (self._folder / old).replace(self._folder / require_flat_name(new))
         self._close_descriptor(new)
-        self._open[new] = file
-        del self._open[old]
+        self._descriptors[new] = file
+        del self._descriptors[old]
 
     def remove(self, name: str) -> None:
         (self._folder / require_flat_name(name)).unlink()
@@ -216,49 +218,52 @@ class RealDisk:
 
     async def fsync(self, name: str) -> None:
         # Duplicate the descriptor, because the file may be replaced or removed during the fsync.
-        await self._sync(os.dup(self._descriptor(name)))
+        await self._fsync_and_close(os.dup(self._get_descriptor(name)))
 
     async def fsync_dir(self) -> None:
-        await self._sync(os.open(self._folder, os.O_RDONLY))
+        await self._fsync_and_close(os.open(self._folder, os.O_RDONLY))
 
     def close(self) -> None:
         for _ in self._threads:
-            self._syncs.put(None)
+            self._fsync_requests.put(None)
         for thread in self._threads:
             thread.join()
         self._threads.clear()
-        for name in list(self._open):
+        for name in list(self._descriptors):
             self._close_descriptor(name)
 
-    async def _sync(self, file: int) -> None:
+    async def _fsync_and_close(self, file: int) -> None:
         """fsync a descriptor and close it, in a worker thread.
 
         This uses dedicated threads, because an executor's overhead exceeds a fast disk's fsync
         time.
         """
         if not self._threads:
-            for i in range(SYNC_THREADS):
+            for i in range(FSYNC_THREADS_PER_DISK):
                 self._threads.append(
                     threading.Thread(
-                        target=_fsync_worker, args=(self._syncs,), name=f"fsync-{i}", daemon=True
+                        target=_fsync_worker,
+                        args=(self._fsync_requests,),
+                        name=f"fsync-{i}",
+                        daemon=True,
                     )
                 )
                 self._threads[-1].start()
         loop = asyncio.get_running_loop()
         done: asyncio.Future[None] = loop.create_future()
-        self._syncs.put((file, loop, done))
+        self._fsync_requests.put((file, loop, done))
         await done
 
-    def _descriptor(self, name: str, flags: int = 0) -> int:
-        file = self._open.get(name)
+    def _get_descriptor(self, name: str, flags: int = 0) -> int:
+        file = self._descriptors.get(name)
         if file is None:
             path = self._folder / require_flat_name(name)
             file = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | flags, 0o644)
-            self._open[name] = file
+            self._descriptors[name] = file
         return file
 
     def _close_descriptor(self, name: str) -> None:
-        file = self._open.pop(name, None)
+        file = self._descriptors.pop(name, None)
         if file is not None:
             os.close(file)
 

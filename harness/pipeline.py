@@ -85,19 +85,19 @@ def _check_and_report(
 ) -> Results:
     try:
         before_checking()
-        judged = _confirm_by_replay(judge(folder, say), say, replays)
+        checked = _confirm_by_replay(judge(folder, say), say, replays)
         say("writing the report")
-        report(judged)
+        report(checked)
     except BaseException:
         # Remove an application's private values even if the check fails or is interrupted.
         with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):
             redact_long_values(folder)
         raise
     redact_long_values(folder)
-    return judged.results
+    return checked.results
 
 
-def _confirm_by_replay(judged: CheckedRun, say: Notify, replays: int) -> CheckedRun:
+def _confirm_by_replay(checked: CheckedRun, notify: Notify, replays: int) -> CheckedRun:
     """Replay the counterexamples of an invalid application run, and check the run again.
 
     The commands are sent to a fault-free server, and its replies are appended to the history. This
@@ -106,29 +106,29 @@ def _confirm_by_replay(judged: CheckedRun, say: Notify, replays: int) -> Checked
     Args:
         replays: The maximum number of further replays.
     """
-    workload, recorded, folder = judged.workload, judged.recorded, judged.run
+    workload, recorded, folder = checked.workload, checked.recorded, checked.run
     if (
         not replays
-        or judged.results.valid is not False
+        or checked.results.valid is not False
         or not isinstance(workload, RecordingWorkload)
     ):
-        return judged
-    say("replaying the counterexamples on a fault-free server")
-    replayed = workload.confirm(judged.record, recorded)
+        return checked
+    notify("replaying the counterexamples on a fault-free server")
+    replayed = workload.confirm(checked.record, recorded)
     if replayed is None:
-        return judged
+        return checked
     refuted = workload.refuted(recorded)
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
-        return _confirm_by_replay(judge(folder, say), say, replays - 1)
+        return _confirm_by_replay(judge(folder, notify), notify, replays - 1)
     # The replay refuted no further counterexample, so the search result that the workload has
     # cached is still correct.
     results = judge_recorded(
-        recorded, applicable_record(judged.record, recorded), workload, (), say
+        recorded, applicable_record(checked.record, recorded), workload, (), notify
     )
-    results.warnings = judged.results.warnings
+    results.warnings = checked.results.warnings
     folder.write_results(results)
-    return replace(judged, results=results)
+    return replace(checked, results=results)
 
 
 def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload) -> None:
@@ -185,17 +185,19 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
 
 def judge(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run and write results.json. Raises `HistoryError`."""
-    judged = _check_stored_run(folder, say)
-    folder.write_results(judged.results)
-    return judged
+    checked = _check_stored_run(folder, say)
+    folder.write_results(checked.results)
+    return checked
 
 
-def _check_stored_run(folder: Run, say: Notify) -> CheckedRun:
-    say("checking the history")
+def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
+    notify("checking the history")
     record = complete_record(folder.read_record())
     workload = workload_of(record)
     recorded, warnings = _load_history(folder, record, workload)
-    results = judge_recorded(recorded, applicable_record(record, recorded), workload, warnings, say)
+    results = judge_recorded(
+        recorded, applicable_record(record, recorded), workload, warnings, notify
+    )
     return CheckedRun(folder, record, recorded, results, workload)
 
 
@@ -222,16 +224,16 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
         UsageError: The history is unreadable or does not match the workload.
     """
     try:
-        judged = _check_stored_run(folder, say)
+        checked = _check_stored_run(folder, say)
     except HistoryError as e:
         raise UsageError(str(e)) from e
     except WORKLOAD_MISMATCH_ERRORS as e:
         raise UsageError(f"{folder.history} does not match the workload in test.json: {e}") from e
     try:
-        folder.write_results(judged.results)
+        folder.write_results(checked.results)
     except HistoryError as e:
-        judged.results.warnings.append(f"the verdict could not be saved: {e}")
-    return judged
+        checked.results.warnings.append(f"the verdict could not be saved: {e}")
+    return checked
 
 
 def redact_long_values(folder: Run) -> None:

@@ -45,10 +45,10 @@ class Styled(NamedTuple):
 
 def escape_unprintable(text: str) -> str:
     """Escape line breaks, control characters and other invisible characters."""
-    return _UNPRINTABLE.sub(lambda found: _escape(found[0]), text)
+    return _UNPRINTABLE.sub(lambda found: _escape_character(found[0]), text)
 
 
-def _escape(character: str) -> str:
+def _escape_character(character: str) -> str:
     code = ord(character)
     if 0xDC80 <= code <= 0xDCFF:  # a byte of a file name that is not in UTF-8
         return f"\\x{code - 0xDC00:02x}"
@@ -81,10 +81,10 @@ def command_line(words: Iterable[str]) -> str:
     return " ".join(map(_quote_shell_arg, words))
 
 
-def _quote_shell_arg(word: str) -> str:
-    if escape_unprintable(word) == word:
-        return shlex.quote(word)
-    escaped = word.replace("\\", "\\\\").replace("'", "\\'")
+def _quote_shell_arg(arg: str) -> str:
+    if escape_unprintable(arg) == arg:
+        return shlex.quote(arg)
+    escaped = arg.replace("\\", "\\\\").replace("'", "\\'")
     return f"$'{escape_unprintable(escaped)}'"
 
 

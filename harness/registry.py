@@ -25,7 +25,7 @@ from harness.inputs.user_errors import describe_exception, locate_user_error
 
 _OWN_PACKAGES = ("harness", "targets")
 # Attributes that a class given as module:Class must have.
-_REQUIRED = {
+_REQUIRED_ATTRIBUTES = {
     "target": ("features", "start", "topology"),
     "environment": ("simulated", "open", "now"),
     "fault": ("name", "traits", "takes", "available", "draw", "inject"),
@@ -33,7 +33,9 @@ _REQUIRED = {
     "model": ("init", "step", "recurs"),
 }
 # Hints for required attributes that are not methods.
-_ADVICE = {"recurs": "add `recurs = True` if the model can return to an earlier state, else False"}
+_MISSING_ATTRIBUTE_HINTS = {
+    "recurs": "add `recurs = True` if the model can return to an earlier state, else False"
+}
 
 
 def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
@@ -67,9 +69,13 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
         if not isinstance(cls, type):
             raise UsageError(f"cannot load the {kind} {name!r}: it is not a class")
         cls = compat().adapt(kind, cls)
-        missing = [each for each in _REQUIRED[kind] if not hasattr(cls, each)]
+        missing = [each for each in _REQUIRED_ATTRIBUTES[kind] if not hasattr(cls, each)]
         if missing:
-            advice = "".join(f": {_ADVICE[each]}" for each in missing if each in _ADVICE)
+            advice = "".join(
+                f": {_MISSING_ATTRIBUTE_HINTS[each]}"
+                for each in missing
+                if each in _MISSING_ATTRIBUTE_HINTS
+            )
             raise UsageError(f"{name!r} is not a {kind}: it has no {', '.join(missing)}{advice}")
         return cls
     known = dict.fromkeys([*sorted(found), *others])
@@ -87,12 +93,12 @@ def load_built_in(group: str, name: str) -> Any:
     Unlike `load`, this never imports a user's code. Raises `ImportError` if a library that the
     plug-in needs is not installed.
     """
-    ours = (
+    built_in = (
         e
         for e in _all_entry_points().select(group=group, name=name)
         if e.module.startswith("harness.")
     )
-    return next((entry_point.load() for entry_point in ours), None)
+    return next((entry_point.load() for entry_point in built_in), None)
 
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:

@@ -189,35 +189,35 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):
-            self._read_nodes(self.nodes)
+            self._parse_nodes(self.nodes)
         if self.addresses is not None:
-            self._read_addresses(self.addresses)
-        self._set(
+            self._normalize_addresses(self.addresses)
+        self._overwrite_fields(
             environment=environment_of(self.environment, self.place, self.addresses),
             nemesis=normalize_fault_names(self.nemesis),
             workload=self.workload or default_workload(self.application, self.driver),
         )
         if self.application is not None:
             self._apply_application_time_limit()
-        self._check()
+        self._validate()
 
-    def _set(self, **fields: Any) -> None:
+    def _overwrite_fields(self, **fields: Any) -> None:
         """Set fields of this frozen struct during `__post_init__`."""
         for name, value in fields.items():
             msgspec.structs.force_setattr(self, name, value)
 
-    def _read_nodes(self, text: str) -> None:
+    def _parse_nodes(self, text: str) -> None:
         """Parse a string value of `nodes`: a number, or a list of addresses."""
         if text.strip().isdecimal():
-            self._set(nodes=int(text))
+            self._overwrite_fields(nodes=int(text))
         elif self.addresses is not None:
             raise UsageError(
                 "both `nodes` and `addresses` contain addresses: pass only one of them"
             )
         else:
-            self._set(nodes=None, addresses=text)
+            self._overwrite_fields(nodes=None, addresses=text)
 
-    def _read_addresses(self, text: str) -> None:
+    def _normalize_addresses(self, text: str) -> None:
         """Normalize addresses to `host:port,…`. Take the user name and TLS setting from URLs."""
         parsed = parse_server_addresses(text, port=default_server_port(self.target))
         if parsed.password is not None:
@@ -226,18 +226,18 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "with the results: pass the password separately"
             )
         login = merge_credentials(parsed, self.username, tls=self.tls)
-        self._set(addresses=parsed.text, username=login.username, tls=login.tls)
+        self._overwrite_fields(addresses=parsed.text, username=login.username, tls=login.tls)
 
     def _apply_application_time_limit(self) -> None:
         """Use the application's repeat duration (--for) as the time limit of the run."""
         if self.workload != APPLICATION:
             raise UsageError("--application replaces the workload: remove --workload")
         length_s = self.time_limit_s if self.repeat_s is None else self.repeat_s
-        self._set(time_limit_s=length_s)
+        self._overwrite_fields(time_limit_s=length_s)
 
-    def _check(self) -> None:
+    def _validate(self) -> None:
         """Raise `UsageError` for values that are out of range or conflict."""
-        self._check_nodes()
+        self._validate_node_count()
         checks = [
             (1 <= self.node_count <= 20, "--nodes must be between 1 and 20"),
             (1 <= self.concurrency <= 2000, "--concurrency must be between 1 and 2000"),
@@ -306,7 +306,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             if not holds:
                 raise UsageError(message)
 
-    def _check_nodes(self) -> None:
+    def _validate_node_count(self) -> None:
         """Raise `UsageError` if --nodes contradicts an option that lists the nodes by name."""
         names = node_naming_option(self.place)
         if names is not None and self.nodes not in (None, self.node_count):
@@ -368,7 +368,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     def command(self) -> str:
         """Return the command line that repeats this test. It never includes a password."""
-        words = [
+        args = [
             "harness",
             "run",
             "--target",
@@ -381,45 +381,48 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         ]
         if self.workload == APPLICATION and self.application is None:
             # This history was recorded from a background database.
-            words = ["harness", "up", "--target", self.target]
+            args = ["harness", "up", "--target", self.target]
         defaults = Spec()
         # Omit the fields that were generated from the seed, since the seed reproduces them.
         randomized = self.world.drawn if self.world is not None else ()
         if self.addresses is not None:
-            words += ["--nodes", str(self.addresses)]
+            args += ["--nodes", str(self.addresses)]
         elif self.nodes is not None and "nodes" not in randomized:
-            words += ["--nodes", str(self.nodes)]
+            args += ["--nodes", str(self.nodes)]
         # Applications have their own default time limit, and `--for` overrides it.
-        own = (
+        default_overrides = (
             {}
             if self.application is None
             else {"time_limit_s": self.repeat_s or APPLICATION_TIME_LIMIT_S}
         )
         for name, flag in FLAGS.items():
             value = getattr(self, name)
-            if value != own.get(name, getattr(defaults, name)) and name not in randomized:
-                words += [f"--{flag}", _format_option_value(value)]
+            if (
+                value != default_overrides.get(name, getattr(defaults, name))
+                and name not in randomized
+            ):
+                args += [f"--{flag}", _format_option_value(value)]
         if self.storm:
-            words.append("--storm")
+            args.append("--storm")
         if self.beyond_tolerance:
-            words.append("--beyond-tolerance")
+            args.append("--beyond-tolerance")
         if self.tls:
-            words.append("--tls")
+            args.append("--tls")
         if self.keep_values:
-            words.append("--keep-values")
+            args.append("--keep-values")
         for name, value in self.options.items():
-            words += ["--option", f"{name}={value}"]
+            args += ["--option", f"{name}={value}"]
         for name, value in self.env_options.items():
-            words += ["--env-option", f"{name}={value}"]
+            args += ["--env-option", f"{name}={value}"]
         for name, value in self.application_variables.items():
-            words += ["--application-variable", f"{name}={value}"]
-        for name, least in self.require_faults.items():
-            words += ["--require-fault", f"{name}={least}"]
+            args += ["--application-variable", f"{name}={value}"]
+        for name, minimum in self.require_faults.items():
+            args += ["--require-fault", f"{name}={minimum}"]
         for flag, text in self.place.given().items():
-            words += [flag] if text is None else [flag, text]
+            args += [flag] if text is None else [flag, text]
         for name, text in self.fault_commands.items():
-            words += ["--fault-command", name, text]
-        return shlex.join(words)
+            args += ["--fault-command", name, text]
+        return shlex.join(args)
 
 
 def _format_option_value(value: object) -> str:

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 Hit = Callable[[], None]
-Right = Callable[..., Any]  # the method that a bug replaces
-_LINE = re.compile(r"bug: .* \+(\d+)$", re.MULTILINE)
+OriginalMethod = Callable[..., Any]  # the method that a bug replaces
+_HIT_LOG_LINE = re.compile(r"bug: .* \+(\d+)$", re.MULTILINE)
 
 
 class Bug(NamedTuple):
@@ -56,16 +56,16 @@ class Bugs(dict[str, Bug]):
         return {name: bug.about for name, bug in self.items()}
 
 
-def plant(bug: Bug, hit: Hit) -> Callable[[], None]:
+def enable_bug(bug: Bug, hit: Hit) -> Callable[[], None]:
     """Enable a bug in this process; return a function that disables it."""
-    right = getattr(bug.owner, bug.method)
+    original = getattr(bug.owner, bug.method)
 
-    @functools.wraps(right)
-    def method(*args: Any, **named: Any) -> Any:
-        return bug.broken(right, hit, *args, **named)
+    @functools.wraps(original)
+    def method(*args: Any, **kwargs: Any) -> Any:
+        return bug.broken(original, hit, *args, **kwargs)
 
     setattr(bug.owner, bug.method, method)
-    return lambda: setattr(bug.owner, bug.method, right)
+    return lambda: setattr(bug.owner, bug.method, original)
 
 
 class ActiveBug:
@@ -78,23 +78,23 @@ class ActiveBug:
         self.argv = [] if name is None else ["--bug", name]
         self._bug = None if name is None or not simulated else bugs[name]
         self._hits = 0
-        self._take_out: Callable[[], None] | None = None
+        self._disable_bug: Callable[[], None] | None = None
 
     def open(self) -> None:
         if self._bug is not None:
-            self._take_out = plant(self._bug, self._hit)
+            self._disable_bug = enable_bug(self._bug, self._count_hit)
 
-    def _hit(self) -> None:
+    def _count_hit(self) -> None:
         self._hits += 1
 
     def close(self) -> None:
-        if self._take_out is not None:
-            self._take_out()
-            self._take_out = None
+        if self._disable_bug is not None:
+            self._disable_bug()
+            self._disable_bug = None
 
     def hits(self, logs: Iterable[str | None]) -> int:
         """Return a lower bound on the number of hits, given the logs of the processes."""
-        return self._hits + sum(int(n) for text in logs for n in _LINE.findall(text or ""))
+        return self._hits + sum(int(n) for text in logs for n in _HIT_LOG_LINE.findall(text or ""))
 
 
 class BugHitLogger:
@@ -107,10 +107,10 @@ class BugHitLogger:
     def __init__(self, name: str, log: Callable[[str], None]) -> None:
         self._name = name
         self._log = log
-        self._count = self._written = 0
+        self._count = self._logged_count = 0
 
     def __call__(self) -> None:
         self._count += 1
         if self._count < 8 or self._count & (self._count - 1) == 0:
-            self._log(f"bug: {self._name} +{self._count - self._written}")
-            self._written = self._count
+            self._log(f"bug: {self._name} +{self._count - self._logged_count}")
+            self._logged_count = self._count

@@ -64,9 +64,9 @@ class ControlPath:
             connected = not isinstance(e, ConnectFailed)
             self._last_errors[node] = f"{commands[0][0]}: {why}" if connected else why
             # In a pipeline, other commands may have run even if one was rejected.
-            had_none = len(commands) == 1 and isinstance(e, ConnectFailed | rx.ResponseError)
-            kind = NotExecuted if had_none else EnvironmentFailed
-            raise kind(f"{node} did not answer {commands[0][0]}: {why}") from e
+            not_executed = len(commands) == 1 and isinstance(e, ConnectFailed | rx.ResponseError)
+            error_type = NotExecuted if not_executed else EnvironmentFailed
+            raise error_type(f"{node} did not answer {commands[0][0]}: {why}") from e
         self._last_errors.pop(node, None)
         unused: RedisConnection | None = connection
         if self._keep:
@@ -92,7 +92,7 @@ class ControlPath:
         role = await self.role(node, timeout_s)
         return None if role is None else replies.role(role) == "primary"
 
-    async def may_run(self, node: str) -> bool:
+    async def may_be_running(self, node: str) -> bool:
         """Return whether a node may be running. An unreachable machine counts as running."""
         try:
             return await self._env.state(node) != "dead"
@@ -155,10 +155,10 @@ class PolledValue(Generic[T]):
             every_ns: The age at which a result becomes stale.
         """
         self._env = env
-        self._ask = ask
+        self._poll = ask
         self._every_ns = every_ns
-        self._asked: int | None = None
-        self._changes = 0
+        self._last_poll_ns: int | None = None
+        self._invalidations = 0
         self._lock = asyncio.Lock()
         self._refreshing: asyncio.Task[T] | None = None
 
@@ -166,20 +166,23 @@ class PolledValue(Generic[T]):
         """Poll now and return the result."""
         async with self._lock:
             while True:
-                self._asked, changes = self._env.now(), self._changes
-                keep = await self._ask()
-                if changes == self._changes:
-                    return keep()
+                self._last_poll_ns, changes = self._env.now(), self._invalidations
+                store_result = await self._poll()
+                if changes == self._invalidations:
+                    return store_result()
 
     def invalidate(self) -> None:
         """Discard the poll in flight and repeat it, because the polled state has just changed."""
-        self._changes += 1
+        self._invalidations += 1
 
     def refresh(self) -> None:
         """Start a background poll if the last result is stale."""
-        under_way = self._refreshing is not None and not self._refreshing.done()
-        old = self._asked is not None and self._env.now() - self._asked >= self._every_ns
-        if old and not under_way:
+        in_flight = self._refreshing is not None and not self._refreshing.done()
+        is_stale = (
+            self._last_poll_ns is not None
+            and self._env.now() - self._last_poll_ns >= self._every_ns
+        )
+        if is_stale and not in_flight:
             self._refreshing = asyncio.get_running_loop().create_task(self.now())
 
     async def close(self) -> None:

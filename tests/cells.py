@@ -29,11 +29,11 @@ NODES = 4  # the minimum for a majorities-ring partition
 FAULTS = ("partition-one", "partition-primary", "partition-halves", "partition-minority",
           "partition-ring", "partition-bridge", "partition-one-way", "partition-client", "slow",
           "lossy", "kill", "pause", "restart")  # fmt: skip
-OF_LOG = ("partition-log", "partition-acks", "partition-az")
+LOG_FAULTS = ("partition-log", "partition-acks", "partition-az")
 SECRETS = {"HARNESS_LOG_SECRET": "secret of the log", "HARNESS_PASSWORD": "password"}
-DURABLE = ("--option", "appendonly=yes", "--option", "appendfsync=always")
+DURABLE_OPTIONS = ("--option", "appendonly=yes", "--option", "appendfsync=always")
 TARGETS = ("redis", "valkey", "memorydb")
-IMPOSSIBLE = {("local", "lossy"): "a proxy loses none"}
+UNSUPPORTED_CELLS = {("local", "lossy"): "a proxy loses none"}
 
 
 @dataclass
@@ -50,37 +50,40 @@ class EnvironmentSetup:
 def main() -> None:
     folder, wanted = Path(sys.argv[1]).absolute(), sys.argv[2:]
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(MAX_PARALLEL_ENVIRONMENTS) as threads:
-        places = [p for p in all_environments(folder, stack) if not wanted or p.name in wanted]
-        columns = list(threads.map(lambda place: measure_environment(place, folder), places))
-    print("| fault | " + " | ".join(place.name for place in places) + " |")
-    print("|---" * (1 + len(places)) + "|")
-    for fault, *cells in zip((*FAULTS, *OF_LOG), *columns, strict=True):
+        setups = [p for p in set_up_environments(folder, stack) if not wanted or p.name in wanted]
+        columns = list(threads.map(lambda place: measure_environment(place, folder), setups))
+    print("| fault | " + " | ".join(setup.name for setup in setups) + " |")
+    print("|---" * (1 + len(setups)) + "|")
+    for fault, *cells in zip((*FAULTS, *LOG_FAULTS), *columns, strict=True):
         print(f"| `{fault}` | " + " | ".join(cells) + " |")
 
 
-def measure_environment(place: EnvironmentSetup, folder: Path) -> list[str]:
+def measure_environment(setup: EnvironmentSetup, folder: Path) -> list[str]:
     """Run every fault in an environment, and return the text of each table cell."""
     cells = []
-    for fault in (*FAULTS, *OF_LOG):
-        targets = TARGETS if fault not in OF_LOG else TARGETS[-1:]
+    for fault in (*FAULTS, *LOG_FAULTS):
+        targets = TARGETS if fault not in LOG_FAULTS else TARGETS[-1:]
         cells.append(
-            IMPOSSIBLE.get((place.name, fault))
-            or ", ".join(measure_fault(place, target, fault, folder) for target in targets)
+            UNSUPPORTED_CELLS.get((setup.name, fault))
+            or ", ".join(measure_fault(setup, target, fault, folder) for target in targets)
         )
     return cells
 
 
-def measure_fault(place: EnvironmentSetup, target: str, fault: str, folder: Path) -> str:
+def measure_fault(setup: EnvironmentSetup, target: str, fault: str, folder: Path) -> str:
     """Run one fault on one target, and return `effective/injected` as a table cell."""
-    options = [*place.options[target], *(DURABLE if place.durable and target != "memorydb" else ())]
+    options = [
+        *setup.options[target],
+        *(DURABLE_OPTIONS if setup.durable and target != "memorydb" else ()),
+    ]
     argv = [
-        *place.prefix, sys.executable, "-m", "harness", "run", "--target", target,
+        *setup.prefix, sys.executable, "-m", "harness", "run", "--target", target,
         "--nemesis", fault, "--time-limit", "8", "--interval", "0.8", "--seed", "1",
-        "--results", str(folder / "results" / place.name.replace(" ", "-")), *options,
+        "--results", str(folder / "results" / setup.name.replace(" ", "-")), *options,
     ]  # fmt: skip
-    env = {**os.environ, **place.env, **(SECRETS if target == "memorydb" else {})}
+    env = {**os.environ, **setup.env, **(SECRETS if target == "memorydb" else {})}
     done = subprocess.run(argv, capture_output=True, text=True, env=env, check=False, timeout=200)
-    print(place.name, target, fault, done.returncode, done.stderr.strip()[-200:], file=sys.stderr)
+    print(setup.name, target, fault, done.returncode, done.stderr.strip()[-200:], file=sys.stderr)
     report = next((w for w in done.stdout.split() if w.endswith("report.html")), None)
     if report is None:
         return "failed"
@@ -89,7 +92,7 @@ def measure_fault(place: EnvironmentSetup, target: str, fault: str, folder: Path
     return f"{count.get('effective', 0)}/{count.get('injected', 0)}"
 
 
-def all_environments(folder: Path, stack: contextlib.ExitStack) -> Iterator[EnvironmentSetup]:
+def set_up_environments(folder: Path, stack: contextlib.ExitStack) -> Iterator[EnvironmentSetup]:
     count = ("--nodes", str(NODES))
     yield EnvironmentSetup("local", dict.fromkeys(TARGETS, count))
     yield EnvironmentSetup("netns", dict.fromkeys(TARGETS, (*count, "--env", "netns")))
@@ -112,7 +115,9 @@ def start_compose_project(engine: Engine, target: str) -> str:
     if target == "memorydb":
         changes = [f"ENV PYTHONPATH={PACKAGES}", *(f"ENV {n}={v!r}" for n, v in SECRETS.items())]
         engine.compose(
-            image.ensure(client, package_files(), changes), project, memorydb_commands(NODES)
+            image.build_if_missing(client, package_files(), changes),
+            project,
+            memorydb_commands(NODES),
         )
         return project
     binary = find_server(target)
@@ -121,7 +126,7 @@ def start_compose_project(engine: Engine, target: str) -> str:
     services = {"a1": server}
     for i in range(2, NODES + 1):
         services[f"a{i}"] = [*server, "--replicaof", "a1", "6379"]
-    engine.compose(image.ensure(client, server_files(binary)), project, services)
+    engine.compose(image.build_if_missing(client, server_files(binary)), project, services)
     return project
 
 

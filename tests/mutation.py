@@ -44,20 +44,20 @@ import coverage
 from tests.support.mutate import Mutant, mutants
 
 ROOT = Path(__file__).resolve().parents[1]
-QUICK = "(smoke or not (real or build)) and not soak"
-OTHERS = "real and not (smoke or build or soak)"
-SETTINGS = """[run]
+MAKE_TEST_MARKS = "(smoke or not (real or build)) and not soak"
+TEST_ALL_ONLY_MARKS = "real and not (smoke or build or soak)"
+COVERAGE_SETTINGS = """[run]
 source_pkgs = harness, targets
 data_file = {folder}/coverage/data
 parallel = true
 sigterm = true
 context = ${{PYTEST_CURRENT_TEST-}}
 """
-ALONE_S = 20
-TEST_S = 120  # a test that takes longer counts as failed
-HANGS_S = 150  # pytest counts as hung if no test finishes for this long
-FAILURES = 8  # pytest stops after this many failures, which are then bisected
-FIRST = "tests/conftest.py"  # reported as the failed test if pytest cannot start
+SINGLE_MUTANT_BUDGET_S = 20
+TEST_TIMEOUT_S = 120  # a test that takes longer counts as failed
+HANG_TIMEOUT_S = 150  # pytest counts as hung if no test finishes for this long
+MAX_FAILURES_PER_PASS = 8  # pytest stops after this many failures, which are then bisected
+IMPORT_FAILURE_ID = "tests/conftest.py"  # reported as the failed test if pytest cannot start
 
 
 class FileMutant(NamedTuple):
@@ -78,7 +78,7 @@ class SourceTreeCopy:
         self.outcomes = folder / "outcomes"
         self.hung = False  # whether the last pytest run hung and was killed
 
-    def make(self) -> None:
+    def create(self) -> None:
         """Copy the sources and the native extension, and create the virtual environment."""
         listed = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
         names = subprocess.run(listed, cwd=ROOT, capture_output=True, text=True, check=True).stdout
@@ -98,19 +98,21 @@ class SourceTreeCopy:
         # Python does not process the .pth files in `installed`, so imports find the copy instead of
         # the original sources.
         (own / "copy.pth").write_text(f"{self.tree}\n{installed}\n{start}\n")
-        (self.folder / "settings").write_text(SETTINGS.format(folder=self.folder))
+        (self.folder / "settings").write_text(COVERAGE_SETTINGS.format(folder=self.folder))
 
     @contextlib.contextmanager
-    def broken(self, by: Collection[FileMutant]) -> Iterator[None]:
+    def with_mutants(self, applied: Collection[FileMutant]) -> Iterator[None]:
         """Apply the mutants to the copied sources for the duration of the context."""
-        sources = {each.path: each.path.read_bytes() for each in by}
+        sources = {each.path: each.path.read_bytes() for each in applied}
         times = {path: path.stat() for path in sources}
         for path, source in sources.items():
-            changed, begins = source, len(source)
-            its = sorted((b.mutant for b in by if b.path == path), key=lambda m: -m.start)
-            for mutant in its:
-                if mutant.end <= begins:  # skip a mutant that overlaps the one just applied
-                    changed, begins = mutant.of(changed), mutant.start
+            changed, last_start = source, len(source)
+            file_mutants = sorted(
+                (b.mutant for b in applied if b.path == path), key=lambda m: -m.start
+            )
+            for mutant in file_mutants:
+                if mutant.end <= last_start:  # skip a mutant that overlaps the one just applied
+                    changed, last_start = mutant.apply_to(changed), mutant.start
             path.write_bytes(changed)
         try:
             yield
@@ -119,7 +121,9 @@ class SourceTreeCopy:
                 path.write_bytes(source)
                 os.utime(path, ns=(times[path].st_atime_ns, times[path].st_mtime_ns))
 
-    def failing(self, tests: Sequence[str], by: Collection[FileMutant], *options: str) -> list[str]:
+    def failing_tests(
+        self, tests: Sequence[str], applied: Collection[FileMutant], *options: str
+    ) -> list[str]:
         """Return the tests that fail with the mutants applied.
 
         A test that hangs or exceeds the timeout also counts as failed: a loop may catch the
@@ -127,18 +131,24 @@ class SourceTreeCopy:
         """
         listed = self.folder / "tests"
         listed.write_text("\n".join(tests))
-        with self.broken(by):
-            told = self.pytest(f"--timeout={TEST_S}", *options, f"@{listed}")
-        failed = [test for test, (outcome, s) in told.items() if outcome == "failed" or s > TEST_S]
-        hangs = [test for test in tests if test not in told][:1] if self.hung else []
+        with self.with_mutants(applied):
+            outcomes = self.run_pytest(f"--timeout={TEST_TIMEOUT_S}", *options, f"@{listed}")
+        failed = [
+            test
+            for test, (outcome, s) in outcomes.items()
+            if outcome == "failed" or s > TEST_TIMEOUT_S
+        ]
+        hangs = [test for test in tests if test not in outcomes][:1] if self.hung else []
         return failed + hangs
 
-    def tests(self, marked: str) -> list[str]:
+    def collect_tests(self, marked: str) -> list[str]:
         """Return the ids of the tests that match a pytest marker expression."""
-        self.pytest("--collect-only", "-m", marked)
+        self.run_pytest("--collect-only", "-m", marked)
         return [line for line in self.log.read_text().splitlines() if "::" in line]
 
-    def pytest(self, *options: str | Path, measured: bool = False) -> dict[str, tuple[str, float]]:
+    def run_pytest(
+        self, *options: str | Path, measured: bool = False
+    ) -> dict[str, tuple[str, float]]:
         """Run pytest; return each finished test's outcome and seconds. `measured` adds coverage."""
         self.outcomes.write_text("")
         self.hung = False
@@ -158,27 +168,27 @@ class SourceTreeCopy:
             size, since = 0, time.monotonic()
             while process.poll() is None:
                 time.sleep(0.05)
-                heard = self.outcomes.stat().st_size != size
-                if heard:
+                made_progress = self.outcomes.stat().st_size != size
+                if made_progress:
                     size, since = self.outcomes.stat().st_size, time.monotonic()
-                silent = time.monotonic() - since > HANGS_S
-                if not measured and (silent or (heard and self.took_too_long())):
-                    self.hung = silent
+                is_hung = time.monotonic() - since > HANG_TIMEOUT_S
+                if not measured and (is_hung or (made_progress and self.has_slow_test())):
+                    self.hung = is_hung
                     os.killpg(process.pid, signal.SIGKILL)
                     process.wait()
-        told = self.told()
-        if process.returncode in (2, 3, 4) and not told:
+        outcomes = self.told()
+        if process.returncode in (2, 3, 4) and not outcomes:
             if measured:
                 sys.exit(f"the tests did not run: see {self.log}")
-            return {FIRST: ("failed", 0.0)}
-        return told
+            return {IMPORT_FAILURE_ID: ("failed", 0.0)}
+        return outcomes
 
     def told(self) -> dict[str, tuple[str, float]]:
         lines = map(json.loads, self.outcomes.read_text().splitlines())
         return {test: (outcome, seconds) for test, outcome, seconds in lines}
 
-    def took_too_long(self) -> bool:
-        return any(seconds > TEST_S for _, seconds in self.told().values())
+    def has_slow_test(self) -> bool:
+        return any(seconds > TEST_TIMEOUT_S for _, seconds in self.told().values())
 
 
 class LineCoverage:
@@ -192,18 +202,22 @@ class LineCoverage:
         folder = copy.folder
         measured = folder / "passed.json"
         if not measured.exists():
-            told = copy.pytest("--numprocesses=auto", "--timeout=1200", "-m", QUICK, measured=True)
+            outcomes = copy.run_pytest(
+                "--numprocesses=auto", "--timeout=1200", "-m", MAKE_TEST_MARKS, measured=True
+            )
             shutil.copy(copy.log, folder / "log of all tests")
             combine = [sys.executable, "-m", "coverage", "combine", "--quiet",
                        f"--rcfile={folder}/settings", folder / "coverage"]  # fmt: skip
             subprocess.run(combine, check=True)
-            passed = {test: took for test, (outcome, took) in told.items() if outcome == "passed"}
+            passed = {
+                test: took for test, (outcome, took) in outcomes.items() if outcome == "passed"
+            }
             measured.write_text(json.dumps(passed))
         self.seconds: dict[str, float] = json.loads(measured.read_text())
         self._data = coverage.CoverageData(str(folder / "coverage/data"))
         self._data.read()
 
-    def of(self, path: Path) -> dict[int, frozenset[str]]:
+    def tests_by_line(self, path: Path) -> dict[int, frozenset[str]]:
         """Return the passing tests that cover each line of a file."""
         return {
             line: frozenset({name.partition(" (")[0] for name in names} & self.seconds.keys())
@@ -211,18 +225,22 @@ class LineCoverage:
         }
 
 
-def sample_mutants(tree: Path, runs: LineCoverage, rng: random.Random) -> Iterator[FileMutant]:
+def sample_mutants(
+    tree: Path, line_coverage: LineCoverage, rng: random.Random
+) -> Iterator[FileMutant]:
     """Yield random mutants from the packages in turn, at most one per line."""
     packages = defaultdict(list)
     for top in ("harness", "targets"):
         for path in sorted((tree / top).rglob("*.py")):
-            tests = runs.of(path)
+            tests = line_coverage.tests_by_line(path)
             lines = defaultdict(list)
             for each in mutants(path.read_bytes()):
                 lines[each.line].append(each)
-            for line, its in lines.items():
-                its_tests = tests.get(line, frozenset())
-                packages[path.parent].append(FileMutant(path, rng.choice(its), its_tests))
+            for line, line_mutants in lines.items():
+                covering_tests = tests.get(line, frozenset())
+                packages[path.parent].append(
+                    FileMutant(path, rng.choice(line_mutants), covering_tests)
+                )
     for choices in packages.values():
         rng.shuffle(choices)
     while packages:
@@ -232,19 +250,21 @@ def sample_mutants(tree: Path, runs: LineCoverage, rng: random.Random) -> Iterat
                 del packages[package]
 
 
-def find_killing_test(copy: SourceTreeCopy, broken: FileMutant, runs: LineCoverage) -> str | None:
+def find_killing_test(
+    copy: SourceTreeCopy, file_mutant: FileMutant, line_coverage: LineCoverage
+) -> str | None:
     """Return a test that fails with the mutant and passes without it, or None.
 
     Only the quickest tests that cover the mutant's line are tried.
     """
     taken, spent = [], 0.0
-    for test in sorted(broken.tests, key=runs.seconds.__getitem__):
-        spent += runs.seconds[test]
-        if spent > ALONE_S:
+    for test in sorted(file_mutant.tests, key=line_coverage.seconds.__getitem__):
+        spent += line_coverage.seconds[test]
+        if spent > SINGLE_MUTANT_BUDGET_S:
             break
         taken.append(test)
-    failed = copy.failing(taken, [broken], "-x", "--numprocesses=0") if taken else []
-    return next((test for test in failed if not copy.failing([test], [])), None)
+    failed = copy.failing_tests(taken, [file_mutant], "-x", "--numprocesses=0") if taken else []
+    return next((test for test in failed if not copy.failing_tests([test], [])), None)
 
 
 class MutantResults:
@@ -255,55 +275,57 @@ class MutantResults:
         lines = path.read_text().splitlines() if path.exists() else []
         self._known: dict[str, str | None] = dict(map(json.loads, lines))
 
-    def of(self, broken: FileMutant, find: Callable[[], str | None]) -> str | None:
-        name = f"{broken.path}:{broken.mutant.start}:{broken.mutant}"
+    def get_or_compute(self, file_mutant: FileMutant, find: Callable[[], str | None]) -> str | None:
+        name = f"{file_mutant.path}:{file_mutant.mutant.start}:{file_mutant.mutant}"
         if name not in self._known:
-            self.add(broken, find())
+            self.add(file_mutant, find())
         return self._known[name]
 
-    def add(self, broken: FileMutant, test: str | None) -> None:
-        name = f"{broken.path}:{broken.mutant.start}:{broken.mutant}"
+    def add(self, file_mutant: FileMutant, test: str | None) -> None:
+        name = f"{file_mutant.path}:{file_mutant.mutant.start}:{file_mutant.mutant}"
         self._known[name] = test
         with self._path.open("a") as file:
             file.write(json.dumps([name, test]) + "\n")
 
 
 def run_combined_mutants(
-    copy: SourceTreeCopy, left: Sequence[FileMutant], tests: Sequence[str]
+    copy: SourceTreeCopy, survivors: Sequence[FileMutant], tests: Sequence[str]
 ) -> Iterator[tuple[FileMutant, str]]:
     """Apply all surviving mutants together; yield each detected mutant with its failing test."""
     found: dict[FileMutant, str] = {}
-    options = ("--numprocesses=auto", f"--maxfail={FAILURES}")
+    options = ("--numprocesses=auto", f"--maxfail={MAX_FAILURES_PER_PASS}")
     remaining = list(tests)
-    while remaining and len(found) < len(left):
-        listed = [each for each in left if each not in found]
-        failed = copy.failing(remaining, listed, *options)
+    while remaining and len(found) < len(survivors):
+        listed = [each for each in survivors if each not in found]
+        failed = copy.failing_tests(remaining, listed, *options)
         done = {json.loads(line)[0] for line in copy.outcomes.read_text().splitlines()}
         again = []
         for test in failed:
-            if copy.failing([test], [], "--numprocesses=0"):
+            if copy.failing_tests([test], [], "--numprocesses=0"):
                 continue  # the test also fails without mutants
             suspects = [each for each in listed if each not in found]
             # Each bisection step starts pytest, so try the few mutants on lines that the test
             # covers first.
             reached = [each for each in suspects if test in each.tests]
-            by = bisect_mutants(copy, reached, test) or bisect_mutants(copy, suspects, test)
-            found |= dict.fromkeys(by, test)
-            yield from ((each, test) for each in by)
-            again += [test] if by else []
+            applied = bisect_mutants(copy, reached, test) or bisect_mutants(copy, suspects, test)
+            found |= dict.fromkeys(applied, test)
+            yield from ((each, test) for each in applied)
+            again += [test] if applied else []
         remaining = [test for test in remaining if test not in done or test in again]
         if not done and not again:
             break
 
 
-def bisect_mutants(copy: SourceTreeCopy, by: Sequence[FileMutant], test: str) -> list[FileMutant]:
+def bisect_mutants(
+    copy: SourceTreeCopy, applied: Sequence[FileMutant], test: str
+) -> list[FileMutant]:
     """Bisect the mutants, and return one that makes the test fail, if any does."""
-    if not by or not copy.failing([test], by, "--numprocesses=0"):
+    if not applied or not copy.failing_tests([test], applied, "--numprocesses=0"):
         return []
-    if len(by) == 1:
-        return list(by)
-    half = len(by) // 2
-    return bisect_mutants(copy, by[:half], test) or bisect_mutants(copy, by[half:], test)
+    if len(applied) == 1:
+        return list(applied)
+    half = len(applied) // 2
+    return bisect_mutants(copy, applied[:half], test) or bisect_mutants(copy, applied[half:], test)
 
 
 def main() -> None:
@@ -311,35 +333,45 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--count", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1)
-    given = parser.parse_args()
-    copy = SourceTreeCopy(given.folder.resolve())
+    args = parser.parse_args()
+    copy = SourceTreeCopy(args.folder.resolve())
     if not copy.tree.exists():
-        copy.make()
-    runs = LineCoverage(copy)
+        copy.create()
+    line_coverage = LineCoverage(copy)
     tried = MutantResults(copy.folder / "tried")
-    every = list(islice(sample_mutants(copy.tree, runs, random.Random(given.seed)), given.count))
+    sampled = list(
+        islice(sample_mutants(copy.tree, line_coverage, random.Random(args.seed)), args.count)
+    )
 
-    def tell(how: str, broken: FileMutant, test: str = "") -> None:
-        where = f"{broken.path.relative_to(copy.tree)}:{broken.mutant.line}"
-        print(f"{how}\t{where}\t{broken.mutant}\t{test}", flush=True)
+    def print_result(how: str, file_mutant: FileMutant, test: str = "") -> None:
+        where = f"{file_mutant.path.relative_to(copy.tree)}:{file_mutant.mutant.line}"
+        print(f"{how}\t{where}\t{file_mutant.mutant}\t{test}", flush=True)
 
-    left = list(every)
-    for broken in every:
-        if test := tried.of(broken, lambda broken=broken: find_killing_test(copy, broken, runs)):
-            tell("make test", broken, test)
-            left.remove(broken)
-    for broken, test in run_combined_mutants(copy, tuple(left), copy.tests(QUICK)):
-        tried.add(broken, test)
-        tell("make test", broken, test)
-        left.remove(broken)
-    quick = given.count - len(left)
-    for broken, test in run_combined_mutants(copy, tuple(left), copy.tests(OTHERS)):
-        tell("make test-all alone", broken, test)
-        left.remove(broken)
-    for broken in left:
-        tell("none", broken)
-    print(f"make test found {quick} of the {given.count - len(left)} mutants that make test-all "
-          f"found, of {given.count}")  # fmt: skip
+    survivors = list(sampled)
+    for file_mutant in sampled:
+        if test := tried.get_or_compute(
+            file_mutant, lambda broken=file_mutant: find_killing_test(copy, broken, line_coverage)
+        ):
+            print_result("make test", file_mutant, test)
+            survivors.remove(file_mutant)
+    for file_mutant, test in run_combined_mutants(
+        copy, tuple(survivors), copy.collect_tests(MAKE_TEST_MARKS)
+    ):
+        tried.add(file_mutant, test)
+        print_result("make test", file_mutant, test)
+        survivors.remove(file_mutant)
+    quick = args.count - len(survivors)
+    for file_mutant, test in run_combined_mutants(
+        copy, tuple(survivors), copy.collect_tests(TEST_ALL_ONLY_MARKS)
+    ):
+        print_result("make test-all alone", file_mutant, test)
+        survivors.remove(file_mutant)
+    for file_mutant in survivors:
+        print_result("none", file_mutant)
+    print(
+        f"make test found {quick} of the {args.count - len(survivors)} mutants that make test-all "
+        f"found, of {args.count}"
+    )
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ from harness.spec import Spec
         ("unix:///run/a@b.sock", [("/run/a@b.sock", 0)]),
     ],
 )
-def test_each_way_to_write_an_address_is_read(text: str, found: list[tuple[str, int]]) -> None:
+def test_every_address_syntax_is_parsed(text: str, found: list[tuple[str, int]]) -> None:
     assert parse_server_addresses(text).addresses == found
 
 
@@ -53,7 +53,9 @@ def test_default_port_comes_from_the_target() -> None:
         ("unix://ann:secret@/run/redis.sock", ("ann", "secret", None)),
     ],
 )
-def test_a_url_has_user_password_and_tls(text: str, login: tuple[str | None, str, bool]) -> None:
+def test_url_yields_user_password_and_tls_without_showing_the_password(
+    text: str, login: tuple[str | None, str, bool]
+) -> None:
     found = parse_server_addresses(text)
     assert (found.username, found.password, found.tls) == login
     assert login[1] not in repr(found) + found.text
@@ -77,10 +79,10 @@ def test_a_url_has_user_password_and_tls(text: str, login: tuple[str | None, str
     ],
 )
 def test_invalid_address_gives_a_one_line_error(text: str, said: str) -> None:
-    with pytest.raises(UsageError) as refused:
+    with pytest.raises(UsageError) as raised:
         parse_server_addresses(text)
-    assert said in str(refused.value)
-    assert str(refused.value).startswith("--nodes: ")
+    assert said in str(raised.value)
+    assert str(raised.value).startswith("--nodes: ")
 
 
 SECRET = "xq7"
@@ -118,29 +120,29 @@ def test_addresses_round_trip_through_text(
 
 
 def test_options_and_addresses_may_not_contradict_each_other() -> None:
-    found = parse_server_addresses("redis://ann:secret@db1")
-    assert merge_credentials(found, "ann", "secret").password == "secret"
-    for given_too in ({"username": "bob"}, {"password": "other"}, {"tls": True}):
+    parsed = parse_server_addresses("redis://ann:secret@db1")
+    assert merge_credentials(parsed, "ann", "secret").password == "secret"
+    for conflicting in ({"username": "bob"}, {"password": "other"}, {"tls": True}):
         with pytest.raises(UsageError):
-            merge_credentials(found, **given_too)  # type: ignore[arg-type]
+            merge_credentials(parsed, **conflicting)  # type: ignore[arg-type]
     with pytest.raises(UsageError, match="a Unix socket cannot use TLS"):
         merge_credentials(parse_server_addresses("/run/redis.sock"), tls=True)
 
 
-def test_a_specification_takes_addresses_for_nodes() -> None:
+def test_spec_accepts_addresses_as_nodes() -> None:
     spec = Spec(nodes="rediss://db1 db2:7000")
     assert (spec.addresses, spec.nodes, spec.tls) == ("db1:6379,db2:7000", None, True)
     assert (spec.environment, spec.node_count) == ("external", 2)
     assert Spec(nodes="4").node_count == 4
 
 
-def test_a_specification_has_no_password() -> None:
-    with pytest.raises(UsageError, match="must not contain a password") as refused:
+def test_spec_rejects_an_address_with_a_password() -> None:
+    with pytest.raises(UsageError, match="must not contain a password") as raised:
         Spec(addresses="redis://ann:secret@db1")
-    assert "secret" not in str(refused.value)
+    assert "secret" not in str(raised.value)
 
 
-def test_a_password_of_the_environment_is_sent_as_its_bytes() -> None:
+def test_non_utf8_password_from_the_environment_keeps_its_bytes() -> None:
     """Python represents the bytes of a non-UTF-8 variable as surrogates."""
     password = os.fsdecode(b"caf\xe9")
     assert Credentials(password=password).encoded() == (None, b"caf\xe9")

@@ -34,7 +34,7 @@ from harness.running.redaction import Redactor
 from harness.spec import Spec
 from harness.topology import Shard, Topology
 
-STARTS_ANOTHER = """
+STARTS_CHILD_PROCESS = """
 import subprocess, sys, time
 child = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"])
 print("\\x1b[31mstarted\\x1b[0m", child.pid, flush=True)
@@ -44,19 +44,19 @@ sys.exit(7)
 """
 
 
-def program(folder: Path, *arguments: str, **variables: str) -> Program:
+def make_program(folder: Path, *arguments: str, **variables: str) -> Program:
     """Return a program that starts a child process. Calls of its guard are logged in `guarded`."""
-    (folder / "app.py").write_text(STARTS_ANOTHER)
+    (folder / "app.py").write_text(STARTS_CHILD_PROCESS)
 
     async def guard(pid: int, on: bool) -> None:
         with (folder / "guarded").open("a") as file:
             file.write(f"{pid} {on}\n")
 
-    words = " ".join([sys.executable, str(folder / "app.py"), *arguments])
-    return Program(words, folder / "logs" / "application.log", variables, guard)
+    command = " ".join([sys.executable, str(folder / "app.py"), *arguments])
+    return Program(command, folder / "logs" / "application.log", variables, guard)
 
 
-def is_there(pid: int) -> bool:
+def is_running(pid: int) -> bool:
     """Return whether the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
@@ -67,12 +67,12 @@ def is_there(pid: int) -> bool:
 @pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="looks at processes in /proc")
 @pytest.mark.parametrize("exits", [True, False], ids=["by-itself", "cancelled"])
 def test_stopping_an_application_stops_its_children(tmp_path: Path, exits: bool) -> None:
-    made = program(tmp_path, "0" if exits else "60", REDIS_PASSWORD="2 passed")
+    application = make_program(tmp_path, "0" if exits else "60", REDIS_PASSWORD="2 passed")
 
     async def main() -> int | None:
-        running = asyncio.create_task(made.run())
+        running = asyncio.create_task(application.run())
         if not exits:
-            while not made.output_tail() and not running.done():
+            while not application.output_tail() and not running.done():
                 await asyncio.sleep(0.01)
             running.cancel()
         try:
@@ -81,25 +81,25 @@ def test_stopping_an_application_stops_its_children(tmp_path: Path, exits: bool)
             return None
 
     assert asyncio.run(main()) == (7 if exits else None)
-    said = made.output_tail()
-    assert said[0].startswith("started ")
-    assert not exits or said[1] == "1 failed, (redacted)"
-    child = int(said[0].split()[1])
+    output = application.output_tail()
+    assert output[0].startswith("started ")
+    assert not exits or output[1] == "1 failed, (redacted)"
+    child = int(output[0].split()[1])
     deadline = time.monotonic() + 60
-    while is_there(child) and time.monotonic() < deadline:
+    while is_running(child) and time.monotonic() < deadline:
         time.sleep(0.01)
-    assert not is_there(child)
+    assert not is_running(child)
     guarded = [line.split()[1] for line in (tmp_path / "guarded").read_text().splitlines()]
     assert guarded == ["True", "False"]
 
 
-def test_an_application_gets_no_address_of_another_database(
+def test_application_does_not_inherit_variables_of_another_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     page = (Path(__file__).parents[1] / "docs" / "application-reference.md").read_text()
-    told = set(re.findall(r"`(REDIS_\w+)`", page))
-    assert len(told) > 8
-    for name in {*told, *DATABASE_VARIABLES}:
+    documented = set(re.findall(r"`(REDIS_\w+)`", page))
+    assert len(documented) > 8
+    for name in {*documented, *DATABASE_VARIABLES}:
         monkeypatch.setenv(name, "/other/ca.pem")
     monkeypatch.setenv("SSL_CERT_FILE", "/other/bundle.pem")
     monkeypatch.setenv("NODE_EXTRA_CA_CERTS", "/my/own.pem")
@@ -111,7 +111,7 @@ def test_an_application_gets_no_address_of_another_database(
 
     assert asyncio.run(Program("env", log, {"REDIS_URL": "ours"}, guard).run()) == 0
     env = dict(line.split("=", 1) for line in log.read_text().splitlines() if "=" in line)
-    assert {name: env[name] for name in {*told, *DATABASE_VARIABLES} if name in env} == {
+    assert {name: env[name] for name in {*documented, *DATABASE_VARIABLES} if name in env} == {
         "REDIS_URL": "ours"
     }
     assert "SSL_CERT_FILE" not in env
@@ -129,12 +129,12 @@ SECRET = 'pa"ss\\w0rd é&/ %25<'
         quote(SECRET, safe="/&<").lower(), quote_plus(SECRET),
     ],
 )  # fmt: skip
-def test_a_password_is_hidden_in_all_its_forms(printed: str) -> None:
+def test_password_is_redacted_in_every_escaped_form(printed: str) -> None:
     assert Redactor(SECRET).redact_text(f"to {printed}!").strip("to !'\"") == "(redacted)"
     assert Redactor(None).redact_text(printed) == printed
 
 
-PRINTS_IN_PARTS = """
+PRINTS_PASSWORD_IN_CHUNKS = """
 import os, sys, time
 secret = os.environ["REDIS_PASSWORD"]
 print("begun\\nat ", end="", flush=True)
@@ -147,20 +147,20 @@ time.sleep(60)
 """
 
 
-def test_a_log_never_has_the_password_while_the_program_runs(tmp_path: Path) -> None:
-    (tmp_path / "app.py").write_text(PRINTS_IN_PARTS)
+def test_log_never_contains_the_password_while_the_program_runs(tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(PRINTS_PASSWORD_IN_CHUNKS)
     log = tmp_path / "log"
 
     async def guard(pid: int, on: bool) -> None:
         pass
 
     async def main() -> set[str]:
-        made = Program(
+        application = Program(
             f"{sys.executable} {tmp_path / 'app.py'} {tmp_path / 'seen'}", log,
             {"REDIS_PASSWORD": "s3cret"}, guard,
         )  # fmt: skip
         seen = set()
-        async with made.started(), asyncio.timeout(60):
+        async with application.started(), asyncio.timeout(60):
             while (text := log.read_text()).count("\n") < 3:
                 seen.add(text)
                 if text:
@@ -175,12 +175,12 @@ def test_a_log_never_has_the_password_while_the_program_runs(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("command", ["", "'open", "no-such-program-here tests"])
-def test_a_command_that_can_not_run_is_refused_before_anything_starts(command: str) -> None:
+def test_invalid_command_is_rejected_before_anything_starts(command: str) -> None:
     with pytest.raises(UsageError, match="--application"):
         Program(command, Path(os.devnull), {}, None)
 
 
-class OneDatabase:
+class StubDeployment:
     """Stub of both a target and its environment, with just the members that `variables` reads."""
 
     features = Features()
@@ -193,16 +193,16 @@ class OneDatabase:
         return "127.0.0.1", {PRIMARY: 7000, "n2": 7002}[process]
 
 
-def test_an_application_gets_the_variables_that_it_asks_for() -> None:
-    made = OneDatabase()
-    found = variables(made, made, {"CACHE": "{url}/1", "AT": "{host} {port} {{}}"})
+def test_placeholders_in_application_variables_are_expanded() -> None:
+    stub = StubDeployment()
+    found = variables(stub, stub, {"CACHE": "{url}/1", "AT": "{host} {port} {{}}"})
     assert found == {
         "REDIS_URL": "redis://127.0.0.1:7000", "REDIS_HOST": "127.0.0.1", "REDIS_PORT": "7000",
         "CACHE": "redis://127.0.0.1:7000/1", "AT": "127.0.0.1 7000 {}",
     }  # fmt: skip
     for text in ("{sentinels}", "{", "{0}", "{port.x}"):
         with pytest.raises(UsageError, match="available placeholders"):
-            variables(made, made, {"CACHE": text})
+            variables(stub, stub, {"CACHE": text})
 
 
 def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -> None:
@@ -223,8 +223,8 @@ def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -
         history, _ = read_history(tmp_path / name)
         return [(each.index, each.time) for each in history]
 
-    whole = [1, 1, 3, 5, 5, 7, 20, 20, 30, 40, 40]
-    assert asyncio.run(main("whole", interrupted=False)) == list(enumerate(whole))
+    all_times = [1, 1, 3, 5, 5, 7, 20, 20, 30, 40, 40]
+    assert asyncio.run(main("whole", interrupted=False)) == list(enumerate(all_times))
     assert asyncio.run(main("cut", interrupted=True)) == list(enumerate([1, 1, 5, 5, 20, 20]))
 
 
@@ -242,7 +242,9 @@ def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -
          "the application was still running after 600 s and was stopped"),
     ],
 )  # fmt: skip
-def test_how_an_application_ended_is_measured(ended: ApplicationEnded, told: str) -> None:
+def test_application_exit_status_is_reported_but_not_checked(
+    ended: ApplicationEnded, told: str
+) -> None:
     verdict = ExitCode().check(Recorded(History(operations(ended, None, 0, 0))))
     assert (verdict.judged, verdict.why) == (False, told)
 
@@ -257,19 +259,21 @@ def test_how_an_application_ended_is_measured(ended: ApplicationEnded, told: str
     ],
     ids=" ".join,
 )
-def test_the_command_of_a_run_repeats_it(more: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    made: list[Spec] = []
+def test_printed_command_reproduces_the_spec_of_an_application_run(
+    more: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    specs: list[Spec] = []
 
-    def keep(*given, **options) -> Spec:
-        made.append(make_spec(*given, **options))
+    def capture_spec(*args, **options) -> Spec:
+        specs.append(make_spec(*args, **options))
         raise UsageError("enough")
 
-    monkeypatch.setattr("harness.cli.run.make_spec", keep)
-    words = ["run", "--application", "pytest 'my tests'", "--seed", "1", *more]
+    monkeypatch.setattr("harness.cli.run.make_spec", capture_spec)
+    arguments = ["run", "--application", "pytest 'my tests'", "--seed", "1", *more]
     for _ in range(2):
-        CliRunner().invoke(cli, words)
-        words = shlex.split(made[-1].command())[1:]
-    first, again = made
+        CliRunner().invoke(cli, arguments)
+        arguments = shlex.split(specs[-1].command())[1:]
+    first, again = specs
     assert first == again
     assert first.application == "pytest 'my tests'"
     assert first.time_limit_s == {"--for": 90, "--time-limit": 30}.get(more[0] if more else "", 600)
@@ -292,10 +296,10 @@ def test_interrupted_check_is_not_restarted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a long run, checking again would delay the user's exit by minutes."""
-    begun: list[Run] = []
+    checked_runs: list[Run] = []
 
     def judge(folder: Run, say: object) -> None:
-        begun.append(folder)
+        checked_runs.append(folder)
         raise KeyboardInterrupt
 
     monkeypatch.setattr(pipeline, "execute", lambda *given, **named: None)
@@ -303,4 +307,4 @@ def test_interrupted_check_is_not_restarted(
     (tmp_path / "history.jsonl").touch()
     with pytest.raises(KeyboardInterrupt):
         pipeline.run(Spec(), Run(tmp_path))
-    assert len(begun) == 1
+    assert len(checked_runs) == 1

@@ -27,11 +27,11 @@ from tests.support.exploration import soak
 from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 from tests.support.leftovers import differences, snapshot
 
-THREE = ("--client-processes", "3", "--concurrency", "16", "--seed", "1")
+THREE_PROCESS_FLAGS = ("--client-processes", "3", "--concurrency", "16", "--seed", "1")
 WORKLOADS = ["register", "set", "counter", "bank", "lock", "list-append", "rw-register"]
 
 
-def of_clients(folder: Path) -> list:
+def read_client_operations(folder: Path) -> list:
     return [op for op in read_history(folder / "history.jsonl")[0] if isinstance(op.process, int)]
 
 
@@ -39,14 +39,14 @@ def of_clients(folder: Path) -> list:
 @pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in WORKLOADS])
 def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str) -> None:
     plan = plan_file(tmp_path, PlannedFault(at_s=2, fault="failover", until_s=3))
-    ran = harness(tmp_path, "--target", "memorydb", "--workload", workload, "--plan", plan,
-                  "--time-limit", "5", *THREE)  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    operations = of_clients(ran.folder)
+    result = harness(tmp_path, "--target", "memorydb", "--workload", workload, "--plan", plan,
+                  "--time-limit", "5", *THREE_PROCESS_FLAGS)  # fmt: skip
+    assert result.code == 0, result.out + result.err
+    operations = read_client_operations(result.folder)
     assert {op.process % 16 for op in operations} == set(range(16))
     assert {op.value[0] % 10**9 // KEY_OFFSET for op in operations} == {0, 1, 2}
     assert len({op.node for op in operations if op.type == "ok"}) > 1
-    assert not list(ran.folder.glob("clients-*"))
+    assert not list(result.folder.glob("clients-*"))
 
 
 @pytest.mark.real
@@ -59,14 +59,14 @@ def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str
     ids=["redis", "cluster"],
 )
 def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str) -> None:
-    ran = harness(tmp_path, "--target", target, "--workload", "set", "--time-limit", seconds,
-                  "--plan", plan_file(tmp_path, *faults), *THREE)  # fmt: skip
-    assert ran.code == 1, ran.out + ran.err
-    assert ran.results["claims"]["set"]["valid"] is False, ran.out + ran.err
+    result = harness(tmp_path, "--target", target, "--workload", "set", "--time-limit", seconds,
+                  "--plan", plan_file(tmp_path, *faults), *THREE_PROCESS_FLAGS)  # fmt: skip
+    assert result.code == 1, result.out + result.err
+    assert result.results["claims"]["set"]["valid"] is False, result.out + result.err
 
 
 @pytest.mark.parametrize("killed", [False, True])
-def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, killed) -> None:
+def test_client_process_may_exit_while_the_topology_changes(tmp_path, monkeypatch, killed) -> None:
     """Exiting with unread topology updates is not a crash, and the final messages are still
     processed.
     """
@@ -81,7 +81,7 @@ def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, kil
         async with client_processes.run_client_processes(run):
             pass
 
-    monkeypatch.setattr(client_processes, "_work", work)
+    monkeypatch.setattr(client_processes, "_run_clients", work)
     run = Mock(keys={}, folder=Mock(path=tmp_path))
     run.spec.client_processes = 2
     run.target.topology.side_effect = (SimpleNamespace(shards=[n]) for n in itertools.count())
@@ -98,7 +98,15 @@ def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, kil
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
 def test_client_processes_exit_with_the_harness(tmp_path: Path, ending: signal.Signals) -> None:
     before = snapshot(folders=[tmp_path])
-    argv = [sys.executable, "-m", "harness", "run", *THREE, "--results", str(tmp_path)]
+    argv = [
+        sys.executable,
+        "-m",
+        "harness",
+        "run",
+        *THREE_PROCESS_FLAGS,
+        "--results",
+        str(tmp_path),
+    ]
     with subprocess.Popen(argv, start_new_session=True, env=os.environ) as process:
         while not any(file.stat().st_size for file in tmp_path.glob("*/*/clients-3.jsonl")):
             assert process.poll() is None
@@ -110,7 +118,7 @@ def test_client_processes_exit_with_the_harness(tmp_path: Path, ending: signal.S
         time.sleep(0.2)
     if ending == signal.SIGINT:
         assert process.returncode == 130
-        assert len(of_clients(next(tmp_path.glob("*/2*")))) > 10
+        assert len(read_client_operations(next(tmp_path.glob("*/2*")))) > 10
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from harness.history.recorded import Recorded
 from harness.redis.probes.clocks import offset_bounds
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 MS = 1_000_000
 APPLICATION = f"""{sys.executable} -c '
@@ -37,7 +37,7 @@ r.get("k")
         ([(0, 100), (-5, 99)], (-5, 100)),  # a high-latency network
     ],
 )
-def test_clock_error_bounds_cover_all_samples(
+def test_clock_offset_bounds_cover_all_samples(
     answers: list[tuple[int, int]], bounds: tuple[int, int]
 ) -> None:
     assert offset_bounds([(low * MS, high * MS) for low, high in answers]) == (

@@ -10,21 +10,21 @@ import pytest
 from harness.client import ConnectFailed
 from harness.history import read_history
 from harness.running.worker import MAX_CONNECTING, ConnectLimit
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.simulation.worlds import world
-from tests.test_runs import run
+from tests.test_runs import run_and_check
 
 
 class ConcurrentConnectCounter:
     """A fake node that records the peak number of concurrent connection attempts."""
 
-    now = most = done = 0
+    in_progress = peak = done = 0
 
     async def open(self) -> None:
-        self.now += 1
-        self.most = max(self.most, self.now)
+        self.in_progress += 1
+        self.peak = max(self.peak, self.in_progress)
         await asyncio.sleep(0.001)
-        self.now -= 1
+        self.in_progress -= 1
         self.done += 1
 
 
@@ -37,7 +37,7 @@ def test_concurrent_connects_are_limited_per_node() -> None:
         await asyncio.gather(*opened)
 
     world().run(scenario())
-    assert [(c.most, c.done) for c in nodes.values()] == [(MAX_CONNECTING, 100)] * 2
+    assert [(c.peak, c.done) for c in nodes.values()] == [(MAX_CONNECTING, 100)] * 2
 
 
 def test_timed_out_waiter_does_not_connect_or_block_others() -> None:
@@ -61,12 +61,12 @@ def test_timed_out_waiter_does_not_connect_or_block_others() -> None:
 
 
 @pytest.mark.real
-def test_clients_are_connected_when_their_time_begins(nothing_left: Path) -> None:
+def test_clients_are_connected_before_the_workload_starts(nothing_left: Path) -> None:
     """Connecting 200 clients takes a second, which is longer than their timeout.
 
     If all clients connected at once when the workload starts, some would time out.
     """
-    _, made = run(
+    _, finished_run = run_and_check(
         nothing_left,
         target="tests.extensions.delayed_replies:SlowToConnect",
         nodes=1,
@@ -74,7 +74,7 @@ def test_clients_are_connected_when_their_time_begins(nothing_left: Path) -> Non
         time_limit_s=1,
         timeout_s=0.5,
         rate=1000,
-        binary=str(server("redis-7.0")),
+        binary=str(require_server_binary("redis-7.0")),
     )
-    early = [op for op in read_history(made.history)[0] if op.time < 10**9 and op.error]
+    early = [op for op in read_history(finished_run.history)[0] if op.time < 10**9 and op.error]
     assert not [op.error for op in early if "connect" in str(op.error)]

@@ -48,7 +48,7 @@ def sentinel_client(database: Database) -> Any:
     ],
     ids=["cluster", "sentinel"],
 )
-def test_a_client_that_finds_the_nodes_survives_the_kill_of_a_primary(
+def test_client_with_node_discovery_survives_a_killed_primary(
     tmp_path: Path, spec: Spec, client_of: Callable[[Database], Any]
 ) -> None:
     """These clients connect to the addresses that the servers announce.

@@ -244,12 +244,16 @@ def test_settling_reports_a_node_that_has_exited(tmp_path: Path) -> None:
     simulate(Listening, tmp_path, steps)
 
 
-def test_a_probe_that_is_defined_is_not_listed_as_unchecked() -> None:
-    class Comparing(harness.Probes):
+def test_implemented_probe_is_not_listed_as_unchecked() -> None:
+    class ReplicaComparisonProbes(harness.Probes):
         async def compare_replicas(self) -> None: ...
 
     run: Any = None
-    assert Comparing(run).unchecked() == ["await_writes", "check_routes", "watch_clocks"]
+    assert ReplicaComparisonProbes(run).unchecked() == [
+        "await_writes",
+        "check_routes",
+        "watch_clocks",
+    ]
     redis = load("harness.targets", "redis")
     assert redis.probes(None, run).unchecked() == []
 
@@ -262,12 +266,12 @@ def test_a_probe_that_is_defined_is_not_listed_as_unchecked() -> None:
         (f"{__name__}:Listening", set()),
     ],
 )
-def test_a_database_supports_the_operations_whose_methods_it_has(target: str, groups: set) -> None:
+def test_database_supports_an_operation_if_it_defines_its_methods(target: str, groups: set) -> None:
     kind = load("harness.targets", target)
     assert {g for g in (Failover, MovesSlots, ChangesMembers) if issubclass(kind, g)} == groups
 
 
-def test_features_are_read_from_a_class_without_its_properties() -> None:
+def test_features_of_a_class_are_read_without_evaluating_properties() -> None:
     class Dynamic(harness.Database):
         @property
         def features(self) -> harness.Features:

@@ -14,7 +14,7 @@ from harness import pipeline
 from harness.cli import run_command
 from harness.errors import EnvironmentFailed, UsageError
 from harness.redis import demo
-from harness.redis.demo import SIDES, DemoRun, drawing, scenarios
+from harness.redis.demo import DEMO_RUNS, DemoRun, drawing, scenarios
 from harness.redis.demo.outcome import Outcome, execute_demo_run, panels_of
 from harness.redis.demo.page import write_page
 from harness.redis.demo.script import ScriptRecorder
@@ -39,36 +39,39 @@ A replica falls behind
 page    results/demo.html
 """
 # JavaScript that lists the SVG labels that are invisible or overflow their box or panel.
-MISPLACED = """[...document.querySelectorAll("svg.demo text")].filter(text => {
+FIND_MISPLACED_LABELS = """[...document.querySelectorAll("svg.demo text")].filter(text => {
   const own = text.getBoundingClientRect();
   const box = text.parentElement.querySelector("rect").getBoundingClientRect();
   return !own.width || own.left < box.left || own.right > box.right;
 }).map(text => text.textContent)"""
-ON_REAL_SERVERS = DemoRun.spec
+ORIGINAL_SPEC_METHOD = DemoRun.spec
 
 
-def simulated(side: DemoRun, binary: str | None = None) -> Spec:
+def simulated_spec(side: DemoRun, binary: str | None = None) -> Spec:
     target = "redis-model" if side.target == "redis" else side.target
-    spec = ON_REAL_SERVERS(side)
+    spec = ORIGINAL_SPEC_METHOD(side)
     return msgspec.structs.replace(spec, target=target, environment="simulated", seed=1)
 
 
 @pytest.fixture(scope="module")
 def outcomes(tmp_path_factory: pytest.TempPathFactory) -> list[Outcome]:
     results = tmp_path_factory.mktemp("demo")
-    return [execute_demo_run(side, simulated(side), plan_run(results, side.name)) for side in SIDES]
+    return [
+        execute_demo_run(side, simulated_spec(side), plan_run(results, side.name))
+        for side in DEMO_RUNS
+    ]
 
 
 @pytest.fixture
 def results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A results directory for `demo.run`, which then simulates its servers."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(DemoRun, "spec", simulated)
+    monkeypatch.setattr(DemoRun, "spec", simulated_spec)
     monkeypatch.setattr(demo, "find_server", Path)
     return Path("results")
 
 
-def text_of(page: Path) -> str:
+def read_main_element(page: Path) -> str:
     return page.read_text().partition("<main>")[2].partition("</main>")[0].replace("&#39;", "'")
 
 
@@ -77,7 +80,9 @@ def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome
     for outcome in outcomes:
         assert outcome.results is not None
         faults = outcome.results.claims["coverage"].evidence["faults"]
-        assert {name: its["effective"] for name, its in faults.items()} == FAULTS[outcome.side.name]
+        assert {name: counts["effective"] for name, counts in faults.items()} == FAULTS[
+            outcome.side.name
+        ]
         assert outcome.results.warnings == []
         assert pipeline.judge(outcome.run).results.valid is outcome.results.valid
 
@@ -103,7 +108,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
     assert results.claims["converged"].valid is True
 
 
-def test_the_picture_of_the_readme_is_current(outcomes: list[Outcome]) -> None:
+def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
     """The committed picture comes from real servers, so the simulation must match them too."""
     drawn = drawing.standalone_svg(panels_of(outcomes[:2]))
     assert drawn == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
@@ -118,7 +123,7 @@ def test_the_demo_ends_with_a_summary_and_links_its_reports(
     assert out.endswith(SUMMARY)
     assert max(map(len, out.splitlines())) <= 80
     reports = {Path(path) for path in re.findall(r"^report  (.*)", out, re.M)}
-    page = text_of(results / "demo.html")
+    page = read_main_element(results / "demo.html")
     assert {results / link for link in re.findall(r'href="(.*?)"', page)} == reports
     assert [report.exists() for report in reports] == [True] * 3
     assert "how MemoryDB prevents it" in page
@@ -130,7 +135,7 @@ def test_an_unexpected_outcome_is_shown_as_it_happened(
 ) -> None:
     monkeypatch.setattr(scenarios, "ISOLATE_PRIMARY", {})
     assert demo.run(results, None) == 1  # without the partition, the write is replicated
-    page = text_of(results / "demo.html")
+    page = read_main_element(results / "demo.html")
     assert "The demo had an unexpected outcome." in page
     for shown in (page, capsys.readouterr().out):
         assert "Unexpected outcome." in shown
@@ -148,7 +153,7 @@ def test_without_redis_the_other_runs_are_still_shown(
     monkeypatch.setattr(demo, "find_server", find_server)
     with pytest.raises(UsageError, match="no redis-server found"):
         demo.run(results, None)
-    page = text_of(results / "demo.html")
+    page = read_main_element(results / "demo.html")
     assert "The demo is incomplete" in page
     assert "no redis-server found" in page
     for shown in (page, capsys.readouterr().out):
@@ -164,19 +169,21 @@ def test_a_script_that_fails_keeps_its_transcript(
         raise OSError("broken")
 
     monkeypatch.setattr(ScriptRecorder, "get", get)
-    outcome = execute_demo_run(SIDES[0], simulated(SIDES[0]), plan_run(tmp_path, "demo"))
+    outcome = execute_demo_run(
+        DEMO_RUNS[0], simulated_spec(DEMO_RUNS[0]), plan_run(tmp_path, "demo")
+    )
     assert isinstance(outcome.error, EnvironmentFailed)
     assert outcome.transcript.replies("A") == ["OK", "2", "OK", "no reply"]
     assert "no reply" in drawing.standalone_svg(outcome.panels)
 
 
-def test_a_reply_is_text_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
+def test_replies_are_html_escaped_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
     command = Command(client="B", node="n1", text="GET A", operation=0, sent=0, sent_ns=0, ended=1,
                       reply="<i>&</i>" * 20)  # fmt: skip
     first = outcomes[0]
     odd = Outcome(first.side, first.run, Transcript([command]), "<i>", first.results)
     write_page(tmp_path / "demo.html", [odd, *outcomes[1:]])
-    assert "<i>" not in text_of(tmp_path / "demo.html")
+    assert "<i>" not in read_main_element(tmp_path / "demo.html")
 
 
 @pytest.mark.real
@@ -184,11 +191,11 @@ def test_the_page_is_legible_in_a_browser(
     outcomes: list[Outcome], tmp_path: Path, browser: Chrome, request: pytest.FixtureRequest
 ) -> None:
     page = Page(browser)
-    request.addfinalizer(page.leave)
+    request.addfinalizer(page.reset_browser)
     write_page(tmp_path / "demo.html", outcomes)
     page.open(tmp_path / "demo.html", width=NARROW, dark=True)
-    page.unfold()
-    assert page.value(MISPLACED) == []
+    page.expand_details()
+    assert page.value(FIND_MISPLACED_LABELS) == []
     assert page.value("document.documentElement.scrollWidth") <= NARROW
     assert page.console_messages() == []
     assert page.accessibility_violations() == []

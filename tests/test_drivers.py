@@ -21,20 +21,22 @@ from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history.record import Plan, PlannedFault, Results
 from harness.redis.application.running.program import Program
-from harness.redis.checkers.client_cache import STALE
+from harness.redis.checkers.client_cache import STALE_CACHE_VALUE
 from harness.redis.checkers.driver import APPLIED_TWICE, REPLY_INVENTED
 from harness.redis.drivers import BUILT_IN
 from harness.redis.drivers.calls import COMMANDS
 from harness.redis.drivers.protocol import Driver, DriverReply
 from harness.spec import Spec
-from tests.conftest import ROOT, require
+from tests.conftest import ROOT, skip_unless_available
 from tests.support.external_servers import send_command
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
-CARELESS = shlex.join([sys.executable, str(Path(__file__).parent / "drivers" / "careless.py")])
+CARELESS_DRIVER = shlex.join(
+    [sys.executable, str(Path(__file__).parent / "drivers" / "careless.py")]
+)
 # A fake ioredis package that echoes its URL and each command. It has only the methods that the
 # driver program calls.
-FAKE = """
+FAKE_IOREDIS = """
 exports.Redis = class {
   constructor(url) { this.url = url; }
   on() {}
@@ -46,7 +48,7 @@ exports.Redis = class {
 """
 
 
-def play(folder: Path, driver: str, **options) -> Results:
+def run_with_driver(folder: Path, driver: str, **options) -> Results:
     plan = options.pop("plan", Plan())
     spec = Spec(driver=driver, time_limit_s=2, seed=1, **options)
     return harness.run(spec, harness.plan_run(folder, "driver"), plan=plan)
@@ -54,8 +56,8 @@ def play(folder: Path, driver: str, **options) -> Results:
 
 @pytest.mark.real
 @pytest.mark.parametrize("workload", sorted(COMMANDS.keys() - {"cache"}))
-def test_a_careful_driver_is_valid(workload: str, nothing_left: Path) -> None:
-    results = play(nothing_left, "redis-py", workload=workload)
+def test_correct_driver_is_valid(workload: str, nothing_left: Path) -> None:
+    results = run_with_driver(nothing_left, "redis-py", workload=workload)
     assert results.valid is True, results.why
     assert results.claims["driver"].evidence["calls"] > 300
     assert results.claims["callers"].evidence == {"longest_s": 0, "never": [], "errors": {}}
@@ -66,7 +68,7 @@ def test_a_careful_driver_is_valid(workload: str, nothing_left: Path) -> None:
 def test_driver_errors_are_distinguished_from_server_errors(
     how: str, kind: str, nothing_left: Path
 ) -> None:
-    results = play(nothing_left, f"{CARELESS} {how}")
+    results = run_with_driver(nothing_left, f"{CARELESS_DRIVER} {how}")
     assert results.valid is False
     counted = results.claims["driver"].evidence
     assert counted["violations"] == {kind: counted["calls"] // 10}
@@ -79,7 +81,7 @@ def test_driver_errors_are_distinguished_from_server_errors(
     )
 
 
-LEAKS = """
+PASSWORD_LEAKING_DRIVER = """
 import json, os, sys
 print("to " + os.environ["REDIS_URL"], flush=True)
 for line in sys.stdin:
@@ -92,24 +94,26 @@ print("my input has ended", file=sys.stderr, flush=True)
 
 def test_driver_output_hides_the_password_and_driver_exits_on_eof(tmp_path: Path) -> None:
     secret = 'pa"ss\\w0rd'
-    given = {"REDIS_PASSWORD": secret, "REDIS_URL": f"redis://:{quote(secret)}@h"}
+    variables = {"REDIS_PASSWORD": secret, "REDIS_URL": f"redis://:{quote(secret)}@h"}
     log = tmp_path / "driver.log"
 
     async def guard(pid: int, on: bool) -> None:
         pass
 
     async def main() -> DriverReply:
-        program = Program(shlex.join([sys.executable, "-c", LEAKS]), log, given, guard)
+        program = Program(
+            shlex.join([sys.executable, "-c", PASSWORD_LEAKING_DRIVER]), log, variables, guard
+        )
         async with program.started(talks=True) as process:
             driver = Driver(process, program.log, program.hide)
             listening = asyncio.create_task(driver.listen())
-            answer = await driver.call(1, ["GET", "k"])
+            reply = await driver.call(1, ["GET", "k"])
             listening.cancel()
         assert process.returncode == 0, "the driver must exit on EOF, without being killed"
-        return answer
+        return reply
 
-    answer = asyncio.run(main())
-    assert answer.error == 'cannot reach "(redacted)" redis://:(redacted)@h'
+    reply = asyncio.run(main())
+    assert reply.error == 'cannot reach "(redacted)" redis://:(redacted)@h'
     assert log.read_text() == "to redis://:(redacted)@h\nmy input has ended\n"
 
 
@@ -118,15 +122,19 @@ def test_external_servers_keep_only_their_original_data(nothing_left: Path) -> N
     (nothing_left / "data").mkdir()
     with redis_server(nothing_left / "data") as port:
         send_command(port, "SET", "theirs", "1")
-        results = play(nothing_left, "redis-py", workload="set", nodes=f"{LOOPBACK}:{port}")
+        results = run_with_driver(
+            nothing_left, "redis-py", workload="set", nodes=f"{LOOPBACK}:{port}"
+        )
         assert results.valid is True, results.why
         assert send_command(port, "KEYS", "*") == ["theirs"]
 
 
 @pytest.mark.real
-def test_callers_find_the_next_primary(nothing_left: Path) -> None:
+def test_driver_finds_the_new_primary_after_a_failover(nothing_left: Path) -> None:
     kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=8.0)
-    results = play(nothing_left, "redis-py", target="sentinel", plan=Plan(faults=(kill,)))
+    results = run_with_driver(
+        nothing_left, "redis-py", target="sentinel", plan=Plan(faults=(kill,))
+    )
     evidence = results.claims["callers"].evidence
     assert evidence["never"] == []
     assert 1 < evidence["longest_s"] < 8, "calls must resume before the old primary restarts"
@@ -141,15 +149,19 @@ def test_callers_find_the_next_primary(nothing_left: Path) -> None:
         ("print('{}')", "program printed '{}', which is not a reply to a pending call"),
     ],
 )
-def test_a_program_that_is_no_driver_is_refused(program: str, why: str, nothing_left: Path) -> None:
+def test_program_that_violates_the_driver_protocol_is_rejected(
+    program: str, why: str, nothing_left: Path
+) -> None:
     with pytest.raises(UsageError, match="--driver") as refused:
-        play(nothing_left, shlex.join([sys.executable, "-c", program]), nodes=1)
+        run_with_driver(nothing_left, shlex.join([sys.executable, "-c", program]), nodes=1)
     assert why in str(refused.value)
 
 
-def talk(driver: str, folder: Path, *lines: dict, **variables: str) -> tuple[list[dict], str]:
+def send_to_driver(
+    driver: str, folder: Path, *lines: dict, **variables: str
+) -> tuple[list[dict], str]:
     """Send JSON lines to a built-in driver program, and return its replies and its stderr."""
-    require(shutil.which(BUILT_IN[driver][0]), f"no {BUILT_IN[driver][0]} on PATH")
+    skip_unless_available(shutil.which(BUILT_IN[driver][0]), f"no {BUILT_IN[driver][0]} on PATH")
     env = {name: text for name, text in os.environ.items() if not name.startswith("REDIS_")}
     done = subprocess.run(
         BUILT_IN[driver], cwd=folder, env=env | variables, capture_output=True, text=True,
@@ -159,23 +171,25 @@ def talk(driver: str, folder: Path, *lines: dict, **variables: str) -> tuple[lis
 
 
 @pytest.mark.parametrize("driver", BUILT_IN)
-def test_a_driver_goes_to_no_server_that_it_was_not_given(driver: str, tmp_path: Path) -> None:
-    answers, errors = talk(driver, tmp_path, {"id": 1, "key": "k", "command": ["GET", "k"]})
-    assert answers == []
+def test_driver_refuses_to_start_without_redis_url(driver: str, tmp_path: Path) -> None:
+    replies, errors = send_to_driver(
+        driver, tmp_path, {"id": 1, "key": "k", "command": ["GET", "k"]}
+    )
+    assert replies == []
     assert errors == "REDIS_URL is not set\n"
 
 
 def test_driver_package_is_loaded_from_the_working_directory(tmp_path: Path) -> None:
     url = "redis://127.0.0.1:1"
-    answers, errors = talk("ioredis", tmp_path, REDIS_URL=url)
-    assert (answers, errors.strip()) == (
+    replies, errors = send_to_driver("ioredis", tmp_path, REDIS_URL=url)
+    assert (replies, errors.strip()) == (
         [], "the package ioredis is not installed in this folder; run `npm install ioredis`"
     )  # fmt: skip
     (tmp_path / "node_modules" / "ioredis").mkdir(parents=True)
-    (tmp_path / "node_modules" / "ioredis" / "index.js").write_text(FAKE)
-    asked = [{"id": 1, "key": "k", "command": ["GET", "k"]}, {"id": 2, "command": ["FAIL"]}]
-    answers, _ = talk("ioredis", tmp_path, *asked, REDIS_URL=url)
-    assert answers == [{"id": 1, "value": [url, "GET", "k"]}, {"id": 2, "error": "Error: no"}]
+    (tmp_path / "node_modules" / "ioredis" / "index.js").write_text(FAKE_IOREDIS)
+    requests = [{"id": 1, "key": "k", "command": ["GET", "k"]}, {"id": 2, "command": ["FAIL"]}]
+    replies, _ = send_to_driver("ioredis", tmp_path, *requests, REDIS_URL=url)
+    assert replies == [{"id": 1, "value": [url, "GET", "k"]}, {"id": 2, "error": "Error: no"}]
 
 
 @pytest.mark.parametrize(
@@ -190,39 +204,41 @@ def test_driver_package_is_loaded_from_the_working_directory(tmp_path: Path) -> 
 def test_unsupported_driver_options_are_rejected(
     given: list[str], why: str, tmp_path: Path
 ) -> None:
-    words = ["run", "--driver", "redis-py", "--results", str(tmp_path), *given]
-    done = CliRunner().invoke(cli, words)
+    arguments = ["run", "--driver", "redis-py", "--results", str(tmp_path), *given]
+    done = CliRunner().invoke(cli, arguments)
     assert isinstance(done.exception, UsageError)
     assert why in str(done.exception)
 
 
-def test_the_command_of_a_run_names_the_driver() -> None:
+def test_printed_command_includes_the_driver() -> None:
     spec = Spec(driver="./mine --fast", seed=1)
-    words = shlex.split(spec.command())
-    assert words[words.index("--driver") + 1] == "./mine --fast"
-    assert words[words.index("--workload") + 1] == "counter"
+    arguments = shlex.split(spec.command())
+    assert arguments[arguments.index("--driver") + 1] == "./mine --fast"
+    assert arguments[arguments.index("--workload") + 1] == "counter"
     assert spec.directory_name == "redis-counter-mine-none"
 
 
 @pytest.mark.real
 @pytest.mark.parametrize(("how", "valid"), [("heeds", True), ("ignores", False)])
 def test_a_cache_that_ignores_invalidations_is_stale(how, valid, nothing_left):
-    caching = CARELESS.replace("careless", "caching")
-    claim = play(nothing_left, f"{caching} {how}", workload="cache").claims["fresh-cache"]
+    caching = CARELESS_DRIVER.replace("careless", "caching")
+    claim = run_with_driver(nothing_left, f"{caching} {how}", workload="cache").claims[
+        "fresh-cache"
+    ]
     assert claim.valid is valid, claim.why
-    assert valid or list(claim.evidence["violations"]) == [STALE]
+    assert valid or list(claim.evidence["violations"]) == [STALE_CACHE_VALUE]
 
 
 @pytest.mark.real
-def test_a_driver_without_a_cache_proves_nothing_of_one(nothing_left):
-    results = play(nothing_left, "redis-py", workload="cache")
+def test_cache_workload_is_unknown_for_a_driver_without_a_cache(nothing_left):
+    results = run_with_driver(nothing_left, "redis-py", workload="cache")
     assert results.valid == "unknown"
     assert "enable client-side caching" in results.claims["fresh-cache"].why
 
 
 @pytest.mark.real
-def test_the_cache_of_node_redis_is_fresh_while_the_reference_fails_over(nothing_left, monkeypatch):
-    require((ROOT / "node_modules" / "redis").is_dir(), "no node-redis: npm install")
+def test_node_redis_cache_stays_fresh_while_the_reference_fails_over(nothing_left, monkeypatch):
+    skip_unless_available((ROOT / "node_modules" / "redis").is_dir(), "no node-redis: npm install")
     monkeypatch.chdir(ROOT)
     spec = Spec(target="memorydb", driver="node-redis", workload="cache", time_limit_s=8, seed=1,
                 nemesis="failover,partition-primary")  # fmt: skip

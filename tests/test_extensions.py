@@ -21,7 +21,7 @@ from harness.report.data import document
 from harness.running.assembly import assemble
 from harness.running.events import PhaseBegan
 from harness.topology import slot_of
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.extensions.live_rate import LiveRate
 from tests.extensions.plain_text import plain_text
 from tests.extensions.search import fails, smaller
@@ -34,9 +34,9 @@ ENVIRONMENT = "tests.extensions.environment:InProcess"
 FAULT = "tests.extensions.reset:Reset"
 
 
-def command(results: Path, *words: str) -> int:
+def run_redis_model(results: Path, *arguments: str) -> int:
     return run_command(["run", "--target", "redis-model", "--time-limit", "3", "--rate", "100",
-                        "--results", str(results), *words])  # fmt: skip
+                        "--results", str(results), *arguments])  # fmt: skip
 
 
 # The servers expect to be killed, so they do not close their sockets when their tasks are
@@ -44,14 +44,16 @@ def command(results: Path, *words: str) -> int:
 @pytest.mark.real
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_a_users_environment(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert command(tmp_path, "--env", ENVIRONMENT, "--workload", "set") == 0
+def test_custom_environment_runs_a_workload_and_rejects_unsupported_faults(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_redis_model(tmp_path, "--env", ENVIRONMENT, "--workload", "set") == 0
     record = Run(tmp_path / "latest").read_record()
     assert record.environment.environment == "in-process"
     assert "--env tests.extensions.environment:InProcess" in record.command
-    assert command(tmp_path, "--env", ENVIRONMENT, "--nemesis", "all") == 254
+    assert run_redis_model(tmp_path, "--env", ENVIRONMENT, "--nemesis", "all") == 254
     assert "no fault is available in the in-process environment" in capsys.readouterr().err
-    assert command(tmp_path, "--env", ENVIRONMENT, "--nemesis", "kill") == 254
+    assert run_redis_model(tmp_path, "--env", ENVIRONMENT, "--nemesis", "kill") == 254
     assert "the in-process environment cannot kill processes" in capsys.readouterr().err
     gc.collect()  # otherwise the servers' warnings appear in the next test
 
@@ -59,31 +61,33 @@ def test_a_users_environment(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 @pytest.mark.real
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_an_environment_has_options_of_its_own(tmp_path: Path, capsys) -> None:
+def test_custom_environment_accepts_only_its_declared_options(tmp_path: Path, capsys) -> None:
     env = ("--env", ENVIRONMENT, "--workload", "set")
-    assert command(tmp_path, *env, "--env-option", "host=127.0.0.2") == 0
+    assert run_redis_model(tmp_path, *env, "--env-option", "host=127.0.0.2") == 0
     run = Run(tmp_path / "latest")
     assert "--env-option host=127.0.0.2" in run.read_record().command
     assert pipeline.judge(run).results.valid is True
-    assert command(tmp_path, *env, "--env-option", "hose=127.0.0.2") == 254
+    assert run_redis_model(tmp_path, *env, "--env-option", "hose=127.0.0.2") == 254
     assert (
         f"hose: unknown option for --env {ENVIRONMENT} (available: host" in capsys.readouterr().err
     )
-    assert command(tmp_path, "--env", "simulated", "--env-option", "host=here") == 254
+    assert run_redis_model(tmp_path, "--env", "simulated", "--env-option", "host=here") == 254
     assert "for --env simulated (available: none)" in capsys.readouterr().err
     gc.collect()
 
 
-def test_a_users_fault(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_custom_fault_is_injected_and_replayed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     simulated = ("--env", "simulated", "--seed", "5", "--workload", "set")
-    assert command(tmp_path, *simulated, "--nemesis", f"{FAULT},partition-client") == 0
+    assert run_redis_model(tmp_path, *simulated, "--nemesis", f"{FAULT},partition-client") == 0
     run = Run((tmp_path / "latest").resolve())
     assert set(run.read_record().faults) == {FAULT, "partition-client"}
     ended = [e.what for e in pipeline.judge(run).recorded.events.of(FaultEnded)]
     assert any(what.fault == FAULT and what.effective for what in ended)
     assert run_command(["replay", str(run.path)]) == 0
     capsys.readouterr()
-    assert command(tmp_path, "--env", ENVIRONMENT, "--nemesis", FAULT) == 254
+    assert run_redis_model(tmp_path, "--env", ENVIRONMENT, "--nemesis", FAULT) == 254
     assert "the environment can't reset connections" in capsys.readouterr().err
 
 
@@ -92,11 +96,11 @@ SIMULATED = Spec(
 )
 
 
-def test_a_listener_draws_the_rate_of_each_second(tmp_path: Path) -> None:
-    drawn = io.StringIO()
+def test_custom_listener_prints_the_rate_every_second(tmp_path: Path) -> None:
+    output = io.StringIO()
     run = Run(tmp_path / "run")
-    pipeline.execute(SIMULATED, run, listeners=[LiveRate(drawn)])
-    lines = drawn.getvalue().splitlines()
+    pipeline.execute(SIMULATED, run, listeners=[LiveRate(output)])
+    lines = output.getvalue().splitlines()
     seconds = [int(line.split()[2]) for line in lines if " s " in line]
     assert len(seconds) >= 2
     assert all(50 < each < 150 for each in seconds[:2]), "the rate is 100"
@@ -106,25 +110,25 @@ def test_a_listener_draws_the_rate_of_each_second(tmp_path: Path) -> None:
 
 
 def test_listener_error_is_reported_without_stopping_the_run(tmp_path: Path) -> None:
-    told: list[str] = []
+    messages: list[str] = []
 
-    def fails(event: object) -> None:
+    def failing_listener(event: object) -> None:
         raise RuntimeError("no paper")
 
     run = Run(tmp_path / "run")
-    results = pipeline.run(SIMULATED, run, say=told.append, listeners=[fails])
+    results = pipeline.run(SIMULATED, run, say=messages.append, listeners=[failing_listener])
     assert results.valid is True, results.why
-    (message,) = [text for text in told if "paper" in text]
+    (message,) = [text for text in messages if "paper" in text]
     assert message.startswith(
         "an event listener raised an exception and was removed: tests/test_extensions.py:"
     )
 
 
-def test_a_phase_of_ones_own(tmp_path: Path) -> None:
-    heard: list[object] = []
+def test_custom_phase_runs_at_its_position(tmp_path: Path) -> None:
+    events: list[object] = []
     run = Run(tmp_path / "run")
-    results = pipeline.run(SIMULATED, run, phases=PHASES, listeners=[heard.append])
-    names = [each.phase for each in heard if isinstance(each, PhaseBegan)]
+    results = pipeline.run(SIMULATED, run, phases=PHASES, listeners=[events.append])
+    names = [each.phase for each in events if isinstance(each, PhaseBegan)]
     assert names.index("count-keys") == names.index("heal") + 1
     assert results.valid is True, results.why
 
@@ -133,19 +137,23 @@ def test_a_search_removes_faults_from_a_failing_plan(tmp_path: Path) -> None:
     harmless = PlannedFault(at_s=0.1, fault="pause", until_s=0.3, arguments={"victim": "replica 1"})
     plan = Plan(faults=(harmless, *LOSSY_FAILOVER.faults))
     assert fails(SIMULATED, plan, tmp_path)
-    least = smaller(SIMULATED, plan, tmp_path)
-    assert least.faults in (plan.faults[1:], plan.faults[2:]), "a failover alone may lose writes"
-    assert fails(SIMULATED, least, tmp_path)
+    minimized = smaller(SIMULATED, plan, tmp_path)
+    assert minimized.faults in (plan.faults[1:], plan.faults[2:]), (
+        "a failover alone may lose writes"
+    )
+    assert fails(SIMULATED, minimized, tmp_path)
     assert not fails(SIMULATED, Plan(), tmp_path)
 
 
-def test_a_report_as_plain_text(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    words = ("--env", "simulated", "--workload", "wait", "--seed", "1", "--time-limit", "4",
+def test_report_data_can_be_rendered_as_plain_text(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    arguments = ("--env", "simulated", "--workload", "wait", "--seed", "1", "--time-limit", "4",
              "--plan", plan_file(tmp_path, *LOSSY_FAILOVER.faults))  # fmt: skip
-    assert command(tmp_path, *words) == 1
+    assert run_redis_model(tmp_path, *arguments) == 1
     capsys.readouterr()
-    judged = pipeline.judge(Run(tmp_path / "latest"))
-    shown = document(judged.record, judged.results, judged.recorded)
+    checked = pipeline.judge(Run(tmp_path / "latest"))
+    shown = document(checked.record, checked.results, checked.recorded)
     text = plain_text(msgspec.json.decode(msgspec.json.encode(shown)))
     assert text.startswith("INVALID: redis-model wait")
     assert "invalid   linearizable: key " in text
@@ -169,7 +177,7 @@ def nodes_by_shard(run: Run) -> dict[str, set[str]]:
     return found
 
 
-def test_two_shards_in_the_simulation(tmp_path: Path) -> None:
+def test_operations_and_faults_are_routed_to_the_right_simulated_shard(tmp_path: Path) -> None:
     """Operations follow the shard of their key, also after a failover of that shard alone.
 
     A fault selects its victim by a role that includes the shard, such as `replica 1 of s2`.
@@ -179,10 +187,10 @@ def test_two_shards_in_the_simulation(tmp_path: Path) -> None:
         '[{"at_s": 1, "fault": "failover", "arguments": {"to": "replica 1 of s2"}, "until_s": 2},'
         ' {"at_s": 3, "fault": "pause", "arguments": {"victim": "replica 1 of s1"}, "until_s": 4}]'
     )
-    words = ("run", "--target", "tests.extensions.two_shards:TwoModels", "--env", "simulated",
+    arguments = ("run", "--target", "tests.extensions.two_shards:TwoModels", "--env", "simulated",
              "--nodes", "4", "--workload", "set", "--seed", "3", "--time-limit", "8",
              "--rate", "300", "--results", str(tmp_path))  # fmt: skip
-    run_command([*words, "--plan", str(plan)])
+    run_command([*arguments, "--plan", str(plan)])
     run = Run((tmp_path / "latest").resolve())
     assert nodes_by_shard(run) == {"s1": {"n1"}, "s2": {"n3", "n4"}}
     began = [e.what for e in pipeline.judge(run).recorded.events.of(FaultBegan)]
@@ -191,10 +199,10 @@ def test_two_shards_in_the_simulation(tmp_path: Path) -> None:
     plan.write_text(
         '[{"at_s": 1, "fault": "pause", "arguments": {"victim": "primary of s3"}, "until_s": 2}]'
     )
-    assert run_command([*words, "--plan", str(plan)]) == 254
+    assert run_command([*arguments, "--plan", str(plan)]) == 254
 
 
-def test_partitions_of_two_shards_name_the_roles_of_each(tmp_path: Path) -> None:
+def test_planned_faults_use_shard_qualified_roles(tmp_path: Path) -> None:
     spec = Spec(target="tests.extensions.two_shards:TwoModels", environment="simulated", nodes=4,
                 nemesis="partition,kill", workload="set", time_limit_s=60.0)  # fmt: skip
     victims: set[str] = set()
@@ -209,7 +217,7 @@ def test_partitions_of_two_shards_name_the_roles_of_each(tmp_path: Path) -> None
 @pytest.mark.real
 def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
     """No write is lost while replicas are paused; each server answers for its own slots only."""
-    server("redis-7.0")
+    require_server_binary("redis-7.0")
     pause = PlannedFault(at_s=0.5, fault="pause", until_s=2, arguments={"victim": "n2"})
     code = run_command(
         ["run", "--target", "tests.extensions.two_shards:TwoServers", "--nodes", "4",
@@ -221,13 +229,13 @@ def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("nemesis", ["kill", soak("pause"), soak("partition-client,pause-lease")])
-def test_the_reference_on_another_log(tmp_path: Path, nemesis: str) -> None:
+def test_reference_is_valid_on_a_custom_log(tmp_path: Path, nemesis: str) -> None:
     """With another implementation of the log's interface, nodes fail over and the audit passes."""
-    words = ("run", "--target", "tests.extensions.memory_log:MemoryLogDB", "--env", "simulated",
+    arguments = ("run", "--target", "tests.extensions.memory_log:MemoryLogDB", "--env", "simulated",
              "--option", "snapshots=0", "--workload", "register", "--nemesis", nemesis,
              "--seed", "4", "--time-limit", "10", "--rate", "50", "--keys", "20",
              "--results", str(tmp_path))  # fmt: skip
-    assert run_command(list(words)) == 0
+    assert run_command(list(arguments)) == 0
     run = Run((tmp_path / "latest").resolve())
     results = pipeline.judge(run).results
     assert results.claims["linearizable"].valid is True
@@ -237,11 +245,11 @@ def test_the_reference_on_another_log(tmp_path: Path, nemesis: str) -> None:
 
 
 @pytest.mark.real
-def test_the_reference_with_an_engine_in_another_process(
+def test_reference_is_valid_with_an_engine_in_another_process(
     nothing_left: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A shard whose nodes execute commands in a redis-server fails over and is linearizable."""
-    server("redis-7.0")
+    require_server_binary("redis-7.0")
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).resolve().parents[1]))
     kill = PlannedFault(at_s=1, fault="kill", until_s=4, arguments={"victim": "primary"})
     code = run_command(
@@ -250,9 +258,9 @@ def test_the_reference_with_an_engine_in_another_process(
          "--plan", plan_file(nothing_left, kill), "--time-limit", "6", "--rate", "100",
          "--results", str(nothing_left)]
     )  # fmt: skip
-    judged = pipeline.judge(Run(nothing_left / "latest"))
-    assert code == 0, judged.results.why
-    ended = [e.what for e in judged.recorded.events.of(FaultEnded)]
+    checked = pipeline.judge(Run(nothing_left / "latest"))
+    assert code == 0, checked.results.why
+    ended = [e.what for e in checked.recorded.events.of(FaultEnded)]
     assert any(what.effective for what in ended)
     logs = (Run(nothing_left / "latest").path / "logs").glob("n*/*")
     promotions = sum(log.read_text().count("role: primary from") for log in logs)

@@ -28,7 +28,7 @@ from harness.generators import (
     split_workers,
 )
 from harness.history import NEMESIS, Op
-from tests.support.simulator import invocations, quick, simulate
+from tests.support.generator_simulator import invocations, quick, simulate
 
 
 def forever(f: str) -> Generator:
@@ -39,7 +39,7 @@ def names(ops: list[Op]) -> list[str]:
     return [op.f for op in ops]
 
 
-def test_once_is_one_operation() -> None:
+def test_once_generates_one_operation() -> None:
     assert names(invocations(simulate(Once("a", 1)))) == ["a"]
 
 
@@ -47,7 +47,7 @@ def test_limit_counts_invocations() -> None:
     assert len(invocations(simulate(Limit(forever("a"), 7)))) == 7
 
 
-def test_an_idle_worker_is_used_at_once_and_a_busy_one_never() -> None:
+def test_operations_go_immediately_to_idle_workers_only() -> None:
     ops = invocations(simulate(Limit(forever("a"), 6), workers=2))
     assert [op.time for op in ops] == [0, 0, 10, 10, 20, 20]
 
@@ -64,7 +64,7 @@ def test_time_limit_drops_operations_that_are_due_later() -> None:
     assert [op.time for op in ops] == [0, 1000]
 
 
-def test_time_limit_starts_when_it_is_first_asked() -> None:
+def test_time_limit_starts_when_it_is_first_polled() -> None:
     generator = phases(Limit(forever("a"), 100), TimeLimit(forever("b"), 50))
     ops = [op for op in invocations(simulate(generator, workers=1)) if op.f == "b"]
     assert min(op.time for op in ops) == 1000
@@ -102,17 +102,17 @@ def test_phases_wait_for_outstanding_operations() -> None:
     assert in_phases[1].time == 1000
 
 
-def test_mix_draws_from_all_parts_and_goes_on_when_one_ends() -> None:
+def test_mix_uses_all_generators_and_continues_when_one_is_exhausted() -> None:
     ops = invocations(simulate(mix(Limit(forever("a"), 3), Limit(forever("b"), 200))))
     assert Counter(names(ops)) == {"a": 3, "b": 200}
 
 
-def test_mix_is_even() -> None:
+def test_mix_chooses_uniformly() -> None:
     counts = Counter(names(invocations(simulate(Limit(mix(forever("a"), forever("b")), 1000)))))
     assert 400 < counts["a"] < 600
 
 
-def test_mix_waits_for_a_slow_part_and_stays_even() -> None:
+def test_mix_waits_for_a_slow_generator_and_stays_uniform() -> None:
     counts: Counter = Counter()
     for seed in range(20):
         slow = Delay(forever("slow"), NANOS)
@@ -122,7 +122,7 @@ def test_mix_waits_for_a_slow_part_and_stays_even() -> None:
     assert 0.85 < counts["fast"] / counts["slow"] < 1.15
 
 
-def test_a_mix_skips_parts_that_are_for_other_workers() -> None:
+def test_mix_skips_generators_reserved_for_other_workers() -> None:
     """Otherwise two workers could each wait forever for a generator reserved for the other.
 
     Hypothesis found this deadlock with mix(On(1, …), AnyOf(…, On(~1, …))).
@@ -133,15 +133,15 @@ def test_a_mix_skips_parts_that_are_for_other_workers() -> None:
         assert Counter(names(ops)) == {"a": 5, "b": 5}
 
 
-def test_draws_of_a_worker_from_a_mix_do_not_depend_on_the_others() -> None:
-    def drawn(workers: int) -> dict[int | str, list[str]]:
+def test_mix_choices_of_a_worker_do_not_depend_on_other_workers() -> None:
+    def operations_by_process(workers: int) -> dict[int | str, list[str]]:
         parts = Delay(forever("slow"), 30), forever("fast"), Limit(forever("few"), 10_000)
         by_process: dict[int | str, list[str]] = {}
         for op in invocations(simulate(TimeLimit(mix(*parts), 20_000), workers)):
             by_process.setdefault(op.process, []).append(op.f)
         return by_process
 
-    two, three = drawn(2), drawn(3)
+    two, three = operations_by_process(2), operations_by_process(3)
     for process, ops in two.items():
         count = min(len(ops), len(three[process]))
         assert count > 50
@@ -164,7 +164,7 @@ def test_until_ok_ignores_the_success_of_other_operations() -> None:
     assert names(ops).count("mine") > 5
 
 
-def test_on_gives_each_part_its_own_workers() -> None:
+def test_on_restricts_each_generator_to_its_workers() -> None:
     parts = AnyOf((On(0b00011, forever("w")), On(0b00100, forever("x")), On(0b11000, forever("r"))))
     by_process: dict[str, set] = {}
     for op in invocations(simulate(TimeLimit(parts, 100), workers=5)):
@@ -172,20 +172,20 @@ def test_on_gives_each_part_its_own_workers() -> None:
     assert by_process == {"w": {0, 1}, "x": {2}, "r": {3, 4}}
 
 
-def test_parts_with_workers_of_their_own_do_not_starve_each_other_under_a_rate() -> None:
+def test_generators_on_separate_workers_share_a_rate_limit_without_starvation() -> None:
     parts = AnyOf((On(0b0011, forever("w")), On(0b1100, forever("r"))))
     counts = Counter(names(invocations(simulate(TimeLimit(rate(1000, parts), NANOS), workers=4))))
     assert min(counts["w"], counts["r"]) > 300
 
 
-def test_any_of_starves_none_of_its_parts() -> None:
+def test_any_of_starves_no_generator() -> None:
     parts = AnyOf((forever("a"), forever("b"), Delay(forever("c"), 50)))
     counts = Counter(names(invocations(simulate(TimeLimit(parts, 1000), workers=1))))
     assert counts["c"] >= 15
     assert abs(counts["a"] - counts["b"]) <= 1
 
 
-def test_a_part_that_is_not_due_does_not_delay_the_others() -> None:
+def test_delayed_generator_does_not_delay_the_others() -> None:
     parts = AnyOf(
         (On(0b01, Limit(Delay(forever("late"), 1000), 2)), On(0b10, Limit(forever("now"), 5)))
     )
@@ -196,21 +196,23 @@ def test_a_part_that_is_not_due_does_not_delay_the_others() -> None:
 
 
 @pytest.mark.parametrize("percent", [0, 20, 50, 79, 100])
-def test_shares_are_kept_and_do_not_depend_on_later_workers(percent: int) -> None:
-    of_many = split_workers(1000, percent)
+def test_split_workers_keeps_the_percentage_and_is_stable_as_workers_are_added(
+    percent: int,
+) -> None:
+    selected_of_1000 = split_workers(1000, percent)
     for count in range(1, 40):
-        assert list(split_workers(count, percent)) == [w for w in of_many if w < count]
+        assert list(split_workers(count, percent)) == [w for w in selected_of_1000 if w < count]
         assert 0 in split_workers(count, percent)
         assert 1 not in split_workers(count, percent)
-    assert abs(len(of_many) - percent * 10) <= 2
+    assert abs(len(selected_of_1000) - percent * 10) <= 2
 
 
-def test_cycle_repeats_as_often_as_given() -> None:
+def test_cycle_repeats_the_given_number_of_times() -> None:
     ops = invocations(simulate(Cycle(lambda: phases(Once("a"), Once("b")), times=3), workers=1))
     assert names(ops) == ["a", "b"] * 3
 
 
-def test_cycle_of_nothing_is_nothing() -> None:
+def test_cycle_of_an_empty_generator_is_empty() -> None:
     assert simulate(Cycle(Nothing)) == []
 
 

@@ -18,140 +18,152 @@ Line = tuple[str, int | str, str, Any]
 MS = 1_000_000
 
 
-def op(process: int, f: str, asked: Any, answered: Any = None, type: str = "ok") -> list[Line]:
+def operation_lines(
+    process: int, f: str, argument: Any, result: Any = None, type: str = "ok"
+) -> list[Line]:
     """Return the invocation and the completion of one operation.
 
     The completion repeats `argument` if there is no `result`.
     """
-    return [("invoke", process, f, asked),
-            (type, process, f, asked if answered is None else answered)]  # fmt: skip
+    return [("invoke", process, f, argument),
+            (type, process, f, argument if result is None else result)]  # fmt: skip
 
 
-def mark(f: str) -> list[Line]:
+def phase_marker(f: str) -> list[Line]:
     return [("invoke", NEMESIS, f, None), ("info", NEMESIS, f, None)]
 
 
-def indeterminate_op(process: int, f: str, asked: Any) -> list[Line]:
-    return op(process, f, asked, type="info")
+def indeterminate_op(process: int, f: str, argument: Any) -> list[Line]:
+    return operation_lines(process, f, argument, type="info")
 
 
-def flat(lines: list[list[Line]]) -> list[Line]:
+def flatten(lines: list[list[Line]]) -> list[Line]:
     return [line for each in lines for line in each]
 
 
-def ended(*final: list[Line]) -> list[Line]:
+def final_phase(*final: list[Line]) -> list[Line]:
     """Return the end of a history: the markers of the last phases, around the final reads."""
-    return mark("heal") + mark("final") + flat(list(final)) + mark("end")
+    return phase_marker("heal") + phase_marker("final") + flatten(list(final)) + phase_marker("end")
 
 
-EVERY = list(range(30))
-ADDS = flat([op(0, "add", [0, k]) for k in EVERY])
-READS = flat([op(1, "read", [0, None], [0, EVERY]) for _ in range(10)])
-LEFT = ended(op(50, "read", [0, None], [0, EVERY]))
-PUSHES = flat([op(0, "push", [0, k]) for k in range(40)])
-POPS = flat([op(1, "pop", [0, None], [0, k]) for k in range(20)])
-LAST_20 = ended(op(50, "read", [0, None], [0, list(range(20, 40))]))
-SETS = flat([op(0, "set", [k, 1000]) for k in range(40)])
+ALL_ELEMENTS = list(range(30))
+ADDS = flatten([operation_lines(0, "add", [0, k]) for k in ALL_ELEMENTS])
+READS = flatten([operation_lines(1, "read", [0, None], [0, ALL_ELEMENTS]) for _ in range(10)])
+FINAL_SET_READ = final_phase(operation_lines(50, "read", [0, None], [0, ALL_ELEMENTS]))
+PUSHES = flatten([operation_lines(0, "push", [0, k]) for k in range(40)])
+POPS = flatten([operation_lines(1, "pop", [0, None], [0, k]) for k in range(20)])
+FINAL_QUEUE_READ = final_phase(operation_lines(50, "read", [0, None], [0, list(range(20, 40))]))
+SETS = flatten([operation_lines(0, "set", [k, 1000]) for k in range(40)])
 # Maps the name of a case to its workload, history and expected verdict.
 HISTORIES: dict[str, tuple[str, list[Line], bool | str]] = {
-    "a right set": ("set", ADDS + READS + LEFT, True),
+    "a right set": ("set", ADDS + READS + FINAL_SET_READ, True),
     "an add of unknown outcome is read and gone": (
         "set",
         ADDS
         + READS
         + indeterminate_op(3, "add", [0, 99])
-        + op(1, "read", [0, None], [0, [*EVERY, 99]])
-        + LEFT,
+        + operation_lines(1, "read", [0, None], [0, [*ALL_ELEMENTS, 99]])
+        + FINAL_SET_READ,
         False,
     ),
     "an element whose add failed is read": (
         "set",
         ADDS
         + READS
-        + op(3, "add", [0, 99], type="fail")
-        + op(1, "read", [0, None], [0, [*EVERY, 99]])
-        + LEFT,
+        + operation_lines(3, "add", [0, 99], type="fail")
+        + operation_lines(1, "read", [0, None], [0, [*ALL_ELEMENTS, 99]])
+        + FINAL_SET_READ,
         False,
     ),
     "an element that nobody added is read": (
         "set",
-        ADDS + READS + op(1, "read", [0, None], [0, [*EVERY, 777]]) + LEFT,
+        ADDS
+        + READS
+        + operation_lines(1, "read", [0, None], [0, [*ALL_ELEMENTS, 777]])
+        + FINAL_SET_READ,
         False,
     ),
     "an element is twice in a read in mid-run": (
         "set",
-        ADDS + READS + op(1, "read", [0, None], [0, [*EVERY, 5, 5]]) + LEFT,
+        ADDS
+        + READS
+        + operation_lines(1, "read", [0, None], [0, [*ALL_ELEMENTS, 5, 5]])
+        + FINAL_SET_READ,
         False,
     ),
     "every increment answers 1": (
         "counter",
-        flat([op(0, "add", [0, 1], [0, [1, 1]]) for _ in range(30)])
-        + flat([op(1, "read", [0, None], [0, 30]) for _ in range(10)])
-        + ended(op(50, "read", [0, None], [0, 30])),
+        flatten([operation_lines(0, "add", [0, 1], [0, [1, 1]]) for _ in range(30)])
+        + flatten([operation_lines(1, "read", [0, None], [0, 30]) for _ in range(10)])
+        + final_phase(operation_lines(50, "read", [0, None], [0, 30])),
         False,
     ),
     "reads go up and down": (
         "counter",
-        flat([op(0, "add", [0, 1], [0, [1, k + 1]]) for k in range(30)])
-        + flat([indeterminate_op(p, "add", [0, 5]) for p in range(10, 20)])
-        + flat([op(1, "read", [0, None], [0, 80]) for _ in range(10)])
-        + op(1, "read", [0, None], [0, 30])
-        + op(1, "read", [0, None], [0, 80])
-        + ended(op(50, "read", [0, None], [0, 80])),
+        flatten([operation_lines(0, "add", [0, 1], [0, [1, k + 1]]) for k in range(30)])
+        + flatten([indeterminate_op(p, "add", [0, 5]) for p in range(10, 20)])
+        + flatten([operation_lines(1, "read", [0, None], [0, 80]) for _ in range(10)])
+        + operation_lines(1, "read", [0, None], [0, 30])
+        + operation_lines(1, "read", [0, None], [0, 80])
+        + final_phase(operation_lines(50, "read", [0, None], [0, 80])),
         False,
     ),
     "a right counter": (
         "counter",
-        flat([op(0, "add", [0, 1], [0, [1, k + 1]]) for k in range(30)])
-        + flat([op(1, "read", [0, None], [0, 30]) for _ in range(10)])
-        + ended(op(50, "read", [0, None], [0, 30])),
+        flatten([operation_lines(0, "add", [0, 1], [0, [1, k + 1]]) for k in range(30)])
+        + flatten([operation_lines(1, "read", [0, None], [0, 30]) for _ in range(10)])
+        + final_phase(operation_lines(50, "read", [0, None], [0, 30])),
         True,
     ),
     "last in, first out": (
         "queue",
         PUSHES
-        + flat([op(1, "pop", [0, None], [0, 39 - k]) for k in range(20)])
-        + ended(op(50, "read", [0, None], [0, list(range(20))])),
+        + flatten([operation_lines(1, "pop", [0, None], [0, 39 - k]) for k in range(20)])
+        + final_phase(operation_lines(50, "read", [0, None], [0, list(range(20))])),
         False,
     ),
     "pops of nothing while 40 are there": (
         "queue",
         PUSHES
-        + flat([[("invoke", 2, "pop", [0, None]), ("ok", 2, "pop", [0, None])] for _ in range(20)])
+        + flatten(
+            [[("invoke", 2, "pop", [0, None]), ("ok", 2, "pop", [0, None])] for _ in range(20)]
+        )
         + POPS
-        + LAST_20,
+        + FINAL_QUEUE_READ,
         False,
     ),
-    "popped before it was pushed": ("queue", POPS + PUSHES + LAST_20, False),
-    "a right queue": ("queue", PUSHES + POPS + LAST_20, True),
+    "popped before it was pushed": ("queue", POPS + PUSHES + FINAL_QUEUE_READ, False),
+    "a right queue": ("queue", PUSHES + POPS + FINAL_QUEUE_READ, True),
     "a lock granted to five at once": (
         "lock",
-        flat([op(k % 5, "acquire", [0, [k, None]], [0, [k, k + 1]]) for k in range(40)])
-        + flat([op(0, "release", [0, k]) for k in range(6)])
-        + ended(op(50, "read", [0, None], [0, 40])),
+        flatten(
+            [operation_lines(k % 5, "acquire", [0, [k, None]], [0, [k, k + 1]]) for k in range(40)]
+        )
+        + flatten([operation_lines(0, "release", [0, k]) for k in range(6)])
+        + final_phase(operation_lines(50, "read", [0, None], [0, 40])),
         False,
     ),
     "keys with a time to live are never there": (
         "ttl",
         SETS
-        + flat(
+        + flatten(
             [[("invoke", 1, "read", [k, None]), ("ok", 1, "read", [k, None])] for k in range(40)]
         )
-        + ended([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]),
+        + final_phase([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]),
         False,
     ),
     "keys with a time to live have wrong values": (
         "ttl",
         SETS
-        + flat([op(1, "read", [k, None], [k, 999]) for k in range(1, 40)])
-        + ended([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]),
+        + flatten([operation_lines(1, "read", [k, None], [k, 999]) for k in range(1, 40)])
+        + final_phase([("invoke", 50, "read", [0, None]), ("ok", 50, "read", [0, None])]),
         False,
     ),
 }
 
 
 def check_run_folder(
-    folder: Path, workload: str, lines: list[Line], *, cut: range = range(0), **record: Any
+    folder: Path, workload: str, lines: list[Line], *, omitted: range = range(0), **record: Any
 ) -> Results:
     """Write a run folder with the given history, check it, and return the results.
 
@@ -161,15 +173,26 @@ def check_run_folder(
     """
     folder.mkdir(exist_ok=True)
     spec = Spec(target="redis", workload=workload, nemesis="none", seed=1)
-    about = RunRecord(spec=spec, command="", target=TargetInfo(target="redis", version="x"),
+    run_record = RunRecord(spec=spec, command="", target=TargetInfo(target="redis", version="x"),
                       environment=EnvironmentInfo(environment="local"), **record)  # fmt: skip
-    (folder / "test.json").write_bytes(msgspec.json.encode(about))
+    (folder / "test.json").write_bytes(msgspec.json.encode(run_record))
     writer = HistoryWriter(folder / "history.jsonl")
     for i, (type, process, f, value) in enumerate(lines):
-        if i not in cut:
-            answered = process != NEMESIS and type != "invoke"
-            writer.append(Op(i, i * MS, type, process, f, value, None, "n1" if answered else None,
-                             "primary" if answered else None))  # fmt: skip
+        if i not in omitted:
+            is_completion = process != NEMESIS and type != "invoke"
+            writer.append(
+                Op(
+                    i,
+                    i * MS,
+                    type,
+                    process,
+                    f,
+                    value,
+                    None,
+                    "n1" if is_completion else None,
+                    "primary" if is_completion else None,
+                )
+            )
     writer.close()
     return pipeline.judge(Run(folder)).results
 
@@ -181,18 +204,18 @@ def test_a_history_written_by_hand_gets_the_right_verdict(tmp_path: Path, name: 
     assert results.valid is valid, results.why
 
 
-def test_a_history_with_a_part_cut_out_is_never_valid(tmp_path: Path) -> None:
-    lines = ADDS + READS + LEFT
+def test_history_with_missing_lines_is_unknown(tmp_path: Path) -> None:
+    lines = ADDS + READS + FINAL_SET_READ
     at = len(ADDS) + 2
-    results = check_run_folder(tmp_path, "set", lines, cut=range(at, at + 2))
+    results = check_run_folder(tmp_path, "set", lines, omitted=range(at, at + 2))
     assert results.valid == "unknown"
     assert f"lines {at} to {at + 1} are missing from the history" in results.why
 
 
 def test_a_run_whose_nodes_were_not_compared_is_unknown(tmp_path: Path) -> None:
-    old = check_run_folder(tmp_path / "old", "set", ADDS + READS + LEFT)
+    old = check_run_folder(tmp_path / "old", "set", ADDS + READS + FINAL_SET_READ)
     assert old.valid is True
     assert old.claims["copies"].judged is False
-    new = check_run_folder(tmp_path / "new", "set", ADDS + READS + LEFT, compares=True)
+    new = check_run_folder(tmp_path / "new", "set", ADDS + READS + FINAL_SET_READ, compares=True)
     assert new.claims["copies"].valid == "unknown"
     assert new.valid == "unknown"

@@ -18,11 +18,11 @@ from harness.history.events import Ended, InvariantBroken
 from harness.host import Host
 from harness.results import Run
 from harness.running.events import PhaseBegan
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.replicated.vanilla import Redis
-from tests.conftest import server
+from tests.conftest import require_server_binary
 
-RULE = "the commit index fell from 7 to 5"
+INVARIANT_MESSAGE = "the commit index fell from 7 to 5"
 
 
 @pytest.fixture
@@ -34,23 +34,25 @@ def breaks(monkeypatch: pytest.MonkeyPatch):
         async def start_breaking(env: SimulatedEnvironment, spec: ProcessSpec) -> None:
             main = spec.main
 
-            def find() -> None:
-                raise Broken(RULE)
+            def raise_broken_invariant() -> None:
+                raise InvariantViolation(INVARIANT_MESSAGE)
 
-            async def breaking(host: Host) -> None:
-                asyncio.get_running_loop().call_later(after_s, find)
+            async def main_with_broken_invariant(host: Host) -> None:
+                asyncio.get_running_loop().call_later(after_s, raise_broken_invariant)
                 await main(host)
 
-            await start(env, replace(spec, main=breaking) if spec.name == "az1" else spec)
+            await start(
+                env, replace(spec, main=main_with_broken_invariant) if spec.name == "az1" else spec
+            )
 
         monkeypatch.setattr(SimulatedEnvironment, "start", start_breaking)
 
     return arrange
 
 
-def simulated(folder: Path, **given) -> pipeline.CheckedRun:
+def run_simulation(folder: Path, **options) -> pipeline.CheckedRun:
     spec = Spec(target="memorydb", environment="simulated", workload="set", seed=1, rate=50,
-                time_limit_s=3, **given)  # fmt: skip
+                time_limit_s=3, **options)  # fmt: skip
     pipeline.run(spec, Run(folder))
     return pipeline.judge(Run(folder))
 
@@ -60,19 +62,19 @@ def test_broken_invariant_stops_and_invalidates_a_simulated_run(
     tmp_path: Path, breaks, nemesis: str
 ) -> None:
     breaks(2.0)
-    judged = simulated(tmp_path / "run", nemesis=nemesis)
-    results, events = judged.results, judged.recorded.events
+    checked = run_simulation(tmp_path / "run", nemesis=nemesis)
+    results, events = checked.results, checked.recorded.events
     claim = results.claims["invariants"]
     assert (results.valid, results.exit_code, claim.valid) == (False, 1, False)
     assert [event.what for event in events.of(InvariantBroken)] == [
-        InvariantBroken(process="az1", what=RULE)
+        InvariantBroken(process="az1", what=INVARIANT_MESSAGE)
     ]
-    assert f"az1 violated an internal invariant: {RULE}" in results.why
-    assert RULE in judged.run.report.read_text()
+    assert f"az1 violated an internal invariant: {INVARIANT_MESSAGE}" in results.why
+    assert INVARIANT_MESSAGE in checked.run.report.read_text()
     assert 1.8e9 < events.of(Ended)[0].time < 2e9
-    assert judged.recorded.final_index is None, "the run must stop before the final reads"
-    assert all(op.index == i for i, op in enumerate(judged.recorded.history))
-    assert replay(judged.run).identical
+    assert checked.recorded.final_index is None, "the run must stop before the final reads"
+    assert all(op.index == i for i, op in enumerate(checked.recorded.history))
+    assert replay(checked.run).identical
 
 
 def test_invariant_may_break_during_fault_injection(tmp_path: Path, breaks) -> None:
@@ -81,19 +83,19 @@ def test_invariant_may_break_during_fault_injection(tmp_path: Path, breaks) -> N
         '[{"at_s": 0.5, "fault": "partition-turn", "until_s": 5, "arguments": {"deaf_ms": 3000}}]'
     )
     breaks(2.0)
-    judged = simulated(tmp_path / "run", plan=str(plan))
-    assert RULE in judged.results.why
-    ((began, _),) = judged.recorded.events.faults()
+    checked = run_simulation(tmp_path / "run", plan=str(plan))
+    assert INVARIANT_MESSAGE in checked.results.why
+    ((began, _),) = checked.recorded.events.faults()
     assert began.error == "the run ended meanwhile"
 
 
 def test_invariant_may_break_during_startup(tmp_path: Path, breaks) -> None:
     breaks(0.005)
-    assert "invariants: " in simulated(tmp_path / "run").results.why
+    assert "invariants: " in run_simulation(tmp_path / "run").results.why
 
 
 def test_run_reports_intact_invariants(tmp_path: Path) -> None:
-    results = simulated(tmp_path / "run").results
+    results = run_simulation(tmp_path / "run").results
     claim = results.claims["invariants"]
     assert (results.valid, claim.valid, claim.judged) == (True, True, False)
 
@@ -105,11 +107,13 @@ class BrokenInvariantTarget(Redis):
     pid_file = Path()
 
     def spec(self, node: str) -> ProcessSpec:
-        made = super().spec(node)
+        original = super().spec(node)
         if node != self.env.nodes[-1]:
-            return made
-        command = shlex.join(map(str, [*made.argv, "--pidfile", self.pid_file]))
-        return replace(made, argv=["sh", "-c", f"{command}; echo 'invariant: {RULE}'; exit 1"])
+            return original
+        command = shlex.join(map(str, [*original.argv, "--pidfile", self.pid_file]))
+        return replace(
+            original, argv=["sh", "-c", f"{command}; echo 'invariant: {INVARIANT_MESSAGE}'; exit 1"]
+        )
 
 
 @pytest.mark.real
@@ -122,11 +126,11 @@ def test_real_run_continues_after_a_broken_invariant(
 
     monkeypatch.setattr(BrokenInvariantTarget, "pid_file", tmp_path / "n3.pid")
     kind = f"{__name__}:{BrokenInvariantTarget.__name__}"
-    binary = str(server("redis-7.0", "redis-6.2"))
+    binary = str(require_server_binary("redis-7.0", "redis-6.2"))
     folder = Run(tmp_path / "run")
     spec = Spec(target=kind, binary=binary, workload="set", time_limit_s=2, rate=100)
     results = pipeline.run(spec, folder, listeners=[kill_when_clients_start])
     assert results.valid is False
     assert results.why.startswith("invariants: 1 server invariant was violated: n3 ")
-    assert f"n3 violated an internal invariant: {RULE}" in results.why
+    assert f"n3 violated an internal invariant: {INVARIANT_MESSAGE}" in results.why
     assert pipeline.judge(folder).recorded.final_index is not None

@@ -14,7 +14,7 @@ from harness.history.recorded import Recorded
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.conftest import server
+from tests.conftest import require_server_binary
 
 UNITS = {"redis-model": "bytes", "memorydb": "entries", "redis": "bytes"}
 
@@ -28,10 +28,10 @@ UNITS = {"redis-model": "bytes", "memorydb": "entries", "redis": "bytes"}
         pytest.param("redis", "local", marks=pytest.mark.real),
     ],
 )
-def test_replicas_that_are_cut_off_fall_behind(
+def test_lag_of_a_partitioned_replica_is_recorded(
     target: str, environment: str, tmp_path: Path
 ) -> None:
-    binary = str(server("redis-7.0")) if target == "redis" else None
+    binary = str(require_server_binary("redis-7.0")) if target == "redis" else None
     spec = Spec(
         target=target, environment=environment, workload="set", time_limit_s=3, seed=1, rate=200,
         binary=binary,
@@ -47,13 +47,13 @@ def test_replicas_that_are_cut_off_fall_behind(
     seen = [event.what for event in events.of(LagSeen)]
     assert {each.unit for each in seen} == {UNITS[target]}
     times = [time for each in seen for time in each.times]
-    *looks, _ = times  # the last sample is taken when the run ends
-    assert all(after - before > 200_000_000 for before, after in pairwise(looks))
-    cut = events.of(FaultBegan)[0].time
+    *poll_times, _ = times  # the last sample is taken when the run ends
+    assert all(after - before > 200_000_000 for before, after in pairwise(poll_times))
+    partition_time = events.of(FaultBegan)[0].time
     behind = [
         (time, count)
         for each in seen
         for counts in each.behind.values()
         for time, count in zip(each.times, counts, strict=True)
     ]
-    assert max(count or 0 for time, count in behind if time > cut) > 50
+    assert max(count or 0 for time, count in behind if time > partition_time) > 50

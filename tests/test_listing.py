@@ -30,7 +30,7 @@ def test_line_qualifies_a_fault_only_if_its_effect_was_limited(
     assert (line.nemesis, line.faults) == ("partition", "partition (clients only)")
 
 
-def test_a_line_says_how_much_an_application_has_lost(tmp_path: Path) -> None:
+def test_line_shows_the_number_of_lost_application_writes(tmp_path: Path) -> None:
     run = plan_run(tmp_path, "application")
     pipeline.run(Spec(target="redis-model", environment="simulated", time_limit_s=1.0), run)
     results = run.read_results()

@@ -38,7 +38,7 @@ def test_arguments_have_the_names_of_options_or_fields(options: dict[str, Any], 
     assert spec_from_options(options) == (spec, None)
 
 
-def test_a_password_is_given_apart() -> None:
+def test_password_is_returned_separately_from_the_spec() -> None:
     spec, password = spec_from_options({"nodes": "rediss://zoë:日本@db1"})
     assert (spec.username, spec.tls, password) == ("zoë", True, "日本")
     assert spec_from_options({"nodes": "db1", "user": "ann", "password": "word"})[1] == "word"
@@ -62,7 +62,7 @@ def test_wrong_arguments_are_refused(options: dict[str, Any], said: str) -> None
 
 
 @pytest.mark.real
-def test_a_database_takes_its_password(tmp_path: Path) -> None:
+def test_database_requires_the_configured_password(tmp_path: Path) -> None:
     spec, password = spec_from_options({"nodes": 1, "password": "日本"})
     with Database(spec, tmp_path / "run", password=password) as database:
         host, port = database.address("n1")

@@ -17,7 +17,7 @@ from harness.workloads.register import Register
 DATA: dict[Any, Any] = {}  # shared by all clients, so that every operation is atomic
 
 
-class InMemory(harness.Client):
+class InMemoryClient(harness.Client):
     """Base class of the clients below: dispatches each operation to the method named `op.f`."""
 
     async def invoke(self, op: Op) -> Op:
@@ -26,7 +26,7 @@ class InMemory(harness.Client):
         return op.completed("ok", value=[key, getattr(self, op.f)(key, argument)])
 
 
-class Registers(InMemory):
+class Registers(InMemoryClient):
     def read(self, key: int, _: None) -> Any:
         return DATA.get(key)
 
@@ -44,7 +44,7 @@ class Registers(InMemory):
         return isinstance(error, ValueError)
 
 
-class Lists(InMemory):
+class Lists(InMemoryClient):
     def read(self, key: int, _: None) -> Any:
         return DATA.get(key, [])
 
@@ -59,7 +59,7 @@ class Lists(InMemory):
         return DATA[key].pop(0) if DATA.get(key) else None
 
 
-class Sets(InMemory):
+class Sets(InMemoryClient):
     def read(self, key: int, _: None) -> Any:
         return sorted(DATA.get(key, ()))
 
@@ -71,7 +71,7 @@ class Sets(InMemory):
         return [element, element in DATA.get(key, ())]
 
 
-class Counters(InMemory):
+class Counters(InMemoryClient):
     def read(self, key: int, _: None) -> Any:
         return DATA.get(key, 0)
 
@@ -80,29 +80,29 @@ class Counters(InMemory):
         return [amount, DATA[key]]
 
 
-class Banks(InMemory):
+class Banks(InMemoryClient):
     def read(self, key: int, _: None) -> Any:
         return DATA.setdefault(key, {"0": 10, "1": 10, "2": 10, "transfers": []})
 
-    def transfer(self, key: int, asked: dict[str, int]) -> Any:
-        bank, source, target = self.read(key, None), str(asked["from"]), str(asked["to"])
-        amount = asked["amount"] if bank[source] >= asked["amount"] else 0
+    def transfer(self, key: int, request: dict[str, int]) -> Any:
+        bank, source, target = self.read(key, None), str(request["from"]), str(request["to"])
+        amount = request["amount"] if bank[source] >= request["amount"] else 0
         bank[source], bank[target] = bank[source] - amount, bank[target] + amount
-        bank["transfers"] += [asked["number"]] if amount else []
-        return {**asked, "amount": amount, "balances": [bank[source], bank[target]]}
+        bank["transfers"] += [request["number"]] if amount else []
+        return {**request, "amount": amount, "balances": [bank[source], bank[target]]}
 
 
-class Locks(InMemory):
+class Locks(InMemoryClient):
     def read(self, key: int, _: None) -> Any:
         return DATA.get(key, (None, 0, 0))[2]
 
-    def acquire(self, key: int, asked: list[Any]) -> Any:
+    def acquire(self, key: int, request: list[Any]) -> Any:
         _, expiry, token = DATA.get(key, (None, 0, 0))
         now = asyncio.get_running_loop().time()
         if now < expiry:
-            return asked
-        DATA[key] = asked[0], now + 0.15, token + 1
-        return [asked[0], token + 1]
+            return request
+        DATA[key] = request[0], now + 0.15, token + 1
+        return [request[0], token + 1]
 
     def release(self, key: int, owner: int) -> Any:
         holder, expiry, token = DATA.get(key, (None, 0, 0))
@@ -112,16 +112,16 @@ class Locks(InMemory):
         return [owner, held]
 
 
-class RegisterTransactions(InMemory):
+class RegisterTransactions(InMemoryClient):
     absent: Any = None
 
     def txn(self, group: int, steps: list[Any]) -> Any:
         for step in steps:
-            what, k, value = step
-            if what == "r":
+            action, k, value = step
+            if action == "r":
                 step[2] = DATA.get((group, k), self.absent)
             else:
-                DATA[group, k] = value if what == "w" else [*DATA.get((group, k), ()), value]
+                DATA[group, k] = value if action == "w" else [*DATA.get((group, k), ()), value]
         return steps
 
     read = txn
@@ -180,7 +180,7 @@ class Subclassed(Register):
 OWN_WORKLOADS = [f"{__name__}:Subclassed", f"{__name__}:Minimal"]
 
 
-def spec_of(target: str = "Store", **fields: Any) -> harness.Spec:
+def make_spec(target: str = "Store", **fields: Any) -> harness.Spec:
     return harness.Spec(
         target=f"{__name__}:{target}", environment="simulated", time_limit_s=1, rate=300, seed=1,
         **fields,
@@ -196,12 +196,12 @@ def verdict_from_files(spec: harness.Spec, folder: Path) -> harness.Results:
 
 @pytest.mark.parametrize("workload", [*Store.clients, *OWN_WORKLOADS])
 def test_the_documented_operations_suffice_for_a_valid_run(workload: str, tmp_path: Path) -> None:
-    results = verdict_from_files(spec_of(workload=workload), tmp_path)
+    results = verdict_from_files(make_spec(workload=workload), tmp_path)
     assert results.valid is True, results.why
 
 
 def test_lost_writes_make_the_run_invalid(tmp_path: Path) -> None:
-    assert verdict_from_files(spec_of("ForgetfulStore"), tmp_path).valid is False
+    assert verdict_from_files(make_spec("ForgetfulStore"), tmp_path).valid is False
 
 
 @pytest.mark.parametrize(
@@ -214,9 +214,11 @@ def test_lost_writes_make_the_run_invalid(tmp_path: Path) -> None:
         ({"keys": 10}, "--keys: .* does not support"),
     ],
 )
-def test_what_the_client_cannot_do_is_a_usage_error(fields: dict[str, Any], message: str) -> None:
+def test_option_that_the_client_does_not_support_is_a_usage_error(
+    fields: dict[str, Any], message: str
+) -> None:
     with pytest.raises(harness.UsageError, match=message):
-        resolve(spec_of("ForgetfulStore", **fields))
+        resolve(make_spec("ForgetfulStore", **fields))
 
 
 def test_a_subclass_of_a_workload_inherits_its_binding() -> None:
@@ -242,7 +244,7 @@ def test_an_async_is_definite_causes_no_false_positive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Store, "clients", {"register": LostReplies})
-    results = verdict_from_files(spec_of(), tmp_path)
+    results = verdict_from_files(make_spec(), tmp_path)
     assert results.valid is not False, results.why
     assert "LostReplies.is_definite() must not be async" in " ".join(results.warnings)
 
@@ -251,4 +253,4 @@ def test_occasional_malformed_results_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Registers, "read", lambda self, key, _: DATA.get(key, "garbage"))
-    assert "garbage" in " ".join(verdict_from_files(spec_of(), tmp_path).warnings)
+    assert "garbage" in " ".join(verdict_from_files(make_spec(), tmp_path).warnings)

@@ -25,26 +25,26 @@ from harness.running.assembly import RunParts, assemble
 from harness.spec import Spec
 from tests.support.exploration import seeds
 
-RUNS = 20
+NIGHTLY_RUNS_PER_TARGET = 20
 TARGETS = ("redis-model", "memorydb")
 
 
-def parts(target: str, seed: int, folder: Path, **given) -> RunParts:
-    spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", **given)
+def assemble_with_all_faults(target: str, seed: int, folder: Path, **options) -> RunParts:
+    spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", **options)
     return assemble(spec, folder)
 
 
-def check(made: RunParts) -> None:
+def assert_plan_is_valid(assembled: RunParts) -> None:
     """Assert that the planned faults are available and fit in the time limit.
 
     At least one fault must also disturb something that the target or the workload depends on.
     """
-    plan, limit_s = made.plan, made.spec.time_limit_s
+    plan, limit_s = assembled.plan, assembled.spec.time_limit_s
     faults = {name: catalogue.fault(name) for name in plan.kinds}
     assert faults
     for fault in faults.values():
-        assert fault.available(made.target, made.env) is None
-    depends = made.target.depends_on | made.workload.depends_on
+        assert fault.available(assembled.target, assembled.env) is None
+    depends = assembled.target.depends_on | assembled.workload.depends_on
     assert any(fault.traits.disturbs & depends for fault in faults.values())
     for planned in plan.faults:
         assert 0 <= planned.at_s < planned.until_s <= limit_s
@@ -58,7 +58,9 @@ def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
 ) -> None:
     for seed in seeds(30):
         for limit_s in (30.0, 4.0):
-            check(parts(target, seed, tmp_path, time_limit_s=limit_s))
+            assert_plan_is_valid(
+                assemble_with_all_faults(target, seed, tmp_path, time_limit_s=limit_s)
+            )
 
 
 @pytest.mark.soak
@@ -67,9 +69,9 @@ def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
 def test_plans_are_valid_for_many_seeds(target: str, tmp_path: Path) -> None:
     plans_with: dict[str, int] = {}
     for seed in seeds(500, nightly=500):
-        made = parts(target, seed, tmp_path)
-        check(made)
-        for kind in made.plan.kinds:
+        assembled = assemble_with_all_faults(target, seed, tmp_path)
+        assert_plan_is_valid(assembled)
+        for kind in assembled.plan.kinds:
             plans_with[kind] = plans_with.get(kind, 0) + 1
     print(target, dict(sorted(plans_with.items())))
 
@@ -82,48 +84,57 @@ def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> 
 
     Also, fewer than 5 % of the faults may be skipped.
     """
-    began = skipped = without = 0
-    for seed in seeds(RUNS, nightly=RUNS):
+    began = skipped = ineffective = 0
+    for seed in seeds(NIGHTLY_RUNS_PER_TARGET, nightly=NIGHTLY_RUNS_PER_TARGET):
         spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", rate=100.0)
         run = plan_run(tmp_path, spec.directory_name)
         pipeline.execute(spec, run)
-        judged = pipeline.judge(run)
-        coverage = judged.results.claims["coverage"]
-        spans = judged.recorded.events.faults()
+        checked = pipeline.judge(run)
+        coverage = checked.results.claims["coverage"]
+        spans = checked.recorded.events.faults()
         effective = {b.what.fault for b, e in spans if e is not None and e.what.effective}
-        for kind in judged.record.faults:
+        for kind in checked.record.faults:
             if kind not in effective:
-                without += 1
-                assert judged.results.valid in ("unknown", False)
+                ineffective += 1
+                assert checked.results.valid in ("unknown", False)
                 assert f"{kind} had no effect" in coverage.why
         began += len(spans)
         skipped += sum(b.what.skipped is not None for b, _ in spans)
-        assert judged.results.valid is not False or target != "memorydb", (seed, judged.results.why)
-    print(f"{target}: {skipped} of {began} faults skipped, {without} kinds without effect")
+        assert checked.results.valid is not False or target != "memorydb", (
+            seed,
+            checked.results.why,
+        )
+    print(f"{target}: {skipped} of {began} faults skipped, {ineffective} kinds without effect")
     assert skipped < 0.05 * began
 
 
-def test_the_same_seed_draws_the_same_plan_and_another_seed_another(tmp_path: Path) -> None:
-    plans = [parts("memorydb", seed, tmp_path).plan for seed in (*range(10), *range(10))]
+def test_seed_determines_the_plan(tmp_path: Path) -> None:
+    plans = [
+        assemble_with_all_faults("memorydb", seed, tmp_path).plan
+        for seed in (*range(10), *range(10))
+    ]
     assert plans[:10] == plans[10:]
     assert len({msgspec.json.encode(plan) for plan in plans}) == 10
 
 
 def test_short_run_has_one_cycle_and_lists_faults_that_do_not_fit(tmp_path: Path) -> None:
-    left = set()
+    omitted_kinds = set()
     for seed in range(50):
-        plan = parts("memorydb", seed, tmp_path, time_limit_s=7.9).plan
+        plan = assemble_with_all_faults("memorydb", seed, tmp_path, time_limit_s=7.9).plan
         assert len({fault.until_s for fault in plan.faults}) == 1, "the faults must end together"
         assert len(plan.faults) == len(plan.kinds) <= 3
-        left.update(plan.no_room)
-    assert left
+        omitted_kinds.update(plan.no_room)
+    assert omitted_kinds
 
 
-def test_faults_without_room_are_printed(
+def test_faults_that_do_not_fit_are_printed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    seed = next(s for s in range(50)
-                if parts("redis-model", s, tmp_path, time_limit_s=6.0).plan.no_room)  # fmt: skip
+    seed = next(
+        s
+        for s in range(50)
+        if assemble_with_all_faults("redis-model", s, tmp_path, time_limit_s=6.0).plan.no_room
+    )
     run_command(["run", "--target", "redis-model", "--env", "simulated", "--nemesis", "all",
                  "--seed", str(seed), "--time-limit", "6", "--rate", "20", "--keys", "0",
                  "--results", str(tmp_path)])  # fmt: skip
@@ -159,9 +170,9 @@ def test_a_short_simulation_with_an_interval_has_several_cycles(tmp_path: Path) 
 
 
 def test_without_a_rest_each_cycle_begins_when_the_last_one_ends(tmp_path: Path) -> None:
-    def rests(**given) -> list[float]:
+    def rests(**options) -> list[float]:
         spec = Spec(target="memorydb", environment="simulated", nemesis="partition-azs",
-                    time_limit_s=20, interval_s=0.5, **given)  # fmt: skip
+                    time_limit_s=20, interval_s=0.5, **options)  # fmt: skip
         return [b.at_s - a.until_s for a, b in pairwise(assemble(spec, tmp_path).plan.faults)]
 
     assert set(rests(rest_s=0)) == {0}
@@ -170,9 +181,11 @@ def test_without_a_rest_each_cycle_begins_when_the_last_one_ends(tmp_path: Path)
     assert "--rest 0" in Spec(rest_s=0.0).command()
 
 
-def test_an_application_follows_sentinels_before_the_next_cut(tmp_path: Path) -> None:
-    def rests(**given) -> list[float]:
-        spec = Spec(target="sentinel", time_limit_s=60, **given)
+def test_application_gets_time_to_follow_a_sentinel_failover_between_partitions(
+    tmp_path: Path,
+) -> None:
+    def rests(**options) -> list[float]:
+        spec = Spec(target="sentinel", time_limit_s=60, **options)
         return [b.at_s - a.until_s for a, b in pairwise(assemble(spec, tmp_path).plan.faults)]
 
     assert min(rests(application="true", nemesis="partition-primary")) > 9
@@ -181,26 +194,26 @@ def test_an_application_follows_sentinels_before_the_next_cut(tmp_path: Path) ->
     assert max(rests(nemesis="partition-primary")) < 3
 
 
-def test_the_sentinel_that_is_lost_beside_a_cut_leaves_a_majority(tmp_path: Path) -> None:
-    made = assemble(Spec(target="sentinel", nemesis="kill"), tmp_path)
-    system = System(made.env, made.target)
-    drawn = [f"helper {number}" for number in (1, 2, 3)]
-    assert [resolve(each, system) for each in drawn] == ["sentinel1", "sentinel2", "sentinel3"]
+def test_sentinel_victim_during_a_partition_is_chosen_to_leave_a_majority(tmp_path: Path) -> None:
+    assembled = assemble(Spec(target="sentinel", nemesis="kill"), tmp_path)
+    system = System(assembled.env, assembled.target)
+    roles = [f"helper {number}" for number in (1, 2, 3)]
+    assert [resolve(each, system) for each in roles] == ["sentinel1", "sentinel2", "sentinel3"]
     system.hold(grudges.split(["sentinel2"], ["sentinel1", "sentinel3"]))
-    assert {resolve(each, system) for each in drawn} == {"sentinel2"}
+    assert {resolve(each, system) for each in roles} == {"sentinel2"}
     system.down.add("sentinel2")  # losing another Sentinel would leave no majority
-    assert {resolve(each, system) for each in drawn} == {"sentinel1", "sentinel3"}
+    assert {resolve(each, system) for each in roles} == {"sentinel1", "sentinel3"}
 
 
 def test_nemesis_all_picks_as_many_kinds_as_fit_in_30_s(tmp_path: Path) -> None:
-    drawn = set()
+    chosen_kinds = set()
     for seed in range(40):
         plan = assemble(Spec(target="memorydb", nemesis="all", seed=seed), tmp_path).plan
         assert plan.no_room == ()
         assert {"partition", "slow", "reset", "failover"} < set(plan.kinds)
         assert len(plan.kinds) >= 7
-        drawn.update(plan.kinds)
-    assert drawn == {
+        chosen_kinds.update(plan.kinds)
+    assert chosen_kinds == {
         "partition", "slow", "reset", "kill", "pause", "restart", "wipe", "damage", "pause-lease",
         "pause-and-kill", "cut-and-kill", "split-and-kill", "upgrade", "failover",
         "membership",
@@ -214,11 +227,11 @@ def plan_from_file(tmp_path: Path, plan: object, **spec) -> Plan:
     path = tmp_path / "plan.json"
     path.write_text(plan if isinstance(plan, str) else json.dumps(plan))
     spec.setdefault("target", "memorydb")
-    made = Spec(environment="simulated", plan=str(path), **spec)
-    return assemble(made, tmp_path / "run").plan
+    full_spec = Spec(environment="simulated", plan=str(path), **spec)
+    return assemble(full_spec, tmp_path / "run").plan
 
 
-def test_omitted_arguments_are_drawn(tmp_path: Path) -> None:
+def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
     plan = plan_from_file(tmp_path, [{"at_s": 2, "fault": "slow", "until_s": 3,
                                       "arguments": {"victim": "az2"}},
                                      {"at_s": 1, "fault": "kill", "until_s": 4}])  # fmt: skip
@@ -271,29 +284,31 @@ def test_omitted_arguments_are_drawn(tmp_path: Path) -> None:
          "Expected `int`, got `str` - at `$.delay_ms`"),
     ],
 )  # fmt: skip
-def test_a_wrong_plan_is_refused_in_one_line(tmp_path: Path, plan: object, reason: str) -> None:
+def test_invalid_plan_is_rejected_with_the_reason(
+    tmp_path: Path, plan: object, reason: str
+) -> None:
     with pytest.raises(UsageError) as e:
         plan_from_file(tmp_path, plan)
     assert reason in str(e.value)
 
 
-def test_a_fault_that_is_not_possible_is_refused(tmp_path: Path) -> None:
+def test_fault_that_the_target_does_not_support_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="target redis-model has no separate transaction log"):
         plan_from_file(tmp_path, [{"at_s": 1, "fault": "wipe", "until_s": 2}], target="redis-model")
 
 
-def test_an_edited_plan_is_executed_as_it_is_and_replays(
+def test_edited_plan_is_executed_unchanged_and_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    words = ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
+    arguments = ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
              "--time-limit", "9", "--rate", "30", "--seed", "3",
              "--results", str(tmp_path / "results")]  # fmt: skip
-    assert run_command([*words, "--nemesis", "partition,pause"]) in (0, 2)
+    assert run_command([*arguments, "--nemesis", "partition,pause"]) in (0, 2)
     first = Run(tmp_path / "results" / "latest").read_record()
     edited = [fault for fault in first.plan if fault.fault == "pause"][:1]
     path = tmp_path / "edited.json"
     path.write_bytes(msgspec.json.encode(edited))
-    assert run_command([*words, "--plan", str(path)]) == 0
+    assert run_command([*arguments, "--plan", str(path)]) == 0
     run = Run((tmp_path / "results" / "latest").resolve())
     assert run.read_record().plan == edited
     assert f"--plan {path}" in run.read_record().command
@@ -308,13 +323,13 @@ def test_an_edited_plan_is_executed_as_it_is_and_replays(
     capsys.readouterr()
 
 
-def test_the_test_json_of_a_run_is_a_plan(tmp_path: Path) -> None:
-    made = parts("redis-model", 1, tmp_path)
+def test_run_record_file_is_accepted_as_a_plan(tmp_path: Path) -> None:
+    assembled = assemble_with_all_faults("redis-model", 1, tmp_path)
     path = tmp_path / "test.json"
-    path.write_bytes(msgspec.json.encode({"plan": made.plan.faults}))
+    path.write_bytes(msgspec.json.encode({"plan": assembled.plan.faults}))
     spec = Spec(target="redis-model", environment="simulated", plan=str(path), nodes=6)
     again = assemble(spec, tmp_path).plan
-    assert again.faults == made.plan.faults
+    assert again.faults == assembled.plan.faults
 
 
 def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: Path) -> None:
@@ -328,30 +343,30 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
         PlannedFault(at_s=0.5, fault="wipe", until_s=1, arguments={"number": 1}),
         PlannedFault(at_s=2, fault="kill", until_s=3, arguments={"victim": "n2"}),
     ))  # fmt: skip
-    cut = PlannedFault(at_s=0.2, fault="partition", until_s=5.9,
+    partition = PlannedFault(at_s=0.2, fault="partition", until_s=5.9,
                        arguments={"kind": "az", "grudge": grudge})  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
-    pipeline.execute(spec, run, plan=Plan(faults=(cut, *plan.faults)))
-    judged = pipeline.judge(run)
-    skipped = [e.what for e in judged.recorded.events.of(FaultBegan) if e.what.skipped]
+    pipeline.execute(spec, run, plan=Plan(faults=(partition, *plan.faults)))
+    checked = pipeline.judge(run)
+    skipped = [e.what for e in checked.recorded.events.of(FaultBegan) if e.what.skipped]
     assert [(what.fault, what.skipped) for what in skipped] == [
         ("kill", "the time limit was reached before it began")]  # fmt: skip
-    assert judged.results.valid == "unknown"
-    assert "kill had no effect (0 injected, 1 skipped)" in judged.results.why
+    assert checked.results.valid == "unknown"
+    assert "kill had no effect (0 injected, 1 skipped)" in checked.results.why
 
 
-def test_a_named_fault_without_room_makes_the_run_unknown(tmp_path: Path) -> None:
+def test_requested_fault_that_does_not_fit_makes_the_run_unknown(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", workload="set", interval_s=2.5,
                 nemesis="kill,partition", time_limit_s=3, rate=40)  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
     pipeline.execute(spec, run)
-    judged = pipeline.judge(run)
-    assert judged.record.no_room == ["kill"]
-    assert judged.results.valid == "unknown"
-    assert "kill had no effect (0 injected)" in judged.results.why
+    checked = pipeline.judge(run)
+    assert checked.record.no_room == ["kill"]
+    assert checked.results.valid == "unknown"
+    assert "kill had no effect (0 injected)" in checked.results.why
 
 
-def test_a_plan_of_the_library_is_checked_too(tmp_path: Path) -> None:
+def test_plan_passed_through_the_python_api_is_validated(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated")
     plan = Plan(faults=(PlannedFault(fault="kill", at_s=1, until_s=2),))
     assert assemble(spec, tmp_path, plan=plan).plan.faults[0].arguments["victim"]
@@ -366,7 +381,7 @@ def test_a_plan_and_named_faults_exclude_each_other() -> None:
         Spec(plan="plan.json", nemesis="kill")
 
 
-class Arguments(TypedDict):
+class OddFaultArguments(TypedDict):
     """Arguments that the built-in faults also have, but with different types."""
 
     victim: list[str]
@@ -378,7 +393,7 @@ class Arguments(TypedDict):
 class OddFault(Kill):
     """A user-defined fault that declares its own argument types."""
 
-    takes = Arguments
+    takes = OddFaultArguments
 
     def draw(self, chance, system):
         return {"victim": ["anybody"], "to": 7, "kind": "grim", "grudge": "old"}
@@ -386,38 +401,40 @@ class OddFault(Kill):
 
 def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", nemesis="tests.test_plans:OddFault")
-    made = assemble(spec, tmp_path)
-    assert complete(made.plan.faults, spec, made.system).faults == made.plan.faults
+    assembled = assemble(spec, tmp_path)
+    assert complete(assembled.plan.faults, spec, assembled.system).faults == assembled.plan.faults
     wrong = PlannedFault(
         fault="tests.test_plans:OddFault", at_s=1, until_s=2, arguments={"to": "x"}
     )
     with pytest.raises(UsageError, match=r"Expected `int`, got `str` - at `\$.to`"):
-        complete([wrong], spec, made.system)
+        complete([wrong], spec, assembled.system)
 
 
 @pytest.mark.parametrize("nodes", [None, 1, 2, 3, 6])
 @pytest.mark.parametrize("target", TARGETS)
-def test_a_drawn_plan_is_accepted_unchanged(target: str, nodes: int | None, tmp_path: Path) -> None:
+def test_generated_plan_passes_validation_unchanged(
+    target: str, nodes: int | None, tmp_path: Path
+) -> None:
     """A replay passes the generated plan to `complete`, which must not alter it.
 
     This must also hold if the AZs run on separate hosts, as they do for memorydb with fewer than
     three nodes.
     """
     for seed in seeds(4):
-        for given in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):
-            made = parts(target, seed, tmp_path, nodes=nodes, **given)
-            again = msgspec.json.decode(msgspec.json.encode(made.plan.faults),
+        for options in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):
+            assembled = assemble_with_all_faults(target, seed, tmp_path, nodes=nodes, **options)
+            again = msgspec.json.decode(msgspec.json.encode(assembled.plan.faults),
                                         type=list[PlannedFault])  # fmt: skip
-            assert complete(again, made.spec, made.system).faults == made.plan.faults
+            assert complete(again, assembled.spec, assembled.system).faults == assembled.plan.faults
 
 
 @pytest.mark.parametrize("nemesis", ["all", "kill"])
 def test_a_tiny_interval_is_raised_to_ten_milliseconds(tmp_path: Path, nemesis: str) -> None:
     spec = Spec(target="redis-model", environment="simulated", nemesis=nemesis, time_limit_s=9,
                 interval_s=1e-9)  # fmt: skip
-    made = assemble(spec, tmp_path)
-    assert 200 < len(made.plan.faults) < 2000
-    assert complete(made.plan.faults, spec, made.system).faults == made.plan.faults
+    assembled = assemble(spec, tmp_path)
+    assert 200 < len(assembled.plan.faults) < 2000
+    assert complete(assembled.plan.faults, spec, assembled.system).faults == assembled.plan.faults
 
 
 def test_an_interval_beyond_the_time_limit_is_refused(tmp_path: Path) -> None:
@@ -429,8 +446,8 @@ def test_an_interval_beyond_the_time_limit_is_refused(tmp_path: Path) -> None:
 
 def test_faults_may_disturb_what_only_the_workload_depends_on(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", nemesis="clock-jump")
-    made = assemble(msgspec.structs.replace(spec, workload="ttl"), tmp_path)
-    assert made.plan.kinds == ["clock-jump"]
+    assembled = assemble(msgspec.structs.replace(spec, workload="ttl"), tmp_path)
+    assert assembled.plan.kinds == ["clock-jump"]
     with pytest.raises(UsageError, match="redis-model nor workload register depends on"):
-        draw_plan(spec, made.system)
-    assert complete(made.plan.faults, spec, made.system).kinds == ["clock-jump"]
+        draw_plan(spec, assembled.system)
+    assert complete(assembled.plan.faults, spec, assembled.system).kinds == ["clock-jump"]

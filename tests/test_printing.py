@@ -53,7 +53,7 @@ def test_printed_line_has_no_control_characters(parts: list[str | Styled]) -> No
         "# [x]",
     ],
 )
-def test_ordinary_text_stays_as_it_is(text: str) -> None:
+def test_ordinary_text_is_unchanged(text: str) -> None:
     assert format_safe_line(text) == text
 
 
@@ -68,12 +68,19 @@ def test_invisible_characters_are_escaped(text: str, shown: str) -> None:
 
 
 def test_a_printed_command_can_be_pasted() -> None:
-    words = ["a b", "it's", "a\n::error::", "it's\x1b[8m\\n", "\u202eé", os.fsdecode(b"caf\xe9\n")]
-    line = command_line(["printf", r"%s\0", *words])
+    arguments = [
+        "a b",
+        "it's",
+        "a\n::error::",
+        "it's\x1b[8m\\n",
+        "\u202eé",
+        os.fsdecode(b"caf\xe9\n"),
+    ]
+    line = command_line(["printf", r"%s\0", *arguments])
     assert format_safe_line(line) == line
     env = {**os.environ, "LC_ALL": "C.UTF-8"}
     done = subprocess.run(["bash", "-c", line], capture_output=True, env=env, check=True)
-    assert [os.fsdecode(word) for word in done.stdout.split(b"\0")] == [*words, ""]
+    assert [os.fsdecode(word) for word in done.stdout.split(b"\0")] == [*arguments, ""]
 
 
 @given(TEXTS)
@@ -92,29 +99,29 @@ def test_pages_make_bidi_marks_visible(tmp_path: Path) -> None:
     assert page == "<b>a\\u202e&lt;\n\\x1b</b>"
 
 
-PRINTING = ("print", "click.echo", "click.secho", "click.style", "sys.stdout.write",
+RAW_PRINT_FUNCTIONS = ("print", "click.echo", "click.secho", "click.style", "sys.stdout.write",
             "sys.stderr.write")  # fmt: skip
 
 
-def test_commands_print_by_echo_alone() -> None:
+def test_source_prints_only_through_echo() -> None:
     """Messages between the processes of the harness are exempt."""
-    talk = {"harness/host.py", "harness/environments/fault_proxy/server.py",
+    exempt_files = {"harness/host.py", "harness/environments/fault_proxy/server.py",
             "harness/environments/guard.py",
             "harness/__main__.py", "harness/printing.py",
                 "harness/environments/network/delay_line.py"}  # fmt: skip
-    others = {"harness/cli/output/text.py"}  # implements the progress line and the stream
+    output_files = {"harness/cli/output/text.py"}  # implements the progress line and the stream
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
         text = path.read_text()
-        if str(path.relative_to(ROOT)) in talk | others:
+        if str(path.relative_to(ROOT)) in exempt_files | output_files:
             continue
-        if not any(f"{name}(" in text for name in PRINTING):
+        if not any(f"{name}(" in text for name in RAW_PRINT_FUNCTIONS):
             continue
         for node in ast.walk(ast.parse(text)):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
-            assert called not in PRINTING, f"{path}:{node.lineno}"
+            assert called not in RAW_PRINT_FUNCTIONS, f"{path}:{node.lineno}"
 
 
-SCREEN = """
+PROGRESS_LINE_PROGRAM = """
 import time
 from harness.cli.output.text import LiveLine
 from harness.printing import echo
@@ -127,7 +134,7 @@ echo("the verdict")
 """
 
 
-def on_a_terminal(program: str, folder: Path, **env: str) -> str:
+def run_on_terminal(program: str, folder: Path, **env: str) -> str:
     """Run Python source on a pseudo-terminal of 80 columns, and return its raw output."""
     controller, terminal = pty.openpty()
     argv = [sys.executable, "-c", program]
@@ -147,7 +154,7 @@ def on_a_terminal(program: str, folder: Path, **env: str) -> str:
     return written.decode()
 
 
-def rows(written: str) -> list[str]:
+def render_terminal_rows(written: str) -> list[str]:
     """Return the rows that a terminal of 80 columns shows for this output.
 
     Only the escape codes of the progress line are supported.
@@ -165,20 +172,20 @@ def rows(written: str) -> list[str]:
     return shown
 
 
-def test_the_progress_line_is_text_in_one_row(tmp_path: Path) -> None:
-    written = on_a_terminal(SCREEN, tmp_path)
-    assert rows(written) == ["a warning", "the verdict", ""]
+def test_progress_line_is_escaped_and_fits_in_one_row(tmp_path: Path) -> None:
+    written = run_on_terminal(PROGRESS_LINE_PROGRAM, tmp_path)
+    assert render_terminal_rows(written) == ["a warning", "the verdict", ""]
     assert r"by a \x1b[8mserver\n::error::" in written
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("env", [{}, {"NO_COLOR": "1"}])
 def test_the_progress_line_is_erased_with_colours_and_without(tmp_path: Path, env) -> None:
-    words = "run --target redis-model --env simulated --time-limit 1 --seed 1 --results ."
-    program = f"from harness.cli import run_command; run_command({words.split()})"
-    written = on_a_terminal(program, tmp_path, **env)
+    arguments = "run --target redis-model --env simulated --time-limit 1 --seed 1 --results ."
+    program = f"from harness.cli import run_command; run_command({arguments.split()})"
+    written = run_on_terminal(program, tmp_path, **env)
     assert written.startswith("\r\x1b[2Kstarting 3 nodes")
     assert bool(CODES.search(written)) == (not env)
-    shown = rows(CODES.sub("", written))
+    shown = render_terminal_rows(CODES.sub("", written))
     assert shown[0].startswith("tested    ")
     assert shown[shown.index("=" * 80) + 1].startswith("valid     redis-model register")

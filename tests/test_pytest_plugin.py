@@ -18,7 +18,9 @@ pytestmark = pytest.mark.real
 
 
 @pytest.mark.parametrize("options", [soak([]), ["-n", "2"]], ids=["alone", "xdist"])
-def test_the_plugin_in_a_sample_project(tmp_path: Path, options: list[str]) -> None:
+def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
+    tmp_path: Path, options: list[str]
+) -> None:
     shutil.copy(SAMPLE, tmp_path / "test_database.py")
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --strict-markers\n")
     done = subprocess.run(

@@ -19,11 +19,11 @@ from harness.generators import Context, Step
 from harness.history import NEMESIS, Op, read_history
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
+from harness.random_streams import stream
 from harness.redis.workloads.commands import RandomCommands
 from harness.redis.workloads.wait import LIVE_KEYS
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.streams import stream
 from harness.workloads.register import FIRST_QUIET
 from tests.support.exploration import soak
 
@@ -37,7 +37,7 @@ FAULTS = (
 )  # fmt: skip
 
 # For each workload, a function that extracts the randomly chosen part of an invocation.
-DRAWN: dict[str, Callable[[Op], Any]] = {
+EXTRACT_RANDOM_CHOICE: dict[str, Callable[[Op], Any]] = {
     "register": lambda op: None,
     "wait": lambda op: op.value[0] % LIVE_KEYS,
     "replica-reads": lambda op: op.node,
@@ -79,16 +79,20 @@ def choices_by_client(
                 continue
             # Whether there is a key to remove depends on earlier replies.
             f = "add" if op.f == "remove" else op.f
-            sequences[op.process % clients].append((f, DRAWN.get(workload, str)(op)))
+            sequences[op.process % clients].append(
+                (f, EXTRACT_RANDOM_CHOICE.get(workload, str)(op))
+            )
     return sequences
 
 
-@pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in DRAWN])
+@pytest.mark.parametrize(
+    "workload", [w if w == "register" else soak(w) for w in EXTRACT_RANDOM_CHOICE]
+)
 def test_client_choices_are_independent_of_other_faults_and_clients(
     tmp_path: Path, workload: str
 ) -> None:
-    seed = list(DRAWN).index(workload)  # all seeds differ
-    whole = choices_by_client(tmp_path, workload, seed, clients=CLIENTS, faults=2)
+    seed = list(EXTRACT_RANDOM_CHOICE).index(workload)  # all seeds differ
+    baseline = choices_by_client(tmp_path, workload, seed, clients=CLIENTS, faults=2)
     others = {
         "one fault less": choices_by_client(tmp_path, workload, seed, clients=CLIENTS, faults=1),
         "one client less": choices_by_client(
@@ -96,11 +100,13 @@ def test_client_choices_are_independent_of_other_faults_and_clients(
         ),
     }
     for what, other in others.items():
-        for worker, (a, b) in enumerate(zip(whole, other, strict=False)):
+        for worker, (a, b) in enumerate(zip(baseline, other, strict=False)):
             shared = min(len(a), len(b))
             assert shared >= 5, (what, worker)
             assert a[:shared] == b[:shared], (what, worker)
-    assert len({str(sequence) for sequence in whole}) == CLIENTS, "clients must choose differently"
+    assert len({str(sequence) for sequence in baseline}) == CLIENTS, (
+        "clients must choose differently"
+    )
 
 
 def test_each_command_consumes_one_random_number_regardless_of_replies(
@@ -109,12 +115,12 @@ def test_each_command_consumes_one_random_number_regardless_of_replies(
     """Commands depend on the stored data, so the histories differ. But a client's nth command uses
     the same random number even when a fault is removed.
     """
-    chosen = RandomCommands.next
+    original_next = RandomCommands.next
     numbers: dict[int, list[int]] = {}
 
     def next(self: RandomCommands, ctx: Context) -> Step:
         state = ctx.rng.getstate()
-        step = chosen(self, ctx)
+        step = original_next(self, ctx)
         if step is not None and isinstance(step[0], Op):
             after = ctx.rng.getstate()
             ctx.rng.setstate(state)
@@ -129,10 +135,10 @@ def test_each_command_consumes_one_random_number_regardless_of_replies(
         choices_by_client(tmp_path, "commands", 12, clients=CLIENTS, faults=faults)
         found.append(dict(numbers))
     assert found[0].keys() == found[1].keys() == set(range(CLIENTS))
-    for worker, its in found[0].items():
-        shared = min(len(its), len(found[1][worker]))
+    for worker, worker_numbers in found[0].items():
+        shared = min(len(worker_numbers), len(found[1][worker]))
         assert shared >= 5
-        assert its[:shared] == found[1][worker][:shared]
+        assert worker_numbers[:shared] == found[1][worker][:shared]
 
 
 def test_random_stream_is_the_same_on_every_platform() -> None:

@@ -24,14 +24,14 @@ class Observed(MemoryDB):
         return super().spec(process)
 
 
-def test_a_model_recurs_unless_it_says_otherwise() -> None:
-    class Own(harness.Model):
+def test_model_recurs_attribute_defaults_to_true() -> None:
+    class CustomModel(harness.Model):
         pass
 
-    assert Own().recurs is True
+    assert CustomModel().recurs is True
 
 
-def test_an_engine_returns_plain_strings() -> None:
+def test_engine_plain_returns_only_strings_without_a_ttl() -> None:
     engine = PythonEngine()
     for command in (b"SET a 1", b"SET expiring 1 EX 10", b"SADD set 1"):
         engine.execute(tuple(command.split()), Context(0, random.Random(0)))
@@ -41,7 +41,7 @@ def test_an_engine_returns_plain_strings() -> None:
             engine.plain(key)
 
 
-def test_every_start_of_the_reference_asks_its_spec(tmp_path) -> None:
+def test_reference_calls_spec_for_every_process_start(tmp_path) -> None:
     STARTED.clear()
     spec = harness.Spec(target=f"{__name__}:Observed", environment="simulated", nemesis="kill",
                         time_limit_s=6, interval_s=1, rate=20, seed=1)  # fmt: skip

@@ -27,30 +27,39 @@ from tests.support.exploration import seeds
 SCRIPT = Path(__file__).parent / "support" / "simulated_run.py"
 
 
-def spec(seed: int, **given) -> Spec:
+def make_spec(seed: int, **options) -> Spec:
     """Return the spec of a two-second simulated run whose seed selects workload and faults."""
-    given.setdefault("nemesis", "all")
-    given.setdefault("workload", ["register", "wait", "replica-reads", "set", "counter"][seed % 5])
-    if given["workload"] == "register":
-        given["keys"] = 20
+    options.setdefault("nemesis", "all")
+    options.setdefault(
+        "workload", ["register", "wait", "replica-reads", "set", "counter"][seed % 5]
+    )
+    if options["workload"] == "register":
+        options["keys"] = 20
     return Spec(
-        target="redis-model", environment="simulated", seed=seed, time_limit_s=2, rate=100, **given
+        target="redis-model",
+        environment="simulated",
+        seed=seed,
+        time_limit_s=2,
+        rate=100,
+        **options,
     )
 
 
-def in_a_fresh_process(tmp_path: Path, of: Spec, *flags: str, python: str = sys.executable):
+def hashes_in_new_process(
+    tmp_path: Path, run_spec: Spec, *flags: str, python: str = sys.executable
+):
     """Execute a run in a new process with a random PYTHONHASHSEED, and return its hashes."""
     folder = tmp_path / f"run-{random.getrandbits(40)}"
-    command = [python, str(SCRIPT), str(folder), msgspec.json.encode(of).decode(), *flags]
+    command = [python, str(SCRIPT), str(folder), msgspec.json.encode(run_spec).decode(), *flags]
     env = {**os.environ, "PYTHONHASHSEED": str(random.randrange(2**32))}
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 
 
-def hashes_in_this_process(tmp_path: Path, of: Spec) -> dict:
+def hashes_in_this_process(tmp_path: Path, run_spec: Spec) -> dict:
     run = Run(tmp_path / f"here-{random.getrandbits(40)}")
-    execute(of, run)
+    execute(run_spec, run)
     hashes: dict = msgspec.to_builtins(run.read_hashes())
     return hashes
 
@@ -58,15 +67,15 @@ def hashes_in_this_process(tmp_path: Path, of: Spec) -> dict:
 @pytest.mark.real
 @pytest.mark.parametrize("seed", seeds(2))
 def test_fresh_processes_give_the_same_run(tmp_path: Path, seed: int) -> None:
-    first = hashes_in_this_process(tmp_path, spec(seed))
+    first = hashes_in_this_process(tmp_path, make_spec(seed))
     assert first["events"] > 500
-    assert in_a_fresh_process(tmp_path, spec(seed)) == first
-    assert in_a_fresh_process(tmp_path, spec(seed), "no-hiredis") == first
+    assert hashes_in_new_process(tmp_path, make_spec(seed)) == first
+    assert hashes_in_new_process(tmp_path, make_spec(seed), "no-hiredis") == first
 
 
 def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_path: Path) -> None:
-    runs = [hashes_in_this_process(tmp_path, spec(seed)) for seed in seeds(5)]
-    assert [hashes_in_this_process(tmp_path, spec(seed)) for seed in seeds(5)] == runs
+    runs = [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)]
+    assert [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)] == runs
     assert len({run["trace"] for run in runs}) == len(runs)
 
 
@@ -74,17 +83,17 @@ def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_pat
 @pytest.mark.timeout(3600)
 def test_many_seeds_are_reproducible(tmp_path: Path) -> None:
     for seed in seeds(20, nightly=20):
-        assert hashes_in_this_process(tmp_path, spec(seed)) == in_a_fresh_process(
-            tmp_path, spec(seed)
+        assert hashes_in_this_process(tmp_path, make_spec(seed)) == hashes_in_new_process(
+            tmp_path, make_spec(seed)
         ), seed
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
-def test_one_seed_in_many_processes(tmp_path: Path) -> None:
+def test_one_seed_gives_the_same_run_in_many_processes(tmp_path: Path) -> None:
     flags: list[tuple[str, ...]] = [(), ("no-hiredis",)]
     seen = {
-        json.dumps(in_a_fresh_process(tmp_path, spec(7, workload="wait"), *flags[i % 2]))
+        json.dumps(hashes_in_new_process(tmp_path, make_spec(7, workload="wait"), *flags[i % 2]))
         for i in range(8)
     }
     assert len(seen) == 1
@@ -97,12 +106,12 @@ def test_other_pythons_give_the_same_run(tmp_path: Path) -> None:
     if others == [""]:
         pytest.skip("HARNESS_PYTHONS names no other Python")
     for seed in seeds(5, nightly=5):
-        first = hashes_in_this_process(tmp_path, spec(seed))
+        first = hashes_in_this_process(tmp_path, make_spec(seed))
         for python in others:
-            assert in_a_fresh_process(tmp_path, spec(seed), python=python) == first
+            assert hashes_in_new_process(tmp_path, make_spec(seed), python=python) == first
 
 
-def run_by_command(tmp_path: Path, *options: str) -> Path:
+def run_from_command_line(tmp_path: Path, *options: str) -> Path:
     code = run_command(
         ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
          "--nemesis", "partition", "--time-limit", "2", "--rate", "50", "--seed", "7",
@@ -112,8 +121,10 @@ def run_by_command(tmp_path: Path, *options: str) -> Path:
     return tmp_path / "results" / "latest"
 
 
-def test_replay_proves_identity(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    run = run_by_command(tmp_path)
+def test_replay_reports_an_identical_run_with_its_hashes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = run_from_command_line(tmp_path)
     capsys.readouterr()
     assert run_command(["replay", str(run)]) == 0
     hashes = find_run(run).read_hashes()
@@ -130,14 +141,14 @@ class Planted(RedisModel):
         connection = super().open_to(node, client_host, readonly=readonly)
         call = connection.call
 
-        async def slower(*command):
+        async def call_with_extra_echo(*command):
             if command[0] == "SADD" and int(command[2]) == 60:
                 first = next(iter({f"x{i}" for i in range(50)}))
                 await connection.call_before("ECHO", first)
             return await call(*command)
 
         connection.call_before = call  # type: ignore[attr-defined]
-        connection.call = slower  # type: ignore[method-assign]
+        connection.call = call_with_extra_echo  # type: ignore[method-assign]
         return connection
 
 
@@ -147,8 +158,8 @@ def test_replay_finds_a_planted_source_of_randomness(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: tuple[str, ...]
 ) -> None:
     """Two runs use different hash seeds, so at least one differs from its replay in set order."""
-    given = spec(7, workload="set", nemesis="none")
-    planted = msgspec.structs.replace(given, target="tests.test_replays:Planted", rate=300)
+    base_spec = make_spec(7, workload="set", nemesis="none")
+    planted = msgspec.structs.replace(base_spec, target="tests.test_replays:Planted", rate=300)
     script = (
         "import sys, msgspec; sys.path.insert(0, sys.argv[1]); from pathlib import Path; "
         "from harness.results import Run; from harness.pipeline import execute; "
@@ -170,9 +181,9 @@ def test_replay_finds_a_planted_source_of_randomness(
     out = capsys.readouterr().out
     assert "different" in out
     assert "first difference in the trace" in out
-    parted = re.findall(r"\n  - (\d.*)\n  \+ (\d.*)\n", out)  # pairs of trace lines
-    assert parted
-    for one, other in parted:
+    differing_lines = re.findall(r"\n  - (\d.*)\n  \+ (\d.*)\n", out)  # pairs of trace lines
+    assert differing_lines
+    for one, other in differing_lines:
         assert re.search(r" c\d>n1 #\d+ data \d+ ", one), "the difference must be client data"
         assert one.split()[:4] == other.split()[:4], "time and connection must be the same"
         assert one.split()[5] != other.split()[5], "the bytes must differ"
@@ -196,7 +207,7 @@ def test_the_first_difference_is_shown_with_the_ten_lines_before(tmp_path: Path)
 def test_replay_notices_a_history_that_was_changed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    run = run_by_command(tmp_path)
+    run = run_from_command_line(tmp_path)
     history = (run / "history.jsonl").read_text().splitlines(keepends=True)
     (run / "history.jsonl").write_text("".join([*history[:50], *history[51:]]))
     capsys.readouterr()
@@ -218,29 +229,29 @@ def test_a_run_that_ended_in_a_livelock_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(tmp_path / "run")
-    of = Spec(target="tests.test_replays:Hangs", environment="simulated", nemesis="kill",
+    run_spec = Spec(target="tests.test_replays:Hangs", environment="simulated", nemesis="kill",
               time_limit_s=12, rate=20, workload="set", nodes=1)  # fmt: skip
     with pytest.raises(EnvironmentFailed, match="the harness received no event"):
-        execute(of, run)
+        execute(run_spec, run)
     assert run_command(["replay", str(run.path)]) == 0
     out = capsys.readouterr().out
     assert "note: the replay failed: the simulation is stuck: the harness received no" in out
     assert "identical" in out
 
 
-def record(of: Spec, *, simulated: bool) -> RunRecord:
+def make_run_record(run_spec: Spec, *, simulated: bool) -> RunRecord:
     return RunRecord(
-        spec=of,
-        command=of.command(),
-        target=TargetInfo(target=of.target, version="1"),
-        environment=EnvironmentInfo(environment=of.environment, simulated=simulated),
+        spec=run_spec,
+        command=run_spec.command(),
+        target=TargetInfo(target=run_spec.target, version="1"),
+        environment=EnvironmentInfo(environment=run_spec.environment, simulated=simulated),
     )
 
 
 def test_only_simulated_runs_replay(tmp_path: Path) -> None:
     run = Run(tmp_path / "run")
     run.create()
-    run.write_record(record(Spec(), simulated=False))
+    run.write_record(make_run_record(Spec(), simulated=False))
     with pytest.raises(UsageError, match="only simulated runs"):
         replay(run)
 
@@ -248,13 +259,13 @@ def test_only_simulated_runs_replay(tmp_path: Path) -> None:
 def test_an_interrupted_run_can_not_be_replayed(tmp_path: Path) -> None:
     run = Run(tmp_path / "run")
     run.create()
-    run.write_record(record(spec(1), simulated=True))
+    run.write_record(make_run_record(make_spec(1), simulated=True))
     with pytest.raises(UsageError, match="the run was interrupted"):
         replay(run)
 
 
 def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys) -> None:
-    run = run_by_command(tmp_path)
+    run = run_from_command_line(tmp_path)
     for content in ("[]", "{}", '{"history": 1}', "nonsense"):
         (run / "hashes.json").write_text(content)
         capsys.readouterr()
@@ -262,9 +273,9 @@ def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys) -> None:
         assert capsys.readouterr().err.count("\n") == 1, content
 
 
-def test_a_replay_with_changed_code_says_so(tmp_path: Path, capsys) -> None:
+def test_replay_reports_that_the_code_has_changed(tmp_path: Path, capsys) -> None:
     """After a code change, two replays match each other but differ from the original run."""
-    run = run_by_command(tmp_path)
+    run = run_from_command_line(tmp_path)
     hashes, test = run / "hashes.json", run / "test.json"
     hashes.write_text(hashes.read_text().replace('"trace": "', '"trace": "0'))
     test.write_text(re.sub(r'"code": "\w+"', '"code": "of another day"', test.read_text()))
@@ -276,7 +287,7 @@ def test_a_replay_with_changed_code_says_so(tmp_path: Path, capsys) -> None:
 
 
 def test_a_trace_contains_messages_disks_roles_and_faults(tmp_path: Path) -> None:
-    run = run_by_command(tmp_path, "--trace", "--option", "appendonly=yes")
+    run = run_from_command_line(tmp_path, "--trace", "--option", "appendonly=yes")
     trace = (run / "trace.log").read_text()
     for what in (" disk n1 append ", " disk n1 fsync ", " role: primary", " role: replica of n1",
                  " cut ", " data ", "clients begin: 0 s of the history"):  # fmt: skip

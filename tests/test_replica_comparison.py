@@ -20,9 +20,9 @@ from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.version import Version
 
-OLD, NEW = Version("redis", (6, 2)), Version("redis", (8, 2))
+REDIS_6_2, REDIS_8_2 = Version("redis", (6, 2)), Version("redis", (8, 2))
 NOW_MS = 1_800_000_000_000
-MADE = (
+SETUP_COMMANDS = (
     "SET s 1", "SET e 1 PXAT 1900000000000", "RPUSH l 1 2", "SADD c 1 2", "ZADD z 1 a 2 b",
     "HSET h f 1 g 2", "XADD x 1-1 a 1", "XADD x 1-2 a 2", "XGROUP CREATE x group 0",
     "XREADGROUP GROUP group me COUNT 1 STREAMS x >",
@@ -30,16 +30,16 @@ MADE = (
 KEYS = ["s", "e", "l", "c", "z", "h", "x", "absent"]
 
 
-def text(value: Any) -> Any:
+def decode_reply(value: Any) -> Any:
     """Return a reply as a client sees it."""
     if isinstance(value, bytes):
         return value.decode("latin-1")
     if isinstance(value, Error):
         return RuntimeError(str(value))
-    return list(map(text, value)) if isinstance(value, (list, tuple)) else value
+    return list(map(decode_reply, value)) if isinstance(value, (list, tuple)) else value
 
 
-class Node:
+class FakeNode:
     """A fake server, backed by the Python engine, that also acts as its own connection.
 
     Attributes:
@@ -49,24 +49,24 @@ class Node:
         version_line: An additional line for INFO, such as `redis_version:6.2.5`.
     """
 
-    def __init__(self, role: list[Any], *commands: str, version: Version = NEW) -> None:
+    def __init__(self, role: list[Any], *commands: str, version: Version = REDIS_8_2) -> None:
         self.engine = PythonEngine(version=version)
         self.role = role
         self.refuses: dict[str, str] = {}
         self.is_open = True
         self.history = "a1"
-        self.says = ""
+        self.version_line = ""
         self.now_ms = NOW_MS
-        self.do(*MADE, *commands)
+        self.do(*SETUP_COMMANDS, *commands)
 
     def do(self, *commands: str) -> None:
         for command in commands:
             assert not isinstance(self._execute(command.split()), RuntimeError), command
 
     def _execute(self, command: Sequence[Any]) -> Any:
-        words = tuple(str(word).encode() for word in command)
+        arguments = tuple(str(word).encode() for word in command)
         context = Context(self.now_ms, random.Random(0))
-        return text(to_resp2(self.engine.execute(words, context).reply))
+        return decode_reply(to_resp2(self.engine.execute(arguments, context).reply))
 
     async def open(self) -> None: ...
 
@@ -82,27 +82,27 @@ class Node:
         if name == "ROLE":
             return self.role
         if name == "INFO":
-            return f"# Replication\r\nmaster_replid:{self.history}\r\n{self.says}\r\n"
+            return f"# Replication\r\nmaster_replid:{self.history}\r\n{self.version_line}\r\n"
         if name == "TIME":
             return [str(self.now_ms // 1000), str(self.now_ms % 1000 * 1000)]
         return self._execute(command)
 
 
-def primary(*commands: str, **how: Any) -> Node:
-    return Node(["master", 100, []], *commands, **how)
+def primary(*commands: str, **options: Any) -> FakeNode:
+    return FakeNode(["master", 100, []], *commands, **options)
 
 
-def replica(*commands: str, **how: Any) -> Node:
-    return Node(["slave", "h", 1, "connected", 100], *commands, **how)
+def replica(*commands: str, **options: Any) -> FakeNode:
+    return FakeNode(["slave", "h", 1, "connected", 100], *commands, **options)
 
 
 @pytest.fixture(autouse=True)
 def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica_data, "PAUSE_S", 0.0)
+    monkeypatch.setattr(replica_data, "ROUND_INTERVAL_S", 0.0)
 
 
 def compare_nodes(
-    one: Node, other: Node, waited: Callable[[], float] = lambda: 0.0
+    one: FakeNode, other: FakeNode, waited: Callable[[], float] = lambda: 0.0
 ) -> ReplicasCompared:
     nodes = {"n1": one, "n2": other}
     shard = Shard(nodes=["n1", "n2"], primary="n1")
@@ -110,31 +110,31 @@ def compare_nodes(
 
 
 @pytest.mark.parametrize("goes", [False, True])
-def test_an_expired_key_must_go_without_being_asked_for_at_the_primary(goes: bool) -> None:
+def test_expired_key_must_leave_the_replica_without_a_read_at_the_primary(goes: bool) -> None:
     one, other = (node(f"SET s 1 PXAT {NOW_MS + 1}") for node in (primary, replica))
     one.now_ms += 1000
-    answer, looks = other._answer, []
+    answer, polls = other._answer, []
 
     # TIME is advanced, but the engine's clock is not, so the key does not expire
-    def later(command: Sequence[Any]) -> Any:
+    def reply_with_primary_clock(command: Sequence[Any]) -> Any:
         if command == ("TYPE", "s"):
-            looks.append(command)
-            if goes and len(looks) == 3:
+            polls.append(command)
+            if goes and len(polls) == 3:
                 other.do("DEL s")
         return one._answer(command) if command[0] == "TIME" else answer(command)
 
-    other._answer = later  # type: ignore[method-assign]
+    other._answer = reply_with_primary_clock  # type: ignore[method-assign]
     found = compare_nodes(one, other)
     assert [each.at_node[-10:] for each in found.differences] == ([] if goes else ["999 ms ago"])
 
 
-def test_long_values_are_shown_where_they_differ() -> None:
+def test_long_values_are_shown_around_the_difference() -> None:
     many = " ".join(map(str, range(1000)))
     found = compare_nodes(primary(f"RPUSH l {many} mine"), replica(f"RPUSH l {many} other"))
-    (told,) = found.differences
-    assert told.at_primary.startswith("list [1, 2, 0, 1")
-    assert "998, 999, mine]" in told.at_primary
-    assert "998, 999, other]" in told.at_node
+    (difference,) = found.differences
+    assert difference.at_primary.startswith("list [1, 2, 0, 1")
+    assert "998, 999, mine]" in difference.at_primary
+    assert "998, 999, other]" in difference.at_node
 
 
 def test_equal_nodes_are_equal_whatever_the_order_of_members() -> None:
@@ -169,10 +169,10 @@ def test_difference_is_reported_with_both_values(
     found = compare_nodes(primary(), replica(command))
     assert found.count == 1
     assert found.looks == replica_data.STABLE_ROUNDS
-    (told,) = found.differences
-    assert (told.key, told.primary, told.node) == (key, "n1", "n2")
-    assert at_primary in told.at_primary
-    assert at_node in told.at_node
+    (difference,) = found.differences
+    assert (difference.key, difference.primary, difference.node) == (key, "n1", "n2")
+    assert at_primary in difference.at_primary
+    assert at_node in difference.at_node
 
 
 @pytest.mark.parametrize(("command", "count"), [("PFCOUNT s", 0), ("PFADD s b", 1)])
@@ -183,10 +183,10 @@ def test_hyperloglogs_may_differ_only_in_their_cached_count(command: str, count:
 
 def test_transient_difference_is_ignored() -> None:
     behind = replica("SET s 0")
-    asked = behind.calls
+    original_calls = behind.calls
 
     async def catches_up(*commands: Sequence[Any]) -> list[Any]:
-        replies = await asked(*commands)
+        replies = await original_calls(*commands)
         if commands[0][0] == "GET":
             behind.do("SET s 1")
         return replies
@@ -196,27 +196,27 @@ def test_transient_difference_is_ignored() -> None:
     assert (found.count, found.error) == (0, None)
 
 
-def test_a_key_whose_deadline_has_passed_at_either_node_is_left_out() -> None:
+def test_key_that_has_expired_on_either_node_is_skipped() -> None:
     late = replica("SET e 2 PXAT 1900000000000")
     late.now_ms = 1900000000001
     assert compare_nodes(primary(), late).count == 0
 
 
-def test_without_PEXPIRETIME_deadlines_may_differ_by_a_second() -> None:
+def test_without_pexpiretime_expiry_times_may_differ_by_a_second() -> None:
     for ms, count in ((1900000000900, 0), (1900000001100, 1)):
-        old = replica(f"PEXPIREAT e {ms}", version=OLD)
-        assert compare_nodes(primary(version=OLD), old).count == count
+        old = replica(f"PEXPIREAT e {ms}", version=REDIS_6_2)
+        assert compare_nodes(primary(version=REDIS_6_2), old).count == count
 
 
-def test_a_replica_of_redis_6_may_keep_a_key_for_longer_but_not_for_less() -> None:
+def test_redis_6_replica_may_expire_a_key_later_but_not_earlier() -> None:
     for ms, count, late in ((1900000009000, 0, 9000), (1899999991000, 1, 0)):
-        for says in ("redis_version:6.2.5", ""):
-            one, other = primary(version=OLD), replica(f"PEXPIREAT e {ms}", version=OLD)
-            one.says = says
+        for version_line in ("redis_version:6.2.5", ""):
+            one, other = primary(version=REDIS_6_2), replica(f"PEXPIREAT e {ms}", version=REDIS_6_2)
+            one.version_line = version_line
             found = compare_nodes(one, other)
-            assert (found.count, found.late_ms) == ((count, late) if says else (1, 0))
+            assert (found.count, found.late_ms) == ((count, late) if version_line else (1, 0))
     newer = primary()
-    newer.says = "redis_version:7.0.15"
+    newer.version_line = "redis_version:7.0.15"
     assert compare_nodes(newer, replica("PEXPIREAT e 1900000009000")).count == 1
 
 
@@ -236,7 +236,7 @@ def test_nodes_that_deny_access_are_not_compared(command: str) -> None:
         assert "NOPERM" in found.error
 
 
-def test_a_server_whose_hashes_have_no_deadlines_is_compared_without_them() -> None:
+def test_server_without_hash_field_expiry_is_still_compared() -> None:
     old = replica()
     old.refuses["HPEXPIRETIME"] = "ERR unknown command 'HPEXPIRETIME'"
     assert compare_nodes(primary(), old).error is None
@@ -255,8 +255,10 @@ def test_nodes_in_the_wrong_state_are_not_compared() -> None:
     found = compare_nodes(primary(), former, lambda: next(clock))
     assert "n2 did not catch up with n1 (replication offset 100)" in str(found.error)
     assert "it is at offset 100 under a different replication ID" in str(found.error)
-    apart = replica()
-    apart.role = ["slave", "h", 1, "connect", 100]
-    assert "is not connected" in str(compare_nodes(primary(), apart, lambda: next(clock)).error)
+    disconnected = replica()
+    disconnected.role = ["slave", "h", 1, "connect", 100]
+    assert "is not connected" in str(
+        compare_nodes(primary(), disconnected, lambda: next(clock)).error
+    )
     assert "both claim to be the primary" in str(compare_nodes(primary(), primary()).error)
     assert "n1 is no longer the primary" in str(compare_nodes(replica(), replica()).error)

@@ -12,10 +12,15 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.checkers.datatypes.set import FAILED, LOST, NEVER, TWICE
+from harness.checkers.datatypes.set import (
+    ELEMENT_DUPLICATED,
+    ELEMENT_LOST,
+    ELEMENT_NEVER_ADDED,
+    FAILED_ADD_VISIBLE,
+)
 from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
-from harness.environments.ports import Ports, accepts_connections
+from harness.environments.ports import PortReservations, accepts_connections
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import Unreachable
 from harness.history import read_history
@@ -28,7 +33,7 @@ from harness.redis.client import RedisConnection
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from targets.replicated.vanilla import Redis
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.fault_plans import LOSSY_FAILOVER
@@ -38,13 +43,13 @@ pytestmark = pytest.mark.real
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 
 
-def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Run]:
+def run_and_check(folder: Path, *, plan: Plan | None = None, **spec_fields) -> tuple[Results, Run]:
     """Execute and check a run with the given `Spec` fields. Return its results and its folder."""
-    given.setdefault("seed", 1)
-    spec = Spec(**given)
-    made = plan_run(folder / "results", spec.directory_name)
-    execute(spec, made, plan=plan)
-    return pipeline.judge(made).results, made
+    spec_fields.setdefault("seed", 1)
+    spec = Spec(**spec_fields)
+    planned_run = plan_run(folder / "results", spec.directory_name)
+    execute(spec, planned_run, plan=plan)
+    return pipeline.judge(planned_run).results, planned_run
 
 
 SERVERS = ("redis-7.0", "valkey-9.1", "redis-6.2")
@@ -61,7 +66,9 @@ SAMPLE = {"register": "redis-7.0", "wait": "valkey-9.1", "replica-reads": "valke
 def test_without_faults_every_workload_is_valid(
     nothing_left: Path, any_server: Path, workload: str
 ) -> None:
-    results, folder = run(nothing_left, workload=workload, time_limit_s=2, binary=str(any_server))
+    results, folder = run_and_check(
+        nothing_left, workload=workload, time_limit_s=2, binary=str(any_server)
+    )
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["unclassified_errors"] == 0
     assert all(len(line) < 4096 for line in folder.history.read_bytes().splitlines())
@@ -70,7 +77,7 @@ def test_without_faults_every_workload_is_valid(
 def test_wait_with_partition_and_failover_finds_the_anomaly(
     nothing_left: Path, any_server: Path
 ) -> None:
-    results, _ = run(nothing_left, workload="wait", plan=LOSSY_FAILOVER, time_limit_s=4,
+    results, _ = run_and_check(nothing_left, workload="wait", plan=LOSSY_FAILOVER, time_limit_s=4,
                      binary=str(any_server))  # fmt: skip
     assert results.valid is False, results.why
     assert results.exit_code == 1
@@ -81,17 +88,24 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(
 
 
 def test_lost_writes_of_a_failover_are_counted(nothing_left: Path, redis_server: Path) -> None:
-    results, _ = run(nothing_left, workload="set", plan=LOSSY_FAILOVER, time_limit_s=3)
+    results, _ = run_and_check(nothing_left, workload="set", plan=LOSSY_FAILOVER, time_limit_s=3)
     evidence = results.claims["set"].evidence
     assert results.valid is False
     assert 0 < evidence["lost"] < evidence["acknowledged"]
-    assert LOST in evidence["violations"]
-    assert not {NEVER, FAILED, TWICE} & evidence["violations"].keys()
+    assert ELEMENT_LOST in evidence["violations"]
+    assert (
+        not {ELEMENT_NEVER_ADDED, FAILED_ADD_VISIBLE, ELEMENT_DUPLICATED}
+        & evidence["violations"].keys()
+    )
 
 
-def test_replica_reads_keep_their_claims_apart(nothing_left: Path, redis_server: Path) -> None:
+def test_stale_replica_reads_are_measured_without_violating_linearizability(
+    nothing_left: Path, redis_server: Path
+) -> None:
     partition = Plan(faults=LOSSY_FAILOVER.faults[:1])
-    results, _ = run(nothing_left, workload="replica-reads", plan=partition, time_limit_s=3)
+    results, _ = run_and_check(
+        nothing_left, workload="replica-reads", plan=partition, time_limit_s=3
+    )
     assert results.valid is True, results.why
     assert results.claims["linearizable"].valid is True
     assert results.claims["converged"].valid is True
@@ -107,7 +121,7 @@ def test_values_read_and_then_lost_are_reported(nothing_left: Path, redis_server
         PlannedFault(at_s=0.5, fault="partition", arguments=isolate, until_s=2.5),
         PlannedFault(at_s=1.5, fault="failover", arguments={"to": "n3"}, until_s=2.5),
     ))  # fmt: skip
-    results, _ = run(nothing_left, workload="replica-reads", plan=plan, time_limit_s=4)
+    results, _ = run_and_check(nothing_left, workload="replica-reads", plan=plan, time_limit_s=4)
     gone = results.claims["seen-then-gone"]
     assert gone.evidence["gone"] > 0
     assert gone.evidence["first_seen_on_a_replica"] > 0
@@ -115,19 +129,29 @@ def test_values_read_and_then_lost_are_reported(nothing_left: Path, redis_server
 
 
 VICTIM = {"victim": "primary"}
-CUT = {"kind": "client", "grudge": {"c1": ["primary"], "primary": ["c1"]}}
+CLIENT_PARTITION = {"kind": "client", "grudge": {"c1": ["primary"], "primary": ["c1"]}}
 
 
 @pytest.mark.parametrize(
     ("fault", "arguments"),
-    [("kill", VICTIM), ("pause", VICTIM), ("restart", VICTIM), ("partition-client", CUT)],
+    [
+        ("kill", VICTIM),
+        ("pause", VICTIM),
+        ("restart", VICTIM),
+        ("partition-client", CLIENT_PARTITION),
+    ],
 )
 def test_every_fault_has_an_effect(
     nothing_left: Path, redis_server: Path, fault: str, arguments: dict
 ) -> None:
     planned = PlannedFault(at_s=1.5, fault=fault, arguments=arguments, until_s=4)
-    results, folder = run(nothing_left, workload="register", time_limit_s=6, options=DURABLE,
-                          plan=Plan(faults=(planned,)))  # fmt: skip
+    results, folder = run_and_check(
+        nothing_left,
+        workload="register",
+        time_limit_s=6,
+        options=DURABLE,
+        plan=Plan(faults=(planned,)),
+    )
     coverage = results.claims["coverage"]
     assert coverage.valid is True, coverage.why
     assert coverage.evidence["faults"][fault]["effective"] >= 1
@@ -143,7 +167,7 @@ def test_every_fault_has_an_effect(
 
 
 def test_all_faults_heal_in_the_end(nothing_left: Path, redis_server: Path) -> None:
-    _results, folder = run(
+    _results, folder = run_and_check(
         nothing_left, workload="set", nemesis="all", time_limit_s=18, interval_s=0.8
     )
     history, _ = read_history(folder.history)
@@ -163,7 +187,9 @@ def test_server_options_are_passed_through_and_recorded(
     nothing_left: Path, redis_server: Path
 ) -> None:
     options = {"min-replicas-to-write": "5"}
-    results, folder = run(nothing_left, workload="register", time_limit_s=1, options=options)
+    results, folder = run_and_check(
+        nothing_left, workload="register", time_limit_s=1, options=options
+    )
     assert results.valid == "unknown"
     assert "no write operation succeeded" in results.claims["coverage"].why
     assert json.loads(folder.test.read_text())["target"]["options"] == options
@@ -173,12 +199,24 @@ def test_server_options_are_passed_through_and_recorded(
     assert "NOREPLICAS" in str(refused[0].error)
 
 
-def test_a_connection_with_tls_closes_at_once_though_the_server_hangs(nothing_left: Path) -> None:
+def test_tls_connection_closes_immediately_even_if_the_server_hangs(nothing_left: Path) -> None:
     cert, key = certificate(nothing_left)
-    port = Ports().take()
-    command = [str(server("redis-7.0")), "--port", "0", "--save", "", "--tls-port", str(port),
-               "--tls-cert-file", str(cert), "--tls-key-file", str(key),
-               "--tls-auth-clients", "no"]  # fmt: skip
+    port = PortReservations().take()
+    command = [
+        str(require_server_binary("redis-7.0")),
+        "--port",
+        "0",
+        "--save",
+        "",
+        "--tls-port",
+        str(port),
+        "--tls-cert-file",
+        str(cert),
+        "--tls-key-file",
+        str(key),
+        "--tls-auth-clients",
+        "no",
+    ]
 
     async def main() -> None:
         connection = RedisConnection(
@@ -214,12 +252,12 @@ def test_external_servers_are_tested_with_a_password_and_left_clean(
             nodes = ",".join("{}:{}".format(*env.control_address(n)) for n in env.nodes)
             spec = Spec(environment="external", addresses=nodes, nodes=2, workload="replica-reads",
                         time_limit_s=2, username="tester")  # fmt: skip
-            made = plan_run(nothing_left / "results", spec.directory_name)
-            await asyncio.to_thread(execute, spec, made, password="secret")
-            results = pipeline.judge(made).results
+            planned_run = plan_run(nothing_left / "results", spec.directory_name)
+            await asyncio.to_thread(execute, spec, planned_run, password="secret")
+            results = pipeline.judge(planned_run).results
             assert results.valid is True, results.why
             assert await target.control.ask("n1", "DBSIZE") == 0
-            assert "secret" not in made.test.read_text()
+            assert "secret" not in planned_run.test.read_text()
         finally:
             await env.close()
 
@@ -228,27 +266,27 @@ def test_external_servers_are_tested_with_a_password_and_left_clean(
 
 def test_external_servers_are_reached_over_tls(nothing_left: Path) -> None:
     cert, key = certificate(nothing_left)
-    port = Ports().take()
+    port = PortReservations().take()
     options = {"tls-port": str(port), "tls-cert-file": str(cert), "tls-key-file": str(key),
                "tls-auth-clients": "no"}  # fmt: skip
 
     async def main() -> None:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=nothing_left))
-        binary = str(server("redis-7.0"))
+        binary = str(require_server_binary("redis-7.0"))
         target = Redis(env, TargetOptions(binary=binary, options=options))
         try:
             await env.open()
             await target.start()
-            given = {"environment": "external", "addresses": f"127.0.0.1:{port}", "nodes": 1,
+            spec_fields = {"environment": "external", "addresses": f"127.0.0.1:{port}", "nodes": 1,
                      "tls": True, "time_limit_s": 2.0}  # fmt: skip
-            trusting = Spec(**given, tls_ca=str(cert))
-            made = plan_run(nothing_left / "results", trusting.directory_name)
-            await asyncio.to_thread(execute, trusting, made)
-            assert pipeline.judge(made).results.valid is True
-            wary = Spec(**given)
-            made = plan_run(nothing_left / "results", wary.directory_name)
+            with_ca = Spec(**spec_fields, tls_ca=str(cert))
+            planned_run = plan_run(nothing_left / "results", with_ca.directory_name)
+            await asyncio.to_thread(execute, with_ca, planned_run)
+            assert pipeline.judge(planned_run).results.valid is True
+            without_ca = Spec(**spec_fields)
+            planned_run = plan_run(nothing_left / "results", without_ca.directory_name)
             with pytest.raises(Unreachable, match="is not trusted"):
-                await asyncio.to_thread(execute, wary, made)
+                await asyncio.to_thread(execute, without_ca, planned_run)
         finally:
             await env.close()
 

@@ -15,7 +15,7 @@ from harness.cli import run_command
 from harness.errors import UsageError
 from harness.inputs.search_path import (
     make_user_modules_importable,
-    namesake,
+    name_conflict_advice,
     python_command,
     with_users_path,
 )
@@ -48,7 +48,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
             del sys.modules[name]
 
 
-def failure(*call: str) -> Exception:
+def catch_user_exception(*call: str) -> Exception:
     """Call a function or method of a user module, and return the exception that it raises.
 
     Args:
@@ -66,9 +66,12 @@ def failure(*call: str) -> Exception:
 
 def test_an_error_in_the_users_code_names_file_line_and_function(folder: Path) -> None:
     assert (
-        locate_user_error(failure("spec", "Mine", "spec")) == "spec.py:3, in spec: KeyError: 'port'"
+        locate_user_error(catch_user_exception("spec", "Mine", "spec"))
+        == "spec.py:3, in spec: KeyError: 'port'"
     )
-    error = failure("data", "read")  # raised in the standard library, which the user's code called
+    error = catch_user_exception(
+        "data", "read"
+    )  # raised in the standard library, which the user's code called
     assert (locate_user_error(error) or "").startswith(
         "data.py:5, in read: JSONDecodeError: Expecting"
     )
@@ -118,12 +121,12 @@ def test_missing_member_or_bad_return_value_is_a_user_error(
 def test_harness_error_is_not_blamed_on_user_code(folder: Path) -> None:
     with pytest.raises(UsageError) as caught:
         load("harness.models", "nowhere:Thing")
-    own = caught.value.__cause__
-    assert own is not None
+    cause = caught.value.__cause__
+    assert cause is not None
     # Drop this test's frame from the traceback, because it would count as user code.
-    assert own.__traceback__ is not None
-    assert locate_user_error(own.with_traceback(own.__traceback__.tb_next)) is None
-    assert describe_exception(own) == "ModuleNotFoundError: No module named 'nowhere'"
+    assert cause.__traceback__ is not None
+    assert locate_user_error(cause.with_traceback(cause.__traceback__.tb_next)) is None
+    assert describe_exception(cause) == "ModuleNotFoundError: No module named 'nowhere'"
 
 
 @pytest.mark.parametrize(
@@ -135,7 +138,7 @@ def test_harness_error_is_not_blamed_on_user_code(folder: Path) -> None:
         ("model:Model", "is not a model: it has no step"),
     ],
 )
-def test_what_is_wrong_with_a_users_module_is_one_sentence(
+def test_error_in_a_user_module_is_reported_in_one_sentence(
     folder: Path, name: str, why: str
 ) -> None:
     with pytest.raises(UsageError) as caught:
@@ -146,12 +149,12 @@ def test_what_is_wrong_with_a_users_module_is_one_sentence(
 
 
 def test_renaming_is_suggested_only_for_name_collisions(folder: Path) -> None:
-    assert namesake("redis.client") is not None
-    assert namesake("spec") is None
-    assert namesake("msgspec") is None
+    assert name_conflict_advice("redis.client") is not None
+    assert name_conflict_advice("spec") is None
+    assert name_conflict_advice("msgspec") is None
 
 
-def test_a_child_finds_the_users_files_last(tmp_path: Path) -> None:
+def test_child_process_searches_user_files_last(tmp_path: Path) -> None:
     for name in ("harness", "targets", "click", "msgspec"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit('the wrong one')\n")
     (tmp_path / "mine.py").write_text("print('found')\n")
@@ -164,14 +167,14 @@ def test_a_child_finds_the_users_files_last(tmp_path: Path) -> None:
         assert (done.returncode, done.stdout.strip()) == (0, printed), done.stderr
 
 
-def test_a_child_gets_the_folders_that_were_added_to_the_path(folder: Path) -> None:
+def test_child_process_inherits_folders_added_to_sys_path(folder: Path) -> None:
     sys.path.insert(0, str(folder / "tests"))
     passed = with_users_path()["PYTHONPATH"].split(os.pathsep)
     assert str(folder / "tests") in passed
     assert not any("site-packages" in each for each in passed)
 
 
-def test_python_is_started_in_one_way() -> None:
+def test_python_subprocesses_are_started_only_through_python_command() -> None:
     """A plain `python -m` would let files in the working directory shadow harness modules."""
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
         text = path.read_text()
@@ -209,10 +212,12 @@ class Mine(Register):
         ),
     ],
 )
-def test_a_run_says_where_a_workload_has_failed(
+def test_run_reports_the_location_of_a_workload_error(
     does: str, why: str, folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (folder / "work.py").write_text(WORKLOAD.replace('return {}["port"]', does))
-    words = "run --target redis-model --env simulated --time-limit 1 --seed 1 --workload work:Mine"
-    assert run_command([*words.split(), "--rate", "50"]) == 2
+    command_line = (
+        "run --target redis-model --env simulated --time-limit 1 --seed 1 --workload work:Mine"
+    )
+    assert run_command([*command_line.split(), "--rate", "50"]) == 2
     assert f"ended with: unclassified: the client crashed: {why}\n" in capsys.readouterr().out

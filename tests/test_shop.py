@@ -25,11 +25,11 @@ from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.spec import Spec
 from harness.testing.controller import FaultController
-from tests.conftest import require
+from tests.conftest import skip_unless_available
 
 pytestmark = pytest.mark.real
 SHOP = Path(__file__).resolve().parent / "shop"
-TESTS = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} {SHOP}"
+SHOP_TEST_COMMAND = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} {SHOP}"
 
 
 def run_shop(
@@ -39,7 +39,7 @@ def run_shop(
     monkeypatch.setenv("SHOP_DAY_S", str(seconds))
     # Otherwise pytest truncates the summary line that describes a failure.
     monkeypatch.setenv("COLUMNS", "200")
-    spec = Spec(**{"application": TESTS, "time_limit_s": 90, **options})
+    spec = Spec(**{"application": SHOP_TEST_COMMAND, "time_limit_s": 90, **options})
     run = harness.plan_run(folder, "shop")
     return pipeline.run(spec, run, plan=plan, phases=phases), run
 
@@ -70,7 +70,7 @@ async def lose_all_orders(run: RunContext) -> None:
         database.save_fault_plan()
 
 
-def check_run_with_lost_orders(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
+def check_run_with_lost_orders(folder: Path, monkeypatch, shop: str = SHOP_TEST_COMMAND) -> Verdict:
     """Run the shop, lose all of its orders afterwards, and return the `kept-writes` verdict."""
     phases = recording_phases(lose_all_orders)
     results, _ = run_shop(
@@ -92,9 +92,11 @@ def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) ->
 
 
 def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkeypatch) -> None:
-    kept = check_run_with_lost_orders(tmp_path, monkeypatch)
-    assert kept.valid is False, kept.why
-    assert any("HSET order:{" in each["sentence"] for each in kept.evidence["findings"]), kept.why
+    verdict = check_run_with_lost_orders(tmp_path, monkeypatch)
+    assert verdict.valid is False, verdict.why
+    assert any("HSET order:{" in each["sentence"] for each in verdict.evidence["findings"]), (
+        verdict.why
+    )
 
 
 def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
@@ -108,8 +110,8 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     ))  # fmt: skip
     results, _ = run_shop(tmp_path, monkeypatch, 5, seed=1, target="memorydb", plan=plan)
     assert results.valid is True, results.why
-    told = results.claims["application"].evidence
-    assert told["code"] == 0 or "confirmed, sold" in str(told["output"]), told
+    evidence = results.claims["application"].evidence
+    assert evidence["code"] == 0 or "confirmed, sold" in str(evidence["output"]), evidence
 
 
 @pytest.mark.soak
@@ -117,9 +119,11 @@ def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypat
     """The JavaScript driver sends implicit commands that differ from those of redis-py."""
     found = subprocess.run(["sh", "-c", "cd tests/shop && node -e 'require(\"ioredis\")'"],
                            cwd=SHOP.parents[1], capture_output=True)  # fmt: skip
-    require(
+    skip_unless_available(
         found.returncode == 0, "no node or ioredis: apt install nodejs npm; npm install ioredis"
     )
-    kept = check_run_with_lost_orders(tmp_path, monkeypatch, f"node {SHOP / 'shop.cjs'}")
-    assert kept.valid is False, kept.why
-    assert any("hset order:{" in each["sentence"] for each in kept.evidence["findings"]), kept.why
+    verdict = check_run_with_lost_orders(tmp_path, monkeypatch, f"node {SHOP / 'shop.cjs'}")
+    assert verdict.valid is False, verdict.why
+    assert any("hset order:{" in each["sentence"] for each in verdict.evidence["findings"]), (
+        verdict.why
+    )

@@ -9,7 +9,12 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.checkers.datatypes.set import FAILED, LOST, NEVER, TWICE
+from harness.checkers.datatypes.set import (
+    ELEMENT_DUPLICATED,
+    ELEMENT_LOST,
+    ELEMENT_NEVER_ADDED,
+    FAILED_ADD_VISIBLE,
+)
 from harness.cli import run_command
 from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
@@ -27,7 +32,7 @@ from harness.running.assembly import assemble
 from harness.running.resolving import resolved
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
-from tests.support.anomaly_scenarios import STORIES, Story, play
+from tests.support.anomaly_scenarios import ANOMALY_SCENARIOS, AnomalyScenario, run_anomaly_scenario
 from tests.support.exploration import seeds
 from tests.support.fault_plans import LOSSY_FAILOVER
 
@@ -35,31 +40,35 @@ WORKLOADS = ["register", "wait", "replica-reads", "set", "counter"]
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 
 
-def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Run]:
-    given.setdefault("seed", 1)
-    given.setdefault("rate", 100)
-    spec = Spec(target="redis-model", environment="simulated", **given)
-    made = plan_run(folder / "results", spec.directory_name)
-    execute(spec, made, plan=plan)
-    return pipeline.judge(made).results, made
+def run_and_check(folder: Path, *, plan: Plan | None = None, **spec_fields) -> tuple[Results, Run]:
+    spec_fields.setdefault("seed", 1)
+    spec_fields.setdefault("rate", 100)
+    spec = Spec(target="redis-model", environment="simulated", **spec_fields)
+    planned_run = plan_run(folder / "results", spec.directory_name)
+    execute(spec, planned_run, plan=plan)
+    return pipeline.judge(planned_run).results, planned_run
 
 
-def lossy_failover(folder: Path, workload: str, seed: int) -> Results:
+def run_lossy_failover(folder: Path, workload: str, seed: int) -> Results:
     with collect_marks() as reached:
-        results, _ = run(folder, workload=workload, plan=LOSSY_FAILOVER, time_limit_s=4, seed=seed)
+        results, _ = run_and_check(
+            folder, workload=workload, plan=LOSSY_FAILOVER, time_limit_s=4, seed=seed
+        )
     assert "a replica was promoted that faults separated from its primary" in reached
     return results
 
 
-@pytest.mark.parametrize("story", STORIES, ids=lambda s: s.__name__)
-def test_the_anomalies_of_real_servers(tmp_path: Path, story: Story) -> None:
+@pytest.mark.parametrize("story", ANOMALY_SCENARIOS, ids=lambda s: s.__name__)
+def test_model_reproduces_the_anomalies_of_real_servers(
+    tmp_path: Path, story: AnomalyScenario
+) -> None:
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
-    env.run(play(env, RedisModel(env, TargetOptions(timeout_s=5.0)), story))
+    env.run(run_anomaly_scenario(env, RedisModel(env, TargetOptions(timeout_s=5.0)), story))
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_without_faults_every_workload_is_valid(tmp_path: Path, workload: str) -> None:
-    results, folder = run(tmp_path, workload=workload, time_limit_s=2)
+    results, folder = run_and_check(tmp_path, workload=workload, time_limit_s=2)
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["unclassified_errors"] == 0
     assert folder.report.exists() is False
@@ -67,7 +76,7 @@ def test_without_faults_every_workload_is_valid(tmp_path: Path, workload: str) -
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed: int) -> None:
-    results = lossy_failover(tmp_path, "wait", seed)
+    results = run_lossy_failover(tmp_path, "wait", seed)
     assert results.valid is False, results.why
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     witness = results.claims["linearizable"].evidence["witnesses"][0]
@@ -77,17 +86,22 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_lost_writes_and_stale_reads_are_found(tmp_path: Path, seed: int) -> None:
-    results = lossy_failover(tmp_path, "set", seed)
+    results = run_lossy_failover(tmp_path, "set", seed)
     evidence = results.claims["set"].evidence
     assert results.valid is False
     assert 0 < evidence["lost"] < evidence["acknowledged"]
-    assert LOST in evidence["violations"]
-    assert not {NEVER, FAILED, TWICE} & evidence["violations"].keys()
+    assert ELEMENT_LOST in evidence["violations"]
+    assert (
+        not {ELEMENT_NEVER_ADDED, FAILED_ADD_VISIBLE, ELEMENT_DUPLICATED}
+        & evidence["violations"].keys()
+    )
     partition = Plan(faults=LOSSY_FAILOVER.faults[:1])
-    results, _ = run(tmp_path, workload="replica-reads", plan=partition, time_limit_s=3, seed=seed)
+    results, _ = run_and_check(
+        tmp_path, workload="replica-reads", plan=partition, time_limit_s=3, seed=seed
+    )
     assert results.valid is True, results.why
     assert max(node["ms"]["max"] for node in results.claims["staleness"].evidence.values()) > 500
-    results = lossy_failover(tmp_path, "replica-reads", seed)
+    results = run_lossy_failover(tmp_path, "replica-reads", seed)
     assert results.claims["seen-then-gone"].evidence["gone"] > 0
     assert results.claims["converged"].valid is True, results.claims["converged"].why
 
@@ -103,8 +117,9 @@ def test_every_fault_has_an_effect_and_a_durable_primary_loses_nothing(
 ) -> None:
     workload = "ttl" if fault.startswith("clock") else "set"  # clocks affect expiry only
     plan = Plan(faults=(PlannedFault(at_s=0.7, fault=fault, until_s=1.7),))
-    results, folder = run(tmp_path, workload=workload, plan=plan, time_limit_s=3, seed=seed,
-                          options=DURABLE)  # fmt: skip
+    results, folder = run_and_check(
+        tmp_path, workload=workload, plan=plan, time_limit_s=3, seed=seed, options=DURABLE
+    )
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["faults"][fault]["effective"] >= 1
     history, _ = read_history(folder.history)
@@ -117,13 +132,17 @@ def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
         PlannedFault(at_s=0.5, fault="clock-drift", until_s=2, arguments=victim),
         PlannedFault(at_s=1, fault="clock-jump", until_s=2, arguments=victim | {"ms": 5000}),
     ))  # fmt: skip
-    results, folder = run(tmp_path, workload="ttl", plan=plan, time_limit_s=4)
+    results, folder = run_and_check(tmp_path, workload="ttl", plan=plan, time_limit_s=4)
     assert results.valid is True, results.why
     events = Recorded(read_history(folder.history)[0]).events
-    asked = [e.what.did["clock_ms"] for e in events.of(FaultBegan) if e.what.fault == "clock-jump"]
+    requested_ms = [
+        e.what.did["clock_ms"] for e in events.of(FaultBegan) if e.what.fault == "clock-jump"
+    ]
     ended = events.of(FaultEnded)
-    assert asked
-    assert [e.what.effect["ahead_ms"] for e in ended if e.what.fault == "clock-jump"] == asked
+    assert requested_ms
+    assert [
+        e.what.effect["ahead_ms"] for e in ended if e.what.fault == "clock-jump"
+    ] == requested_ms
     drifts = [e.what.effect["ahead_ms"] for e in ended if e.what.fault == "clock-drift"]
     assert drifts
     assert all(abs(ahead) < 1000 for ahead in drifts), "a jump must not be measured as drift"
@@ -132,40 +151,40 @@ def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
 @pytest.mark.parametrize("workload", ["set", "register"])
 def test_faults_that_nothing_depends_on_are_refused(tmp_path: Path, workload: str) -> None:
     with pytest.raises(UsageError, match="cannot cause a violation"):
-        run(tmp_path, workload=workload, nemesis="clock-drift,clock-jump")
+        run_and_check(tmp_path, workload=workload, nemesis="clock-drift,clock-jump")
 
 
 def test_a_power_loss_loses_unsynced_writes_and_a_kill_does_not(tmp_path: Path) -> None:
     options = {"appendonly": "yes", "appendfsync": "no"}
-    given = {"workload": "set", "time_limit_s": 2, "options": options}
+    spec_fields = {"workload": "set", "time_limit_s": 2, "options": options}
     kill = PlannedFault(at_s=1, fault="kill", until_s=1.3, arguments={"victim": "primary"})
-    killed, _ = run(tmp_path, plan=Plan(faults=(kill,)), **given)
+    killed, _ = run_and_check(tmp_path, plan=Plan(faults=(kill,)), **spec_fields)
     assert killed.valid is True, killed.why
     power = PlannedFault(at_s=1, fault="power-all", until_s=1.3)
-    powerless, _ = run(tmp_path, plan=Plan(faults=(power,)), **given)
+    powerless, _ = run_and_check(tmp_path, plan=Plan(faults=(power,)), **spec_fields)
     assert powerless.claims["set"].evidence["lost"] > 0
 
 
 def test_time_is_virtual_and_nodes_log_their_roles(tmp_path: Path) -> None:
-    _, folder = run(tmp_path, workload="set", time_limit_s=600, rate=0.2, nodes=2)
+    _, folder = run_and_check(tmp_path, workload="set", time_limit_s=600, rate=0.2, nodes=2)
     history, _ = read_history(folder.history)
     assert 590e9 <= history[-1].time < 610e9
     assert "role: primary" in (folder.path / "logs/n1/n1.log").read_text()
     assert "role: replica of n1" in (folder.path / "logs/n2/n2.log").read_text()
 
 
-def test_a_node_that_ends_by_itself_makes_the_run_unknown(tmp_path: Path) -> None:
+def test_node_that_crashes_makes_the_run_unknown(tmp_path: Path) -> None:
     class Fragile(RedisModel):
         def spec(self, node: str):
-            made = super().spec(node)
-            main = made.main
+            original = super().spec(node)
+            main = original.main
             assert main is not None
 
-            async def falls_over(host) -> None:
+            async def main_that_crashes(host) -> None:
                 async with asyncio.timeout(3 if host.name == "n3" else None):
                     await main(host)
 
-            return type(made)(name=node, node=node, main=falls_over)
+            return type(original)(name=node, node=node, main=main_that_crashes)
 
     import sys
 
@@ -173,15 +192,15 @@ def test_a_node_that_ends_by_itself_makes_the_run_unknown(tmp_path: Path) -> Non
     sys.modules["fragile"].Fragile = Fragile  # type: ignore[attr-defined]
     spec = Spec(target="fragile:Fragile", environment="simulated", workload="set",
                 time_limit_s=4, rate=50)  # fmt: skip
-    made = plan_run(tmp_path, spec.directory_name)
-    execute(spec, made)
-    results = pipeline.judge(made).results
+    planned_run = plan_run(tmp_path, spec.directory_name)
+    execute(spec, planned_run)
+    results = pipeline.judge(planned_run).results
     assert results.valid == "unknown"
     assert results.why.count("n3 exited unexpectedly with code 1") == 1
     assert "n3 logged 'Traceback" in results.why
 
 
-def test_programs_can_not_be_simulated_processes(tmp_path: Path) -> None:
+def test_external_programs_cannot_run_in_the_simulator(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="use --target redis-model or --env local"):
         execute(Spec(environment="simulated"), Run(tmp_path / "run"))
     env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path))
@@ -199,23 +218,23 @@ def test_programs_can_not_be_simulated_processes(tmp_path: Path) -> None:
 
 
 def test_options_that_the_model_does_not_know_are_refused(tmp_path: Path) -> None:
-    def refused(**given) -> str:
+    def usage_error(**spec_fields) -> str:
         with pytest.raises(UsageError) as e:
-            execute(Spec(target="redis-model", environment="simulated", **given),
+            execute(Spec(target="redis-model", environment="simulated", **spec_fields),
                     Run(tmp_path / "run"))  # fmt: skip
         return str(e.value)
 
-    assert "--option maxmemory: unknown option for redis-model" in refused(
+    assert "--option maxmemory: unknown option for redis-model" in usage_error(
         options={"maxmemory": "1"}
     )
-    assert "--option appendfsync=often: expected always" in refused(
+    assert "--option appendfsync=often: expected always" in usage_error(
         options={"appendfsync": "often"}
     )
-    assert "--binary" in refused(binary="/bin/true")
+    assert "--binary" in usage_error(binary="/bin/true")
 
 
-def command(*words: str) -> int:
-    return run_command(["run", "--env", "simulated", "--target", "redis-model", *words])
+def run_simulated_command(*arguments: str) -> int:
+    return run_command(["run", "--env", "simulated", "--target", "redis-model", *arguments])
 
 
 @pytest.mark.parametrize(
@@ -228,19 +247,19 @@ def command(*words: str) -> int:
         (["--nemesis", "flood"], "unknown fault 'flood'"),
     ],
 )
-def test_wrong_usage_is_one_line(words, reason, tmp_path, capsys) -> None:
-    assert command("--results", str(tmp_path / "r"), *words) == 254
+def test_usage_error_is_reported_in_one_line(words, reason, tmp_path, capsys) -> None:
+    assert run_simulated_command("--results", str(tmp_path / "r"), *words) == 254
     err = capsys.readouterr().err
     assert reason in err
     assert err.count("\n") == 1
 
 
-def test_a_fault_that_local_processes_can_not_have_is_refused(tmp_path, capsys) -> None:
-    who = "inject packet loss (supported by: docker, docker-attached, netns, "
+def test_fault_that_the_local_environment_lacks_is_rejected(tmp_path, capsys) -> None:
+    expected = "inject packet loss (supported by: docker, docker-attached, netns, "
     code = run_command(["run", "--target", "redis-model", "--nemesis", "lossy",
                         "--results", str(tmp_path / "r")])  # fmt: skip
     assert code == 254
-    assert who in capsys.readouterr().err
+    assert expected in capsys.readouterr().err
 
 
 def test_trace_is_refused_outside_of_simulated_runs(tmp_path, capsys) -> None:
@@ -251,20 +270,20 @@ def test_trace_is_refused_outside_of_simulated_runs(tmp_path, capsys) -> None:
 # --- Settings that the seed chooses
 
 
-def randomized_spec(seed: int, **given) -> Spec:
+def randomized_spec(seed: int, **spec_fields) -> Spec:
     return resolved(Spec(target="redis-model", environment="simulated", nemesis="all", seed=seed,
-                         **given))  # fmt: skip
+                         **spec_fields))  # fmt: skip
 
 
-def kinds(seed: int, tmp_path: Path, **given) -> list[str]:
-    return assemble(randomized_spec(seed, **given), tmp_path).plan.kinds
+def planned_fault_kinds(seed: int, tmp_path: Path, **spec_fields) -> list[str]:
+    return assemble(randomized_spec(seed, **spec_fields), tmp_path).plan.kinds
 
 
-def test_seeds_draw_different_tests_and_every_kind_of_fault(tmp_path: Path) -> None:
+def test_seeds_generate_different_settings_and_every_kind_of_fault(tmp_path: Path) -> None:
     specs = [randomized_spec(seed) for seed in range(300)]
     assert len({(spec.nodes, spec.world) for spec in specs}) > 290
     assert len({spec.nodes for spec in specs}) >= 5
-    plans = [kinds(seed, tmp_path) for seed in range(100)]
+    plans = [planned_fault_kinds(seed, tmp_path) for seed in range(100)]
     possible = {f.name for f in catalogue.all_faults() if f.traits.in_all} - {
         "wipe",
         "damage",
@@ -280,8 +299,8 @@ def test_seeds_draw_different_tests_and_every_kind_of_fault(tmp_path: Path) -> N
     assert any(len(plan) > 5 for plan in plans)
 
 
-def test_drawn_settings_are_in_the_record_and_not_in_the_command(tmp_path: Path) -> None:
-    results, folder = run(tmp_path, workload="set", nemesis="all", time_limit_s=3, seed=5)
+def test_random_settings_are_in_the_record_but_not_in_the_command(tmp_path: Path) -> None:
+    results, folder = run_and_check(tmp_path, workload="set", nemesis="all", time_limit_s=3, seed=5)
     test = json.loads(folder.test.read_text())
     assert test["spec"]["world"]["drawn"] == ["nodes"]
     assert test["spec"]["nodes"] == len(list((folder.path / "logs").iterdir()))
@@ -293,8 +312,8 @@ def test_drawn_settings_are_in_the_record_and_not_in_the_command(tmp_path: Path)
 
 
 @pytest.mark.parametrize("seed", seeds(15))
-def test_drawn_faults_are_possible_on_the_number_of_nodes(seed: int, tmp_path: Path) -> None:
-    plan = kinds(seed, tmp_path, time_limit_s=10.0, nodes=1)
+def test_random_faults_suit_the_number_of_nodes(seed: int, tmp_path: Path) -> None:
+    plan = planned_fault_kinds(seed, tmp_path, time_limit_s=10.0, nodes=1)
     assert "failover" not in plan
     assert set(plan) - {"clock-drift", "clock-jump"}, "clock faults alone would be harmless"
     spec = randomized_spec(seed, time_limit_s=10.0)
@@ -302,7 +321,7 @@ def test_drawn_faults_are_possible_on_the_number_of_nodes(seed: int, tmp_path: P
     assert spec.nodes >= 2, "WAIT needs a replica"
 
 
-def test_settings_of_the_user_are_not_drawn() -> None:
+def test_explicit_settings_are_not_randomized() -> None:
     spec = randomized_spec(0, nodes=2, interval_s=0.7)
     assert (spec.nodes, spec.interval_s) == (2, 0.7)
     assert "--nodes 2" in spec.command()
@@ -312,19 +331,33 @@ def test_settings_of_the_user_are_not_drawn() -> None:
 def test_read_ratio_follows_the_simulator_configuration(tmp_path: Path) -> None:
     shares = []
     for seed in (1, 2, 3, 4):
-        _, folder = run(tmp_path, workload="set", nemesis="all", time_limit_s=2, seed=seed)
+        _, folder = run_and_check(
+            tmp_path, workload="set", nemesis="all", time_limit_s=2, seed=seed
+        )
         history, _ = read_history(folder.history)
-        asked = [op.f for op in history if op.type == "invoke" and op.process != "nemesis"]
+        invoked = [op.f for op in history if op.type == "invoke" and op.process != "nemesis"]
         wanted = json.loads(folder.test.read_text())["spec"]["world"]["reads_percent"]
-        share = 100 * (asked.count("read") + asked.count("contains")) / len(asked)
+        share = 100 * (invoked.count("read") + invoked.count("contains")) / len(invoked)
         assert abs(share - wanted) < 12
         shares.append(wanted)
     assert len(set(shares)) > 1
 
 
-def test_the_report_says_that_it_was_simulated_and_what_was_drawn(tmp_path: Path) -> None:
-    code = command("--nemesis", "all", "--seed", "4", "--time-limit", "2", "--rate", "50",
-                   "--workload", "set", "--results", str(tmp_path))  # fmt: skip
+def test_report_of_a_simulated_run_shows_replay_command_and_random_settings(tmp_path: Path) -> None:
+    code = run_simulated_command(
+        "--nemesis",
+        "all",
+        "--seed",
+        "4",
+        "--time-limit",
+        "2",
+        "--rate",
+        "50",
+        "--workload",
+        "set",
+        "--results",
+        str(tmp_path),
+    )
     assert code in (0, 1, 2)
     page = (tmp_path / "latest" / "report.html").read_text()
     assert "harness replay" in page
@@ -333,10 +366,10 @@ def test_the_report_says_that_it_was_simulated_and_what_was_drawn(tmp_path: Path
     assert "Real servers are not deterministic" not in page
 
 
-def test_a_run_uses_the_drawn_settings(tmp_path: Path) -> None:
+def test_run_uses_the_randomly_chosen_settings(tmp_path: Path) -> None:
     for seed in (1, 2, 3):
-        made = assemble(randomized_spec(seed), tmp_path / "run")
-        world, env = made.spec.world, made.env
+        assembled = assemble(randomized_spec(seed), tmp_path / "run")
+        world, env = assembled.spec.world, assembled.env
         assert world is not None
         assert isinstance(env, SimulatedEnvironment)
         assert env.world.seed == str(seed)
@@ -344,13 +377,13 @@ def test_a_run_uses_the_drawn_settings(tmp_path: Path) -> None:
         assert len(env.client_hosts) == world.client_hosts
         link = env.world.network.link("n1", "n2")
         assert link.bytes_per_s == world.bytes_per_s
-        assert len(env.nodes) == made.spec.nodes
+        assert len(env.nodes) == assembled.spec.nodes
     worlds = [randomized_spec(seed).world for seed in range(100)]
     for field in ("reads_percent", "client_hosts", "service_ns", "high_ns"):
         assert len({getattr(world, field) for world in worlds}) >= 4, field
 
 
-def test_links_lead_to_the_newest_run_and_replace_nothing_else(tmp_path: Path) -> None:
+def test_latest_link_points_to_the_newest_run_and_replaces_no_user_file(tmp_path: Path) -> None:
     """A replay's folder, or a folder that the user named, gets no `latest` link.
 
     Such a folder is not part of a series of runs.

@@ -30,13 +30,13 @@ class InterleavedSlotsCluster:
         return [*found[:-1], (16383, 16383, "s0")] if node == "odd" else found
 
 
-def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
-    def seen(*nodes: str) -> Any:
+def test_summary_of_scattered_slots_is_short_and_still_shows_differences() -> None:
+    def observe_owners(*nodes: str) -> Any:
         # each reading advances by 100 s, so the wait times out at once
         clock = Mock(side_effect=range(0, 10**15, 10**11))
         return asyncio.run(wait_for_slot_agreement(InterleavedSlotsCluster(), nodes, [], clock))  # type: ignore[arg-type]
 
-    same, other = seen("n1", "n2"), seen("n1", "odd")
+    same, other = observe_owners("n1", "n2"), observe_owners("n1", "odd")
     assert len(msgspec.json.encode(same)) < 4000
     assert len(set(same.owners.values())) == 1
     assert len(set(other.owners.values())) == 2
@@ -44,18 +44,18 @@ def test_scattered_slots_fit_into_a_line_and_differences_show() -> None:
 
 def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
     """The migration finishes after 40 s, while the nodes are being queried."""
-    clock, one = Mock(return_value=0), InterleavedSlotsCluster()
+    clock, cluster = Mock(return_value=0), InterleavedSlotsCluster()
 
     def moves() -> list[str]:
         return ["5461-10921 from s2 to s3"] if clock.return_value < 40 * 10**9 else []
 
-    async def slowly() -> list[str]:
+    async def slow_query() -> list[str]:
         found = moves()
         clock.return_value += 10**10  # the query takes 10 s, as it might on a busy machine
         return found
 
-    target = Mock(spec=HarnessDrivenMigration, unfinished_moves=moves, moves_under_way=slowly,
-                  owners=one.owners, topology=one.topology)  # fmt: skip
+    target = Mock(spec=HarnessDrivenMigration, unfinished_moves=moves, moves_under_way=slow_query,
+                  owners=cluster.owners, topology=cluster.topology)  # fmt: skip
     seen = asyncio.run(wait_for_slot_agreement(target, ["n1"], [], clock))
     assert seen.moving == seen.by_hand == []
     assert seen.after_ms > 40_000

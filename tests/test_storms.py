@@ -18,8 +18,8 @@ from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from targets.memorydb_py.log.store import Store
-from targets.memorydb_py.node.election import JITTER_MS
-from targets.memorydb_py.node.lease import MS, Lease
+from targets.memorydb_py.node.election import MAX_BACKOFF_JITTER_MS
+from targets.memorydb_py.node.lease import NS_PER_MS, Lease
 from tests.support.exploration import seeds, soak
 from tests.support.fault_plans import plan_file
 
@@ -27,21 +27,23 @@ SIMULATED = {"target": "memorydb", "environment": "simulated"}
 KINDS = ("kill", "pause", "partition-log")  # a cycle never combines kill and pause
 
 
-def run_and_check(folder: Path, **given) -> pipeline.CheckedRun:
-    spec = Spec(**SIMULATED | {"workload": "counter", "rate": 50} | given)
+def run_and_check(folder: Path, **spec_fields) -> pipeline.CheckedRun:
+    spec = Spec(**SIMULATED | {"workload": "counter", "rate": 50} | spec_fields)
     run = plan_run(folder, spec.directory_name)
     pipeline.execute(spec, run)
     return pipeline.judge(run)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_kinds_overlap_in_any_order_and_none_with_itself(tmp_path: Path, seed: int) -> None:
+def test_different_fault_kinds_overlap_but_no_kind_overlaps_itself(
+    tmp_path: Path, seed: int
+) -> None:
     spec = Spec(**SIMULATED, nemesis=",".join(KINDS), storm=True, interval_s=1, seed=seed)
     faults = assemble(spec, tmp_path).plan.faults
     assert all(0 < each.at_s < each.until_s <= spec.time_limit_s for each in faults)
     for kind in KINDS:
-        its = [each for each in faults if each.fault == kind]
-        assert all(a.until_s < b.at_s for a, b in pairwise(its))
+        same_kind = [each for each in faults if each.fault == kind]
+        assert all(a.until_s < b.at_s for a, b in pairwise(same_kind))
     within = {(a.fault, b.fault) for a in faults for b in faults if a.at_s < b.at_s < a.until_s}
     assert len(within) >= 5
     steps = sorted({time for each in faults for time in (each.at_s, each.until_s)})
@@ -59,7 +61,7 @@ def test_a_storm_has_no_cycles_to_draw_or_to_rest_between(given: dict) -> None:
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", soak("wipe,partition-az,kill")])
-def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str, seed: int) -> None:
+def test_wiped_az_is_readmitted_during_a_storm(tmp_path: Path, nemesis: str, seed: int) -> None:
     with collect_marks() as reached:
         run = run_and_check(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15,
                      rate=20, seed=seed)  # fmt: skip
@@ -69,21 +71,23 @@ def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str,
     assert [each.error for each in ends if each.error] == []
 
 
-def test_a_fault_needs_no_hash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_storm_accepts_unhashable_faults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A user-defined fault that is a dataclass is unhashable by default."""
     monkeypatch.setattr("harness.nemesis.process.Kill.__hash__", None)
     assert assemble(Spec(**SIMULATED, nemesis="kill,pause", storm=True), tmp_path).plan.faults
 
 
-def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Path) -> None:
+def test_storm_does_not_wait_long_for_a_primary_while_its_faults_prevent_an_election(
+    tmp_path: Path,
+) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text(
         '[{"at_s": 0.1, "fault": "power-all", "until_s": 1.0},'
         '{"at_s": 0.5, "fault": "partition-log", "until_s": 1.0}]'
     )
 
-    def healed_s(**given) -> float:
-        run = run_and_check(tmp_path, plan=str(plan), time_limit_s=4, interval_s=0.2, **given)
+    def healed_s(**spec_fields) -> float:
+        run = run_and_check(tmp_path, plan=str(plan), time_limit_s=4, interval_s=0.2, **spec_fields)
         return run.recorded.events.faults()[0][1].time / 1e9
 
     assert healed_s(storm=True) < 1.1
@@ -92,7 +96,7 @@ def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Pat
 
 def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     """Delay each `partition-turn` until the primary starts to renew its lease."""
-    start, inject = Lease._start, PartitionTurn.inject
+    start, inject = Lease._start_renewal, PartitionTurn.inject
     waiting: list[asyncio.Event] = []
 
     def start_and_notify(lease: Lease, now: int) -> None:
@@ -105,7 +109,7 @@ def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
         await renewing.wait()
         return await inject(*arguments)
 
-    monkeypatch.setattr(Lease, "_start", start_and_notify)
+    monkeypatch.setattr(Lease, "_start_renewal", start_and_notify)
     monkeypatch.setattr(PartitionTurn, "inject", inject_at_renewal)
 
 
@@ -123,27 +127,31 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     planned = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
                            arguments={"victim": "primary", "deaf_ms": deaf_ms})  # fmt: skip
     options = {"lease-ms": str(lease_ms), "backoff-ms": str(backoff_ms), "drift-percent": "0"}
-    given = {"plan": plan_file(tmp_path, planned), "time_limit_s": 1.8, "seed": seed,
+    spec_fields = {"plan": plan_file(tmp_path, planned), "time_limit_s": 1.8, "seed": seed,
              "options": options, "rate": 200}  # fmt: skip
     turn_at_the_next_renewal(monkeypatch)
-    right = run_and_check(tmp_path, **given)
-    assert right.results.valid is True, right.results.why
-    began, _ = right.recorded.events.faults()[0]
+    correct = run_and_check(tmp_path, **spec_fields)
+    assert correct.results.valid is True, correct.results.why
+    began, _ = correct.recorded.events.faults()[0]
     assert "after the other direction was blocked for" in str(
         describe_fault_action("partition-turn", began.what.did)
     )
 
-    extend, delays_ns = Lease._extend, []
+    extend, delays_ns = Lease._send_renewal, []
 
-    async def from_the_answer(lease: Lease, asked: int) -> None:
-        await extend(lease, asked)
-        delays_ns.append((lease._host.lease_ns() - asked) * bool(lease.until))
+    async def extend_from_reply_time(lease: Lease, sent_ns: int) -> None:
+        await extend(lease, sent_ns)
+        delays_ns.append((lease._host.lease_ns() - sent_ns) * bool(lease.until))
         lease.until += delays_ns[-1]
 
-    monkeypatch.setattr(Lease, "_extend", from_the_answer)
-    wrong = run_and_check(tmp_path, **given)
-    assert max(delays_ns) >= deaf_ms * MS > (backoff_ms - lease_ms + JITTER_MS) * MS
-    assert wrong.results.claims["one-primary"].valid is False
+    monkeypatch.setattr(Lease, "_send_renewal", extend_from_reply_time)
+    buggy = run_and_check(tmp_path, **spec_fields)
+    assert (
+        max(delays_ns)
+        >= deaf_ms * NS_PER_MS
+        > (backoff_ms - lease_ms + MAX_BACKOFF_JITTER_MS) * NS_PER_MS
+    )
+    assert buggy.results.claims["one-primary"].valid is False
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -152,9 +160,9 @@ def test_wiped_az_that_votes_immediately_causes_data_loss(
 ) -> None:
     wipe = PlannedFault(at_s=0.3, fault="wipe-behind", until_s=2,
                         arguments={"number": 2, "behind_ms": 450})  # fmt: skip
-    given = {"plan": plan_file(tmp_path, wipe), "time_limit_s": 3, "seed": seed,
+    spec_fields = {"plan": plan_file(tmp_path, wipe), "time_limit_s": 3, "seed": seed,
              "options": {"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"}}  # fmt: skip
-    assert run_and_check(tmp_path, **given).results.valid is True
-    make = Store._make
-    monkeypatch.setattr(Store, "_make", lambda store, create: make(store, True))
-    assert run_and_check(tmp_path, **given).results.valid is False
+    assert run_and_check(tmp_path, **spec_fields).results.valid is True
+    make = Store._create_empty
+    monkeypatch.setattr(Store, "_create_empty", lambda store, create: make(store, True))
+    assert run_and_check(tmp_path, **spec_fields).results.valid is False

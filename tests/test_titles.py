@@ -10,7 +10,7 @@ from harness.violations.titles import TITLES, TOPICS, title
 SOURCES = Path(harness.__file__).parent
 
 
-def ids_in(path: Path) -> set[str]:
+def check_ids_in_source(path: Path) -> set[str]:
     """Return the ids of the checks that the functions in a source file return.
 
     The source is parsed, not run, because many checks exist only under certain options, targets or
@@ -29,10 +29,10 @@ def ids_in(path: Path) -> set[str]:
     return found
 
 
-def test_the_titles_are_those_of_the_built_in_checks():
+def test_exactly_the_built_in_checks_have_titles():
     packages = ("judging", "workloads", "redis")
     files = [path for package in packages for path in (SOURCES / package).rglob("*.py")]
-    assert {CLAIM}.union(*map(ids_in, files)) == set(TITLES)
+    assert {CLAIM}.union(*map(check_ids_in_source, files)) == set(TITLES)
 
 
 def test_titles_are_distinct_and_short():
@@ -47,7 +47,7 @@ def test_a_check_of_a_plug_in_is_titled_by_its_id():
     assert title("-") == "-"
 
 
-def test_an_unknown_or_measured_check_has_a_title_that_asserts_nothing():
+def test_undecided_check_has_a_neutral_title():
     assert title("copies", decided=False) == "Convergence of replicas"
     assert TOPICS.keys() <= TITLES.keys()
     neutral = [title(each, decided=False) for each in TITLES]

@@ -10,7 +10,7 @@ from harness.history.application_events import UnrecordedTrafficSeen
 from harness.redis.probes.bypass import BypassProbe
 
 
-class Server:
+class FakeServerConnection:
     """A fake connection to a server that also has a foreign client.
 
     The first poll reports no executed commands. Later polls report `executed` calls of SET and
@@ -20,7 +20,7 @@ class Server:
     is_open = True
 
     def __init__(self, own: str, executed: int, scripts: int) -> None:
-        self._own, self._executed, self._scripts, self._looks = own, executed, scripts, 0
+        self._own, self._executed, self._scripts, self._polls = own, executed, scripts, 0
 
     async def open(self) -> None:
         pass
@@ -31,14 +31,14 @@ class Server:
     async def calls(self, *commands: tuple[str, ...]) -> list:
         if commands[0][0] == "COMMAND":
             return [[[name, 3, ["write"]] for name in commands[0][2:]]]
-        count, scripts = (self._executed, self._scripts) if self._looks else (0, 0)
-        self._looks += 1
+        count, scripts = (self._executed, self._scripts) if self._polls else (0, 0)
+        self._polls += 1
         stats = f"run_id:a\r\nrole:master\r\ncmdstat_set:calls={count},failed_calls=0"
         stats += f"\r\ncmdstat_eval:calls={scripts},failed_calls=0"
         return [stats, f"id=1 addr={self._own} cmd=info\nid=2 addr=10.0.0.9:7 cmd=set"]
 
 
-def seen(
+def probe_foreign_traffic(
     *, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)
 ) -> UnrecordedTrafficSeen:
     """Run the bypass probe against a fake server, and return the foreign traffic that it reports.
@@ -51,30 +51,32 @@ def seen(
             Each script calls SET once.
     """
     with socket.create_server(("127.0.0.1", 0)) as own:
-        server = Server("{}:{}".format(*own.getsockname()), executed, scripts[0])
+        server = FakeServerConnection("{}:{}".format(*own.getsockname()), executed, scripts[0])
 
         async def none() -> list[str]:
             return []
 
-        async def ask() -> UnrecordedTrafficSeen:
-            others = BypassProbe(["n1"], lambda node: server, none)
-            async with others.watched():
-                said = Counter({("n1", b"SET"): answered, ("n1", b"EVAL"): scripts[1]})
+        async def run_probe() -> UnrecordedTrafficSeen:
+            probe = BypassProbe(["n1"], lambda node: server, none)
+            async with probe.watched():
+                recorded = Counter({("n1", b"SET"): answered, ("n1", b"EVAL"): scripts[1]})
                 texts = ["redis.call('SET', KEYS[1], 1)"] * scripts[1]
-                return await others.seen(+said, Counter({("n1", b"SET"): unanswered}), texts)
+                return await probe.seen(+recorded, Counter({("n1", b"SET"): unanswered}), texts)
 
-        return asyncio.run(ask())
+        return asyncio.run(run_probe())
 
 
 def test_commands_without_a_reply_do_not_hide_foreign_writes() -> None:
     """A foreign writer was observed, and the server executed more commands than have recorded
     replies.
     """
-    assert seen(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
-    assert seen(executed=5, answered=5, unanswered=8).written == {}
+    assert probe_foreign_traffic(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
+    assert probe_foreign_traffic(executed=5, answered=5, unanswered=8).written == {}
 
 
 def test_commands_of_recorded_scripts_are_not_counted_as_foreign() -> None:
-    assert seen(executed=56, answered=0, scripts=(56, 54)).written == {"n1": {"eval": 2}}
-    beside = seen(executed=56, answered=0, scripts=(54, 54))
-    assert (beside.written, beside.of_scripts) == ({"n1": {"set": 56}}, ["set"])
+    assert probe_foreign_traffic(executed=56, answered=0, scripts=(56, 54)).written == {
+        "n1": {"eval": 2}
+    }
+    traffic = probe_foreign_traffic(executed=56, answered=0, scripts=(54, 54))
+    assert (traffic.written, traffic.of_scripts) == ({"n1": {"set": 56}}, ["set"])

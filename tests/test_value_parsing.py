@@ -18,11 +18,11 @@ from harness.inputs.quantities import parse_byte_size, parse_duration_s, parse_q
         ("2 Min", 120), (7, 7), (0.1, 0.1),
     ],
 )  # fmt: skip
-def test_a_time_has_a_unit_or_is_in_seconds(text: str | float, found: float) -> None:
+def test_duration_accepts_units_and_defaults_to_seconds(text: str | float, found: float) -> None:
     assert parse_duration_s(text, "--x") == found
 
 
-def test_a_number_alone_keeps_the_unit_of_its_option() -> None:
+def test_bare_number_uses_the_default_unit_of_its_option() -> None:
     assert (
         parse_duration_s("15", "--budget", bare="m")
         == parse_duration_s("15m", "--budget", bare="m")
@@ -47,7 +47,7 @@ def test_durations_round_trip_through_text(value: float) -> None:
     ("text", "found"),
     [("500", 500), ("1k", 1000), ("1.5M", 1_500_000), ("10_000", 10_000), ("200/s", 200)],
 )
-def test_a_number_may_be_in_thousands(text: str, found: float) -> None:
+def test_quantity_accepts_suffixes_and_separators(text: str, found: float) -> None:
     assert parse_quantity(text, "--rate") == found
 
 
@@ -55,7 +55,7 @@ def test_list_accepts_common_separators() -> None:
     assert split_list(" a, b;c  d\n") == ["a", "b", "c", "d"]
 
 
-def test_a_size_has_its_unit() -> None:
+def test_byte_size_accepts_decimal_and_binary_units() -> None:
     assert [
         parse_byte_size(text, "--value-size") for text in ("5", "10kB", "64 KiB", "1M", "0")
     ] == [

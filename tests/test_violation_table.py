@@ -14,7 +14,7 @@ from harness.inputs.suggestions import Suggestion, options_of
 from harness.report.advice import advice
 from harness.violations import RANKS, TYPES, type_of
 from harness.violations.wording import _compile_template
-from tests.support.claims import record
+from tests.support.history_builders import make_run_record
 
 
 @pytest.mark.parametrize("id", TYPES)
@@ -43,14 +43,14 @@ def test_every_type_with_a_sentence_is_reported_by_some_checker() -> None:
         ("Orders were sold twice!", "orders-were-sold-twice"),
     ],
 )
-def test_a_kind_that_was_stored_without_an_id_gets_one(kind: str, id: str) -> None:
+def test_violation_kind_stored_without_an_id_is_mapped_to_an_id(kind: str, id: str) -> None:
     assert type_of(kind).id == id
 
 
-def test_advice_takes_its_options_from_data() -> None:
+def test_advice_takes_its_options_from_the_record_and_not_from_its_text() -> None:
     sentence = Suggestion("Unlike --option a=1, {options} helps.", {"save": "60 1"})
     stored = replace(
-        record(), command="harness run --option save=0", remedies=[str(sentence)],
+        make_run_record(), command="harness run --option save=0", remedies=[str(sentence)],
         suggested_options={str(sentence): options_of(sentence)},
     )  # fmt: skip
     claims = {"set": Verdict(valid=False, why="")}

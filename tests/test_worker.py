@@ -28,7 +28,7 @@ class RejectedError(Exception):
     pass
 
 
-def worker_of(kind: type[Client], name: str = "register", *, primary: str | None = "n1",
+def make_worker(kind: type[Client], name: str = "register", *, primary: str | None = "n1",
               leaderless: bool = False, number: int = 0) -> Worker:  # fmt: skip
     options = WorkloadOptions(nodes=NODES, concurrency=3)
     workload = load("harness.workloads", name)(options)
@@ -54,7 +54,7 @@ def perform(worker: Worker, *calls: tuple[str, Any]) -> list[Op]:
     return world().run(main())
 
 
-def client_that(invoke: Callable[[Op], Awaitable[Any]]) -> type[Client]:
+def make_client_class(invoke: Callable[[Op], Awaitable[Any]]) -> type[Client]:
     class Mine(Client):
         async def invoke(self, op: Op) -> Op:
             return await invoke(op)
@@ -65,14 +65,14 @@ def client_that(invoke: Callable[[Op], Awaitable[Any]]) -> type[Client]:
     return Mine
 
 
-def returning(result: Callable[[Op], Any]) -> type[Client]:
+def client_class_returning(result: Callable[[Op], Any]) -> type[Client]:
     async def invoke(op: Op) -> Any:
         return result(op)
 
-    return client_that(invoke)
+    return make_client_class(invoke)
 
 
-ACCEPTS = returning(lambda op: op.completed("ok"))
+ACCEPTING_CLIENT = client_class_returning(lambda op: op.completed("ok"))
 ERRORS = [
     OSError("reset"), KeyError("port"), TimeoutError(), SystemExit(3), asyncio.CancelledError(),
     WrongReply("get", 1, "text"),
@@ -84,7 +84,7 @@ def test_a_write_that_raised_is_fail_only_if_the_error_is_definite(error: BaseEx
     async def invoke(op: Op) -> Op:
         raise error
 
-    write, read = perform(worker_of(client_that(invoke)), WRITE, READ)
+    write, read = perform(make_worker(make_client_class(invoke)), WRITE, READ)
     assert write.type == ("fail" if isinstance(error, RejectedError) else "info")
     assert read.type == "fail"
     assert write.error
@@ -92,7 +92,7 @@ def test_a_write_that_raised_is_fail_only_if_the_error_is_definite(error: BaseEx
 
 
 def test_a_timeout_is_never_definite() -> None:
-    (done,) = perform(worker_of(client_that(lambda op: asyncio.sleep(60))), WRITE)
+    (done,) = perform(make_worker(make_client_class(lambda op: asyncio.sleep(60))), WRITE)
     assert (done.type, done.error) == ("info", "timeout")
 
 
@@ -106,7 +106,7 @@ def test_an_error_or_a_hang_outside_invoke_never_makes_a_write_indeterminate(
             return asyncio.sleep(60)
         raise error or ValueError()
 
-    (done,) = perform(worker_of(type("Mine", (ACCEPTS,), {where: fail})), WRITE)
+    (done,) = perform(make_worker(type("Mine", (ACCEPTING_CLIENT,), {where: fail})), WRITE)
     assert done.type == ("ok" if where == "close" else "fail")
 
 
@@ -126,7 +126,7 @@ def test_a_client_is_reused_until_it_raises_and_is_closed_once() -> None:
         async def close(self) -> None:
             log.append("close")
 
-    perform(worker_of(Mine), WRITE, CAS, WRITE)
+    perform(make_worker(Mine), WRITE, CAS, WRITE)
     assert log == ["open", "write", "cas", "close", "open", "write", "close"]
 
 
@@ -139,15 +139,15 @@ def test_a_client_is_reused_until_it_raises_and_is_closed_once() -> None:
     ],
 )  # fmt: skip
 def test_a_malformed_result_is_an_error_of_the_client(call: tuple[str, Any], value: Any) -> None:
-    kind = returning(lambda op: op.completed("ok", value=value))
+    kind = client_class_returning(lambda op: op.completed("ok", value=value))
     with pytest.raises(TypeError, match=r"Mine\.invoke\(\)"):
-        perform(worker_of(kind, "list-append" if call is TXN else "register"), call)
+        perform(make_worker(kind, "list-append" if call is TXN else "register"), call)
 
 
 @pytest.mark.parametrize("result", [lambda op: None, lambda op: op, lambda op: op.completed("yes")])
 def test_a_client_must_return_a_completion(result: Callable[[Op], Any]) -> None:
     with pytest.raises(TypeError, match=r"must return op\.completed"):
-        perform(worker_of(returning(result)), WRITE)
+        perform(make_worker(client_class_returning(result)), WRITE)
 
 
 def test_a_client_may_fill_in_the_steps_and_return_tuples() -> None:
@@ -155,14 +155,17 @@ def test_a_client_may_fill_in_the_steps_and_return_tuples() -> None:
         op.value[1][0][2] = (4, 5)
         return op.completed("ok", value=tuple(op.value))
 
-    (done,) = perform(worker_of(returning(fill), "list-append"), TXN)
+    (done,) = perform(make_worker(client_class_returning(fill), "list-append"), TXN)
     assert done.value == [7, [["r", 0, [4, 5]], ["append", 0, 1]]]
     assert TXN[1][1][0][2] is None
 
 
 def test_workers_spread_over_the_nodes_only_if_the_database_is_leaderless() -> None:
     def nodes(**options: Any) -> list[str | None]:
-        return [perform(worker_of(ACCEPTS, number=n, **options), WRITE)[0].node for n in range(4)]
+        return [
+            perform(make_worker(ACCEPTING_CLIENT, number=n, **options), WRITE)[0].node
+            for n in range(4)
+        ]
 
     assert nodes(primary=None, leaderless=True) == ["n1", "n2", "n3", "n1"]
     assert nodes(primary="n2") == ["n2"] * 4

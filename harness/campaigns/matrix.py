@@ -28,7 +28,7 @@ from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
 from harness.inputs.user_errors import describe_exception
 from harness.results import Run, write_json
-from harness.results.listing import FAILED, Entry
+from harness.results.listing import FAILED_RUNS_FILE, Entry
 from harness.spec import DEFAULT_WORKLOAD, directory_name
 from harness.verdicts import CRASH, WITHOUT_VERDICT
 
@@ -143,7 +143,7 @@ STATE: Final = StateFile(
 )
 
 
-class _File(msgspec.Struct, forbid_unknown_fields=True):
+class _MatrixFile(msgspec.Struct, forbid_unknown_fields=True):
     matrix: Annotated[list[Matrix], msgspec.Meta(min_length=1)]
 
 
@@ -151,7 +151,7 @@ def read_matrix(path: Path) -> list[Matrix]:
     """Read the `[[matrix]]` tables of a TOML file. Raises `UsageError`."""
     tables = read_toml(path, "--file")
     try:
-        return msgspec.convert(tables, _File).matrix
+        return msgspec.convert(tables, _MatrixFile).matrix
     except msgspec.ValidationError as e:
         raise UsageError(f"--file {path}: {e}") from e
 
@@ -181,7 +181,7 @@ def run_matrix(
     STATE.write(folder, state)
     errors: list[Entry] = []
     # Discard the earlier errors, because their cells are about to be repeated.
-    (folder / FAILED).unlink(missing_ok=True)
+    (folder / FAILED_RUNS_FILE).unlink(missing_ok=True)
     # Read the capacity only once. If the remote scheduler is lost later, each remaining cell then
     # fails with an error, and the matrix's overview is still written.
     capacity = executor.capacity()
@@ -191,10 +191,10 @@ def run_matrix(
     else:
         jobs = (Job(i, partial(_run_cell, cell, folder)) for i, cell in enumerate(cells))
     for index, future in execute(jobs, executor, completed=completed, on_start=on_start):
-        result = _download(future, folder) if executor.is_remote else future.result()
+        result = _receive_remote_result(future, folder) if executor.is_remote else future.result()
         if result.path is None:
             errors.append(cells[index].error_entry(result.error))
-            write_json(folder / FAILED, errors)
+            write_json(folder / FAILED_RUNS_FILE, errors)
         else:
             state.runs[index] = result.path
             STATE.write(folder, state)
@@ -216,7 +216,7 @@ def _run_cell(cell: Cell, folder: Path) -> CellResult:
     return CellResult(code, str(report.parent.relative_to(folder)))
 
 
-def _download(future: Future[tuple[CellResult, bytes]], folder: Path) -> CellResult:
+def _receive_remote_result(future: Future[tuple[CellResult, bytes]], folder: Path) -> CellResult:
     """Return the result of a remote cell, and extract its files into the matrix's folder."""
     try:
         result, files = future.result()

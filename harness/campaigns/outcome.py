@@ -21,7 +21,7 @@ from harness.verdicts import UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
-PASSWORD = "HARNESS_PASSWORD"
+PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,7 +86,7 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
     run, began = Run(folder), time.process_time()
     with collect_marks() as reached:
         try:
-            pipeline.execute(spec, run, password=os.environ.get(PASSWORD))
+            pipeline.execute(spec, run, password=os.environ.get(PASSWORD_ENV_VAR))
             outcome = outcome_of(pipeline.judge(run))
         except UsageError:
             raise
@@ -102,8 +102,8 @@ def outcome_of(judged: CheckedRun) -> Outcome:
     """Summarize a checked run."""
     results, record = judged.results, judged.record
     hunting = hunt_config_of(record.spec.target, record.spec.program)
-    elected = results.tested is not None and results.tested.failovers
-    faults = [*record.faults, *(["failover"] if elected else [])]
+    failed_over = results.tested is not None and results.tested.failovers
+    faults = [*record.faults, *(["failover"] if failed_over else [])]
     found = [
         each
         for each in (violations(results, judged.recorded) if results.valid is False else ())

@@ -80,7 +80,7 @@ def replay(run: Run) -> Replay:
         replayed = Run(Path(folder) / "again")
         notes = []
         try:
-            _repeat(record, replayed)
+            _execute_again(record, replayed)
         except EnvironmentFailed as e:  # the original may have failed in the same way
             notes.append(f"the replay failed: {e}")
         second = replayed.read_hashes()
@@ -107,7 +107,7 @@ def replay(run: Run) -> Replay:
         )
 
 
-def _repeat(record: RunRecord, into: Run) -> None:
+def _execute_again(record: RunRecord, into: Run) -> None:
     execute(record.spec, into, plan=record.whole_plan, trace=True)
 
 
@@ -126,14 +126,14 @@ def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference
 def first_difference(what: str, one: Path, other: Path) -> Difference | None:
     """Return the first difference of two text files, line by line, or None."""
     before: list[str] = []
-    for number, (a, b) in enumerate(zip_longest(_lines(one), _lines(other)), 1):
+    for number, (a, b) in enumerate(zip_longest(_read_lines(one), _read_lines(other)), 1):
         if a != b:
             return Difference(what=what, line=number, before=before, first=a, second=b)
         before = [*before[1 - CONTEXT_LINES :], str(a)]
     return None
 
 
-def _lines(path: Path) -> Iterator[str]:
+def _read_lines(path: Path) -> Iterator[str]:
     with path.open(encoding="utf-8", errors="replace") as file:
         for line in file:
             yield line.rstrip("\n")
@@ -150,10 +150,10 @@ def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
             yield f"{name} was {version} in the original run, but is {new.get(name)} in this replay"
 
 
-def _main(run: str, into: str) -> None:
+def _replay_into_folder(run: str, into: str) -> None:
     with contextlib.suppress(EnvironmentFailed):
-        _repeat(Run(Path(run)).read_record(), Run(Path(into)))
+        _execute_again(Run(Path(run)).read_record(), Run(Path(into)))
 
 
 if __name__ == "__main__":
-    _main(*sys.argv[1:])
+    _replay_into_folder(*sys.argv[1:])

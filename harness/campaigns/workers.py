@@ -39,10 +39,10 @@ T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 SCHEDULER_LOST = "lost the connection to the Dask scheduler; continue with --resume"
 MAX_ATTEMPTS = 3  # attempts of a call whose worker process dies
-_ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
+_SCHEDULER_ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
 
-_idle: list[_Worker] = []
-_interrupts: set[Callable[[], None]] = set()  # one per child process that has a job
+_idle_workers: list[_Worker] = []
+_interrupt_callbacks: set[Callable[[], None]] = set()  # one per child process that has a job
 
 
 @contextlib.contextmanager
@@ -56,7 +56,7 @@ def workers(at_once: int | None = None, scheduler: str | None = None) -> Iterato
     Raises `HarnessError`.
     """
     if scheduler is not None:
-        with _connect(scheduler) as client:
+        with _connect_to_scheduler(scheduler) as client:
             yield _dask_executor(client, at_once)
         return
     capacity = at_once or os.cpu_count() or 1
@@ -65,19 +65,19 @@ def workers(at_once: int | None = None, scheduler: str | None = None) -> Iterato
         yield Executor(pool.submit, lambda: capacity)
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
-        for interrupt in [*_interrupts]:
+        for interrupt in [*_interrupt_callbacks]:
             interrupt()
         pool.shutdown()
-        while _idle:
-            _idle.pop().close()
+        while _idle_workers:
+            _idle_workers.pop().close()
 
 
 # --- Dask
 
 
-def _connect(address: str) -> Any:
+def _connect_to_scheduler(address: str) -> Any:
     """Return a client of a Dask scheduler."""
-    if not _ADDRESS.fullmatch(address):
+    if not _SCHEDULER_ADDRESS.fullmatch(address):
         raise UsageError(f"--scheduler {address}: expected an address such as tcp://host:8786")
     try:
         dask = importlib.import_module("distributed")
@@ -148,13 +148,13 @@ def collect_files(function: Callable[..., T], *args: Any) -> tuple[T, bytes]:
 
 
 @contextlib.contextmanager
-def _interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
+def _register_interrupt(interrupt: Callable[[], None]) -> Iterator[None]:
     """Register a callback that `workers` uses to interrupt a child process during the block."""
-    _interrupts.add(interrupt)
+    _interrupt_callbacks.add(interrupt)
     try:
         yield
     finally:
-        _interrupts.discard(interrupt)
+        _interrupt_callbacks.discard(interrupt)
 
 
 def run_process(argv: Sequence[str], env: Mapping[str, str]) -> tuple[int, str, str]:
@@ -163,7 +163,7 @@ def run_process(argv: Sequence[str], env: Mapping[str, str]) -> tuple[int, str, 
         argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True,
         env=env,
     )  # fmt: skip
-    with _interruptible(lambda: process.send_signal(signal.SIGINT)):
+    with _register_interrupt(lambda: process.send_signal(signal.SIGINT)):
         stdout, stderr = process.communicate()
     return process.returncode, stdout, stderr
 
@@ -182,15 +182,15 @@ def isolated(function: Callable[..., T], *args: Any) -> T:
 
 def _call_worker(function: Callable[..., T], *args: Any) -> T:
     try:
-        worker = _idle.pop()
+        worker = _idle_workers.pop()
     except IndexError:
         worker = _Worker()
     try:
-        with _interruptible(worker.interrupt):
+        with _register_interrupt(worker.interrupt):
             return worker.call(function, *args)
     finally:
         if worker.is_alive():
-            _idle.append(worker)
+            _idle_workers.append(worker)
 
 
 class _Worker:
@@ -241,7 +241,7 @@ class _Worker:
         self._process.wait()
 
 
-def _serve(descriptor: str) -> None:
+def _serve_calls(descriptor: str) -> None:
     """Execute the calls that arrive on a pipe; the main function of a worker process.
 
     If the parent exits for any reason, the current call is interrupted as by Ctrl-C, so that it
@@ -251,13 +251,13 @@ def _serve(descriptor: str) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     pipe: Connection[Any, Any] = Connection(int(descriptor))
     calls: SimpleQueue[bytes] = SimpleQueue()
-    threading.Thread(target=_receive, args=(pipe, calls), daemon=True).start()
+    threading.Thread(target=_receive_calls, args=(pipe, calls), daemon=True).start()
     with contextlib.suppress(KeyboardInterrupt, BrokenPipeError):
         while True:
-            pipe.send_bytes(_reply(calls.get()))
+            pipe.send_bytes(_execute_pickled_call(calls.get()))
 
 
-def _receive(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:
+def _receive_calls(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:
     """Queue calls for the main thread, and interrupt that thread when the pipe closes."""
     with contextlib.suppress(EOFError, OSError):
         while True:
@@ -267,7 +267,7 @@ def _receive(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:
     signal.pthread_kill(main, signal.SIGINT)  # not os.kill: a simulation may replace os.getpid
 
 
-def _reply(call: bytes) -> bytes:
+def _execute_pickled_call(call: bytes) -> bytes:
     """Execute a pickled call. Return (True, result) or (False, exception), pickled."""
     try:
         function, args = pickle.loads(call)
@@ -281,4 +281,4 @@ def _reply(call: bytes) -> bytes:
 
 
 if __name__ == "__main__":
-    _serve(*sys.argv[1:])
+    _serve_calls(*sys.argv[1:])

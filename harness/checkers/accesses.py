@@ -55,9 +55,9 @@ def accesses(f: str, value: Any) -> Iterator[Access]:
         yield Access(None, value, collection=False, read=False)
     elif f.startswith("cas") and is_list and len(value) in (2, 3):
         # The value is [expected, new], or [expected, new, observed].
-        saw = value[2] if len(value) == 3 else value[0]
-        yield Access(None, saw, collection=False, read=True)
-        if saw == value[0]:
+        observed = value[2] if len(value) == 3 else value[0]
+        yield Access(None, observed, collection=False, read=True)
+        if observed == value[0]:
             yield Access(None, value[1], collection=False, read=False)
     elif f in INSERTS:
         yield Access(None, element_of(value), collection=True, read=False)
@@ -88,16 +88,18 @@ def _is_command(arguments: Sequence[Any]) -> bool:
 
 def _transaction_accesses(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
     """Yield a transaction's external reads, then its final writes to each key."""
-    wrote: dict[Any, list[Access]] = {}
+    writes_by_key: dict[Any, list[Access]] = {}
     for action, name, value in steps:
         key = freeze(name)
         if action in ("r", "read"):
             # Skip a read of a register that the transaction has written itself.
-            if key not in wrote or wrote[key][-1].collection:
+            if key not in writes_by_key or writes_by_key[key][-1].collection:
                 yield Access(key, value, isinstance(value, list), read=True)
         elif action == "append":
-            wrote.setdefault(key, []).append(Access(key, value, collection=True, read=False))
+            writes_by_key.setdefault(key, []).append(
+                Access(key, value, collection=True, read=False)
+            )
         else:
-            wrote[key] = [Access(key, value, collection=False, read=False)]
-    for of_key in wrote.values():
-        yield from of_key
+            writes_by_key[key] = [Access(key, value, collection=False, read=False)]
+    for writes in writes_by_key.values():
+        yield from writes

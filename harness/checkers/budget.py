@@ -37,9 +37,9 @@ class Meter:
         self._began = time.monotonic()
         self._seconds = seconds
         self._bytes = bytes_
-        self._before = _resident_bytes() if bytes_ is not None else 0
+        self._initial_resident_bytes = _resident_bytes() if bytes_ is not None else 0
         self._polled_at = 0.0
-        self._used = 0
+        self._used_bytes = 0
 
     def seconds_left(self) -> float | None:
         """Return the time that remains, None if there is no limit."""
@@ -53,8 +53,11 @@ class Meter:
         if self._bytes is None:
             return None
         if now > self._polled_at + POLL_INTERVAL_S:
-            self._polled_at, self._used = now, _resident_bytes() - self._before
-        return "memory" if self._used > grace * self._bytes else None
+            self._polled_at, self._used_bytes = (
+                now,
+                _resident_bytes() - self._initial_resident_bytes,
+            )
+        return "memory" if self._used_bytes > grace * self._bytes else None
 
 
 class enforce_limits:
@@ -68,20 +71,20 @@ class enforce_limits:
     def __init__(self, seconds: float | None, bytes_: int | None) -> None:
         self._meter = Meter(seconds, bytes_)
         self._unlimited = seconds is None and bytes_ is None
-        self._before: tuple[Any, tuple[float, float], Any] | None = None
+        self._previous_signal_state: tuple[Any, tuple[float, float], Any] | None = None
 
     def __enter__(self) -> Meter:
         if not self._unlimited and threading.current_thread() is threading.main_thread():
             previous_hook = sys.unraisablehook
             handler: Any = signal.signal(signal.SIGALRM, self._on_timer)
             timer = signal.setitimer(signal.ITIMER_REAL, POLL_INTERVAL_S, POLL_INTERVAL_S)
-            self._before = handler, timer, previous_hook
+            self._previous_signal_state = handler, timer, previous_hook
             sys.unraisablehook = _ignoring_interrupts(previous_hook)
         return self._meter
 
     def __exit__(self, *_: object) -> None:
-        if self._before is not None:
-            handler, timer, previous_hook = self._before
+        if self._previous_signal_state is not None:
+            handler, timer, previous_hook = self._previous_signal_state
             sys.unraisablehook = previous_hook
             signal.setitimer(signal.ITIMER_REAL, *timer)
             signal.signal(signal.SIGALRM, handler)
@@ -91,9 +94,9 @@ class enforce_limits:
             if frame.f_code.co_filename == __file__:
                 return  # the timer fires again soon
             frame = frame.f_back
-        if (what := self._meter.over(GRACE_FACTOR)) is not None:
+        if (resource_name := self._meter.over(GRACE_FACTOR)) is not None:
             signal.setitimer(signal.ITIMER_REAL, REPEAT_INTERRUPT_S, REPEAT_INTERRUPT_S)
-            raise BudgetExceeded(what)
+            raise BudgetExceeded(resource_name)
 
 
 def _ignoring_interrupts(previous_hook: Callable[[Any], object]) -> Callable[[Any], object]:

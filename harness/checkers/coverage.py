@@ -89,7 +89,7 @@ class Coverage:
             *self._rare_operations(recorded),
             *self._faults_without_effect(faults, recorded),
             *self._untested,
-            *self._missing_at_the_end(recorded),
+            *self._missing_final_phase(recorded),
         ]
         evidence: dict[str, Any] = {
             "operations": counts,
@@ -168,7 +168,7 @@ class Coverage:
                 why = _why_without_effect(kind, count, recorded)
                 yield (f"the fault {kind} had no effect ({count.injected} injected{more}){why}")
 
-    def _missing_at_the_end(self, recorded: Recorded) -> Iterator[str]:
+    def _missing_final_phase(self, recorded: Recorded) -> Iterator[str]:
         """Describe missing final reads, and a run that did not complete."""
         final = recorded.final_index
         if self._final and final is None:

@@ -45,7 +45,7 @@ __all__ = [
 MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
 MAX_FAULT_ROWS = 6  # in the table of one violation
 MAX_FAULT_CHARS = 300  # in the description of a fault
-OUTCOMES = {"ok": "succeeded", "fail": "failed", "info": "outcome unknown"}
+OUTCOME_LABELS = {"ok": "succeeded", "fail": "failed", "info": "outcome unknown"}
 
 
 class Row(msgspec.Struct, kw_only=True):
@@ -109,15 +109,15 @@ class Findings:
 
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
         """Start an empty collection that ignores the kinds of violation listed in `without`."""
-        self._without = without
+        self._ignored_kinds = without
         self._table = TableBuilder(recorded)
         self._types: dict[str, ViolationType] = {}  # by type id
         # By type id, the number of violations, and one operation index for each violation that is
         # not stored in `detailed`.
         self._counts: Counter[str] = Counter()
-        self._others: dict[str, list[int]] = {}
+        self._undetailed_indices: dict[str, list[int]] = {}
         self.detailed: list[Finding] = []
-        self._lost: set[int] = set()  # invocation indices of lost writes
+        self._lost_write_indices: set[int] = set()  # invocation indices of lost writes
 
     def __bool__(self) -> bool:
         return self._counts.total() > 0
@@ -166,7 +166,7 @@ class Findings:
 
         See `Finding` for the other arguments.
         """
-        finding = self._record(type, list(involved), lost, more)
+        finding = self._count_and_store(type, list(involved), lost, more)
         if finding is None:
             return
         if keys is not None or key is not None:
@@ -197,10 +197,10 @@ class Findings:
     ) -> None:
         """Add a violation with a ready-made sentence, for user-defined checkers. See `report`."""
         type = kind if isinstance(kind, ViolationType) else type_of(kind)
-        if finding := self._record(type, list(involved), lost, more):
+        if finding := self._count_and_store(type, list(involved), lost, more):
             finding.sentence = sentence
 
-    def _record(
+    def _count_and_store(
         self,
         type: ViolationType,
         involved: Sequence[tuple[Pair, str]],
@@ -208,16 +208,16 @@ class Findings:
         more: Iterable[Row],
     ) -> Finding | None:
         """Count a violation. Return its record, without text, if it is to be stored in detail."""
-        if type.kind in self._without:
+        if type.kind in self._ignored_kinds:
             return None
         self.count(type, 1)
         lost_indices = [p.invoke.index for p in lost]
-        self._lost.update(lost_indices)
+        self._lost_write_indices.update(lost_indices)
         # Always store the first violation of each type, so that a frequent type does not hide a
         # rare type.
         if len(self.detailed) >= MAX_DETAILED_FINDINGS and self._counts[type.id] > 1:
             indices = lost_indices or [pair.invoke.index for pair, _ in involved]
-            self._others.setdefault(type.id, []).extend(indices[-1:])
+            self._undetailed_indices.setdefault(type.id, []).extend(indices[-1:])
             return None
         rows = sorted([*self._table.rows(involved), *more], key=lambda row: row.begin_s)
         pairs = [pair for pair, _ in involved]
@@ -253,15 +253,15 @@ class Findings:
             "violations_by_id": dict(self._counts),
             "findings": [msgspec.to_builtins(finding) for finding in self.detailed],
         }
-        if self._lost:
-            evidence["lost_writes"] = _delta_encode(self._lost)
-        if self._others:
+        if self._lost_write_indices:
+            evidence["lost_writes"] = _delta_encode(self._lost_write_indices)
+        if self._undetailed_indices:
             by_kind: dict[str, list[int]] = {}
-            for id, positions in self._others.items():
+            for id, positions in self._undetailed_indices.items():
                 by_kind.setdefault(self._types[id].kind, []).extend(positions)
             evidence["others"] = {kind: _delta_encode(indices) for kind, indices in by_kind.items()}
             evidence["others_by_id"] = {
-                id: _delta_encode(indices) for id, indices in self._others.items()
+                id: _delta_encode(indices) for id, indices in self._undetailed_indices.items()
             }
         return evidence
 
@@ -291,27 +291,29 @@ class TableBuilder:
 
     def rows(self, pairs: Sequence[tuple[Pair, str]]) -> list[Row]:
         """Return the rows of the described operations and of the faults during them, by time."""
-        rows = [self._row(pair, what) for pair, what in pairs]
+        rows = [self._operation_row(pair, what) for pair, what in pairs]
         if pairs:
             begin = min(pair.invoke.time for pair, _ in pairs)
             end = max((p.done or p.invoke).time for p, _ in pairs)
-            rows += self._faults(begin, end)
+            rows += self._fault_rows(begin, end)
         return sorted(rows, key=lambda row: row.begin_s)
 
-    def _row(self, pair: Pair, what: str) -> Row:
+    def _operation_row(self, pair: Pair, what: str) -> Row:
         invoke, done = pair.invoke, pair.done
         who = [process_of(pair)]
         node = done.node if done is not None and done.node else invoke.node
         if node:
             role = f" ({done.role})" if done is not None and done.role else ""
             who.append(f"{node}{role}")
-        outcome = OUTCOMES[pair.type]
+        outcome = OUTCOME_LABELS[pair.type]
         if pair.type != "ok" and done is not None and done.error:
             outcome += f": {done.error}"
         if invoke.node is None:
-            instead = None if node is None else self._promotions.other_primary(node, invoke.time)
-            if instead is not None:
-                outcome += f"; the primary was {instead[1]}"
+            actual_primary = (
+                None if node is None else self._promotions.other_primary(node, invoke.time)
+            )
+            if actual_primary is not None:
+                outcome += f"; the primary was {actual_primary[1]}"
         return Row(
             begin_s=invoke.time / 1e9,
             end_s=None if done is None else done.time / 1e9,
@@ -321,7 +323,7 @@ class TableBuilder:
             index=invoke.index,
         )
 
-    def _faults(self, begin: int, end: int) -> list[Row]:
+    def _fault_rows(self, begin: int, end: int) -> list[Row]:
         """Return the rows of the faults that were active between two times.
 
         If there are more than `MAX_FAULT_ROWS`, the rows in the middle are omitted.

@@ -31,10 +31,10 @@ from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, 
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 
-BUS: Final = "/bus"  # suffix of the endpoints of a cluster bus link
+BUS_LINK_SUFFIX: Final = "/bus"  # suffix of the endpoints of a cluster bus link
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
-MAX_REASONS = 3
+MAX_BYPASS_REASONS = 3
 
 
 class KeyedWorkload(Protocol):
@@ -77,7 +77,7 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
         nodes=_node_coverage(recorded, nodes, answered),
         links=effects.links(),
         faults=effects.by_fault(),
-        failovers=_failovers(recorded, workload),
+        failovers=_failover_records(recorded, workload),
     )
 
 
@@ -87,23 +87,27 @@ def omitted_operations(recorded: Recorded) -> dict[str, int]:
     return next((verified.omitted for verified in found if verified is not None), {})
 
 
-def untested(scope: Scope, record: RunRecord) -> Iterator[str]:
+def untested(found: Scope, record: RunRecord) -> Iterator[str]:
     """Describe each requested node or option that the run did not test.
 
     Missing kinds of operation and of fault are not included; the check `coverage` reports them.
     """
     spec = record.spec
-    for node in _listed_by_user(scope.nodes.unseen, record):
+    for node in _listed_by_user(found.nodes.unseen, record):
         yield f"{node} is listed in --nodes, but was not tested"
-    if scope.effects and not any(scope.effects.values()):
+    if found.effects and not any(found.effects.values()):
         yield f"no operation of the {spec.workload} workload had an effect: " + ", ".join(
-            scope.effects
+            found.effects
         )
-    changes = scope.failovers or []
-    if spec.max_loss_s is not None and changes and not any(f.at_risk for f in changes):
+    recorded_failovers = found.failovers or []
+    if (
+        spec.max_loss_s is not None
+        and recorded_failovers
+        and not any(f.at_risk for f in recorded_failovers)
+    ):
         yield (
             "--max-loss was not tested: no acknowledged write was at risk of being lost in the "
-            f"run's {format_count(len(changes), 'failover')}; increase --rate"
+            f"run's {format_count(len(recorded_failovers), 'failover')}; increase --rate"
         )
 
 
@@ -175,19 +179,21 @@ class _FaultEffects:
         reached: dict[str, bool] = {}  # by kind: whether it affected more than client links
         for began, ended in self._faults:
             kind = began.what.fault
-            acted = found.setdefault(kind, FaultCoverage())
-            acted.injected += began.happened
+            coverage = found.setdefault(kind, FaultCoverage())
+            coverage.injected += began.happened
             if ended is not None and ended.what.effective:
-                acted.effective += 1
-                reached[kind] = reached.get(kind, False) or not self._only_clients(began, ended)
+                coverage.effective += 1
+                reached[kind] = reached.get(kind, False) or not self._affects_only_clients(
+                    began, ended
+                )
                 for name, value in ended.what.effect.items():
                     if isinstance(value, int | float) and not isinstance(value, bool):
-                        acted.effect[name] = acted.effect.get(name, 0) + value
+                        coverage.effect[name] = coverage.effect.get(name, 0) + value
         for kind, more in reached.items():
             found[kind].only_clients = not more
         return dict(sorted(found.items()))
 
-    def _only_clients(self, began: Event[FaultBegan], ended: Event[FaultEnded]) -> bool:
+    def _affects_only_clients(self, began: Event[FaultBegan], ended: Event[FaultEnded]) -> bool:
         links = ended.what.effect.get("by_link", ())
         return "only" in began.what.did or (
             bool(links) and all(self._link_kind(link) == CLIENTS for link in links)
@@ -195,7 +201,7 @@ class _FaultEffects:
 
     def _link_kind(self, link: str) -> str:
         ends = link.split(">")
-        if any(end.endswith(BUS) for end in ends):
+        if any(end.endswith(BUS_LINK_SUFFIX) for end in ends):
             return "bus"
         hosts = [end for end in ends if end not in self._nodes and CLIENT_HOST.fullmatch(end)]
         return CLIENTS if hosts else "nodes"
@@ -209,7 +215,7 @@ def bypassed_disks(recorded: Recorded) -> Iterator[str]:
         reasons = list(dict.fromkeys(why for end in ends for why in end.effect["bypassed"]))
         yield (
             f"the fault {faults} could not discard unsynced writes, because the harness could not "
-            f"track which data was synced to disk ({', '.join(reasons[:MAX_REASONS])})"
+            f"track which data was synced to disk ({', '.join(reasons[:MAX_BYPASS_REASONS])})"
         )
 
 
@@ -231,7 +237,7 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
 # --- failovers
 
 
-def _failovers(recorded: Recorded, workload: KeyedWorkload) -> list[FailoverRecord] | None:
+def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[FailoverRecord] | None:
     """Return the failovers by time; None if the history does not record the primaries."""
     found = failovers(recorded, workload.reads)
     if not found:

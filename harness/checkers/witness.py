@@ -165,24 +165,26 @@ def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
             key=stored.get("key"),
             minimal=stored.get("minimal", True),
             later=stored.get("whatever_came_before", False),
-            diagnosis=_diagnosis(stored),
+            diagnosis=_parse_diagnosis(stored),
         )
         for stored in evidence.get("witnesses", ())
     ]
     if "contradicted_by" in evidence:
         edges = [msgspec.convert(step, Edge) for step in evidence.get("cycle", ())]
         operations = evidence["contradicted_by"]
-        found.append(Witness(operations=operations, edges=edges, diagnosis=_diagnosis(evidence)))
+        found.append(
+            Witness(operations=operations, edges=edges, diagnosis=_parse_diagnosis(evidence))
+        )
     return found
 
 
-def _diagnosis(stored: Mapping[str, Any]) -> Diagnosis | None:
+def _parse_diagnosis(stored: Mapping[str, Any]) -> Diagnosis | None:
     return msgspec.convert(stored["violation"], Diagnosis) if "violation" in stored else None
 
 
 def has_unwritten_value(evidence: Mapping[str, Any]) -> bool:
     """Return whether the first witness is a read of a value that was never written."""
-    first = _diagnosis(next(iter(evidence.get("witnesses", ())), evidence))
+    first = _parse_diagnosis(next(iter(evidence.get("witnesses", ())), evidence))
     return first is not None and first.id in ("value-never-written", "thin-air")
 
 

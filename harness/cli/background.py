@@ -15,7 +15,7 @@ from harness.printing import echo, echo_json
 from harness.testing.launcher import send_control_request
 from harness.testing.state_file import find_database
 
-NAME = click.option(
+NAME_OPTION = click.option(
     "--name",
     default=None,
     metavar="NAME",
@@ -42,7 +42,7 @@ NAME = click.option(
     metavar="TIME",
     help="Heal the fault automatically after this time, such as 5s.",
 )
-@NAME
+@NAME_OPTION
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
 def fault(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: bool) -> int:
     """Inject a fault into the background database.
@@ -83,7 +83,7 @@ def fault(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: 
     },
 )
 @click.argument("number", type=int, required=False)
-@NAME
+@NAME_OPTION
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per fault.")
 def heal(number: int | None, name: str | None, as_json: bool) -> int:
     """Heal faults of the background database and print their effects.

@@ -13,14 +13,14 @@ import msgspec
 from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.history_files.check import HistoryFileOptions, check_file, explanation_lines
+from harness.checkers.history_files.example_orders import orders
 from harness.checkers.history_files.initial_values import read_per_key
-from harness.checkers.history_files.model_matching import ALL, check_all, model_lines
-from harness.checkers.history_files.orders import orders
+from harness.checkers.history_files.model_matching import ALL_MODELS, check_all, model_lines
 from harness.checkers.isolation import LEVELS
 from harness.cli.completion import name_completer
 from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.checks import Row, error_row, print_csv, print_json, print_rows
-from harness.cli.output.screen import VERBOSE
+from harness.cli.output.screen import VERBOSE_OPTION
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
 from harness.errors import HistoryError, Interrupted, UsageError
@@ -71,7 +71,9 @@ if TYPE_CHECKING:
 @click.option(
     "--model",
     default=None,
-    shell_complete=name_completer("harness.models", ALL, *LEVELS, *MODELS, *convergence.MODELS),
+    shell_complete=name_completer(
+        "harness.models", ALL_MODELS, *LEVELS, *MODELS, *convergence.MODELS
+    ),
     metavar="NAME",
     help="Data type, isolation level or consistency model to check against. A data type, such as "
     "register, is checked for linearizability. `all` tries every model that fits the history; see "
@@ -173,7 +175,7 @@ if TYPE_CHECKING:
 @click.option(
     "--csv", "form", flag_value="csv", help="Print CSV: a header and one line per history."
 )
-@VERBOSE
+@VERBOSE_OPTION
 def command(
     files: tuple[Path, ...],
     model: str | None,
@@ -212,38 +214,38 @@ def command(
         )
     if form == "csv":
         print_csv(None)
-    judging = _BatchChecker(reading, report, explain=explain, several=len(paths) > 1)
+    checker = _BatchChecker(reading, report, explain=explain, several=len(paths) > 1)
     alone, report_path = len(paths) == 1 and form is None, None
     # All files share one progress line, because a memory limit may prevent starting more threads.
     with LiveLine() as live:
         for number, path in enumerate(paths, 1):
             live(f"checking {number} of {len(paths)}: {path}" if paths[1:] else f"checking {path}")
             try:
-                row = judging.check_and_record(path, live, alone=alone)
+                row = checker.check_and_record(path, live, alone=alone)
             except KeyboardInterrupt:
                 live("")
-                if form is None and judging.rows:
-                    print_rows(judging.rows)
+                if form is None and checker.rows:
+                    print_rows(checker.rows)
                 raise Interrupted(f"interrupted while checking {path}") from None
             if form is not None:
                 (print_json if form == "json" else print_csv)(row)
-        if _look_like_per_client_logs(judging.processes):
+        if _look_like_per_client_logs(checker.processes):
             live(
                 "warning: these files have different clients and look like parts of one history; "
                 "each was checked alone: pass --merge to check them together\n"
             )
         try:
-            report_path = judging.write_report(live)
+            report_path = checker.write_report(live)
         finally:  # print the verdicts even if the HTML report cannot be written
             live("")
             if form is None:
-                print_rows(judging.rows, report_path)
+                print_rows(checker.rows, report_path)
     if junit is not None:
         from harness.report.junit import Suite, write_junit
 
         create_folder_of("--junit", junit)
-        write_junit(junit, [Suite(name=row.file, results=row.results) for row in judging.rows])
-    return worst_code([row.exit_code for row in judging.rows])
+        write_junit(junit, [Suite(name=row.file, results=row.results) for row in checker.rows])
+    return worst_code([row.exit_code for row in checker.rows])
 
 
 def _find_histories(files: Sequence[Path], format_name: str | None) -> list[Path]:
@@ -292,13 +294,18 @@ class _BatchChecker:
     """
 
     def __init__(
-        self, how: HistoryFileOptions | None, report: Path | None, *, explain: bool, several: bool
+        self,
+        file_options: HistoryFileOptions | None,
+        report: Path | None,
+        *,
+        explain: bool,
+        several: bool,
     ) -> None:
         self.rows: list[Row] = []
         self.report_entries: list[CheckedHistory] = []
         self.processes: list[frozenset[str]] = []
-        self._noted: set[str] = set()
-        self._how = how
+        self._printed_notes: set[str] = set()
+        self._file_options = file_options
         self._report = report
         self._explain = explain
         self._several = several
@@ -321,9 +328,9 @@ class _BatchChecker:
                 self._add_to_report(str(path), Verdict(valid=UNKNOWN, why=str(e)), None)
         for note in row.notes:
             text = note.removeprefix(f"{path}: ")
-            if text not in self._noted or not text.startswith("fields used"):
+            if text not in self._printed_notes or not text.startswith("fields used"):
                 live(f"note: {note}\n")  # identical "fields used" notes are printed only once
-            self._noted.add(text)
+            self._printed_notes.add(text)
         for warning in row.results.warnings:
             live(f"warning: {warning}\n")
         live("")
@@ -333,16 +340,16 @@ class _BatchChecker:
     def write_report(self, live: LiveLine) -> Path | None:
         """Write the HTML report for a check with `--model`. Return the report's path, or None."""
         # Without --model, `_check_path` has already written the run's report.
-        if self._report is None or self._how is None:
+        if self._report is None or self._file_options is None:
             return None if self.rows[0].failed else self._report
         from harness.report.history_page import write_histories
 
         live("writing the report")
-        write_histories(self._report, self._how.model, self.report_entries)
+        write_histories(self._report, self._file_options.model, self.report_entries)
         return self._report
 
     def _check_path(self, path: Path, live: LiveLine) -> Row:
-        how = self._how
+        how = self._file_options
         if path.is_dir() and not is_run_folder(path):
             raise UsageError(f"{path}: no history in this folder")
         if how is None:
@@ -353,7 +360,7 @@ class _BatchChecker:
                 live("writing the report")
                 write_report(self._report, run.record, run.results, run.recorded)
             return Row(file=str(path), results=run.results, operations=len(run.recorded.pairs))
-        found = (check_all if how.model == ALL else check_file)(path, how)
+        found = (check_all if how.model == ALL_MODELS else check_file)(path, how)
         verdict, subject = found.verdict, found.subject
         assert subject is not None
         if self._several and not subject.ours and found.operations and subject.form.source:
@@ -394,11 +401,11 @@ class _BatchChecker:
         )
 
 
-def _recheck_run(path: Path, say: Callable[[str], None]) -> CheckedRun:
+def _recheck_run(path: Path, report_progress: Callable[[str], None]) -> CheckedRun:
     from harness import pipeline
 
     try:
-        return pipeline.recheck_run(find_run(path), say)
+        return pipeline.recheck_run(find_run(path), report_progress)
     except RecursionError:
         raise UsageError(f"{path}: a value is nested too deeply") from None
     except MemoryError:

@@ -36,7 +36,7 @@ def command(before: Path, after: Path) -> int:
     """
     with LiveLine() as line:
         line("reading the results")
-        old, new = ({test.name: test for test in _tests(path)} for path in (before, after))
+        old, new = ({test.name: test for test in _load_tests(path)} for path in (before, after))
     if len(old) == len(new) == 1:  # compare two single tests even if their names differ
         old = dict(zip(new, old.values(), strict=True))
     names, worse = sorted(old.keys() | new.keys()), []
@@ -58,7 +58,7 @@ def command(before: Path, after: Path) -> int:
     return int(bool(worse))
 
 
-def _tests(path: Path) -> list[Test]:
+def _load_tests(path: Path) -> list[Test]:
     found = tests(entries(path.resolve()))
     if not found:
         raise UsageError(f"{path} contains no runs")

@@ -16,7 +16,7 @@ Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 def name_completer(group: str, *others: str) -> Complete:
     """Return a shell completer for the names in an entry point group, plus `others`."""
-    return lambda context, option, typed: _with_prefix(typed, [*names(group), *others])
+    return lambda context, option, typed: _names_with_prefix(typed, [*names(group), *others])
 
 
 def name_list_completer(group: str, *others: str) -> Complete:
@@ -24,10 +24,12 @@ def name_list_completer(group: str, *others: str) -> Complete:
 
     def complete(context: click.Context, option: click.Parameter, typed: str) -> list[str]:
         before, comma, last = typed.rpartition(",")
-        return [f"{before}{comma}{name}" for name in _with_prefix(last, [*names(group), *others])]
+        return [
+            f"{before}{comma}{name}" for name in _names_with_prefix(last, [*names(group), *others])
+        ]
 
     return complete
 
 
-def _with_prefix(typed: str, known: Iterable[str]) -> list[str]:
+def _names_with_prefix(typed: str, known: Iterable[str]) -> list[str]:
     return [name for name in known if name.startswith(typed)]

@@ -18,8 +18,8 @@ import click
 from harness.cli.parameters import Command
 from harness.cli.server_options import deployment_options
 from harness.environments.guard import clean_leftovers
-from harness.environments.protocol import LooksAtHosts
-from harness.environments.shell import require
+from harness.environments.protocol import CanInspectHosts
+from harness.environments.shell import require_programs
 from harness.errors import UsageError
 from harness.inputs.placement import Place, environment_of
 from harness.printing import Styled, echo
@@ -48,12 +48,12 @@ def examine_machine() -> Iterator[Finding]:
         "uvloop", uvloop, "" if uvloop else "the built-in servers use asyncio's default event loop"
     )
     yield _check_tool("C++ compiler", ("c++", "--version"))
-    yield from environments()
+    yield from check_environments()
     yield _check_netem()
     yield _check_chromium()
 
 
-def _run(command: tuple[str, ...]) -> tuple[bool, str]:
+def _run_probe_command(command: tuple[str, ...]) -> tuple[bool, str]:
     """Run a command. Return (whether it succeeded, the first line of its output or error)."""
     if shutil.which(command[0]) is None:
         return False, f"{command[0]} is not on PATH"
@@ -67,13 +67,13 @@ def _run(command: tuple[str, ...]) -> tuple[bool, str]:
 
 def _check_tool(what: str, command: tuple[str, ...]) -> Finding:
     """Check a tool by running a command, and report the command's first output line."""
-    present, output = _run(command)
+    present, output = _run_probe_command(command)
     return Finding(what, present, output)
 
 
 def _check_command(what: str, command: tuple[str, ...], detail: str) -> Finding:
     """Check a capability by running a command, and report `detail` if the command succeeds."""
-    present, output = _run(command)
+    present, output = _run_probe_command(command)
     return Finding(what, present, detail if present else output)
 
 
@@ -104,7 +104,7 @@ def _total_memory() -> str:
     return f"{size / 2**30:.0f} GiB"
 
 
-def environments() -> Iterator[Finding]:
+def check_environments() -> Iterator[Finding]:
     """Yield for each environment whether it works on this machine, and if not, how to fix it."""
     yield Finding("--env local", True, "always available")
     for name, check in (("netns", _check_netns), ("docker", _check_docker), ("ssh", _check_ssh)):
@@ -119,8 +119,8 @@ def _check_netns() -> str:
         raise UsageError("network namespaces require Linux: use --env local")
     if os.geteuid() != 0:
         raise UsageError("creating network namespaces requires root: run the harness as root")
-    require("nft", "nsenter", "ip", "tc")
-    succeeded, output = _run(("unshare", "--net", "true"))
+    require_programs("nft", "nsenter", "ip", "tc")
+    succeeded, output = _run_probe_command(("unshare", "--net", "true"))
     if not succeeded:
         raise UsageError(f"cannot create network namespaces ({output}): run outside a container")
     return "network namespaces can be created"
@@ -135,30 +135,32 @@ def _check_docker() -> str:
 
 
 def _check_ssh() -> str:
-    from harness.environments.ssh.examine import HOW
+    from harness.environments.ssh.host_checks import DOCTOR_HINT
 
-    found, output = _run(("ssh-add", "-l"))
+    found, output = _run_probe_command(("ssh-add", "-l"))
     agent = output.count("\n") + 1 if found else 0
-    return f"keys in ssh-agent: {agent}; {HOW}"
+    return f"keys in ssh-agent: {agent}; {DOCTOR_HINT}"
 
 
-def clean() -> list[str]:
+def clean_up_killed_runs() -> list[str]:
     """Remove the leftovers of runs that were killed together with their cleanup processes.
 
     Returns a message for each action or failure.
     """
     output = clean_leftovers()
     if sys.platform == "linux" and os.geteuid() == 0:
-        from harness.environments.netns import remove_abandoned
+        from harness.environments.netns import remove_abandoned_namespaces
 
-        output += [f"removed the network namespace {name}" for name in remove_abandoned()]
+        output += [
+            f"removed the network namespace {name}" for name in remove_abandoned_namespaces()
+        ]
     try:
-        from harness.environments.docker.clean import abandoned, remove
+        from harness.environments.docker.clean import abandoned_runs, remove_run
         from harness.environments.docker.engine import connect
 
         client = connect()
-        for run in abandoned(client):
-            output.append(f"removed {remove(client, run)} containers and networks of run {run}")
+        for run in abandoned_runs(client):
+            output.append(f"removed {remove_run(client, run)} containers and networks of run {run}")
     except UsageError as e:
         output.append(f"could not check for leftover containers: {e}")
     return output
@@ -176,17 +178,17 @@ def clean() -> list[str]:
 )
 @click.option("--clean", "cleans", is_flag=True, help="Clean up after killed runs.")
 @deployment_options(lambda option: option.looked_at)
-def command(cleans: bool, **given: Any) -> int:
+def command(cleans: bool, **params: Any) -> int:
     """Show which servers and tools are available on this machine."""
     if cleans:
-        for line in clean() or ["nothing to clean up"]:
+        for line in clean_up_killed_runs() or ["nothing to clean up"]:
             echo(line)
         return 0
-    place = Place(**given)
-    kind = load("harness.environments", environment_of(None, place, None))
+    place = Place(**params)
+    environment_class = load("harness.environments", environment_of(None, place, None))
     findings = examine_machine()
-    if isinstance(kind, LooksAtHosts):
-        findings = (Finding(*found) for found in asyncio.run(kind.look_at(place)))
+    if isinstance(environment_class, CanInspectHosts):
+        findings = (Finding(*found) for found in asyncio.run(environment_class.look_at(place)))
     for finding in findings:
         mark = Styled("yes", "green") if finding.present else Styled("no ", "yellow")
         echo(mark, f"  {finding.what:22} {finding.detail}")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from harness.cli.background import NAME
+from harness.cli.background import NAME_OPTION
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
@@ -29,7 +29,7 @@ from harness.testing.state_file import find_database
         ),
     },
 )
-@NAME
+@NAME_OPTION
 @output_options
 def command(name: str | None, outputs: Outputs) -> int:
     """Stop the background database and check the recorded commands.
@@ -37,9 +37,9 @@ def command(name: str | None, outputs: Outputs) -> int:
     The database is the one that `harness up` started. The exit code is 0 if the recorded history is
     valid, 1 if it is invalid, and 2 if the verdict is unknown.
     """
-    entry = find_database(name)
-    run_index = outputs.announce_runs(entry.name)
+    database = find_database(name)
+    run_index = outputs.announce_runs(database.name)
     with LiveLine(quiet=outputs.form != "text") as line:
-        line(f"stopping {entry.name} and checking the recorded commands")
-        run = find_run(Path(stop_background_database(entry).run))
+        line(f"stopping {database.name} and checking the recorded commands")
+        run = find_run(Path(stop_background_database(database).run))
     return outputs.add(run_index, run.read_results(), run).code

@@ -14,10 +14,10 @@ from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import HistoryError, UsageError
-from harness.formats import detect, read_files
+from harness.formats import detect_format, read_files
 from harness.formats.exports import (
     ExportedEvent,
-    by_key,
+    group_by_key,
     has_transactions,
     to_exported_events,
     write_edn,
@@ -62,7 +62,7 @@ from harness.history.sentences import format_count
     help="Write one file per key into FOLDER. Knossos and elle-cli check one object at a time.",
 )
 @mapping_options
-def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
+def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
     """Export a history in Jepsen's EDN or JSON format, or as CSV.
 
     FILE is a run folder, or a history in any format that `harness check` reads. The output goes to
@@ -72,7 +72,7 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
         with LiveLine() as live:
             live(f"reading {file}")
             history, keyed, layout = _read_exportable_history(
-                file, field_options(given), by_key=keys is not None
+                file, field_options(params), by_key=keys is not None
             )
         for note in layout.notes:
             printing.echo(f"note: {note}", err=True)
@@ -89,7 +89,7 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
                 "pairs; remove --keys"
             )
         else:
-            _write_file_per_key(keys, by_key(events), name)
+            _write_file_per_key(keys, group_by_key(events), name)
     except HistoryError as e:
         raise UsageError(str(e)) from e
     return 0
@@ -106,17 +106,19 @@ def _read_exportable_history(
         by_key: The user passed --keys.
     """
     path = file / "history.jsonl" if file.is_dir() else file
-    how = ReaderOptions(nil_is_a_value=True, options=options)
-    history, layout = read_files([path], [detect(path, None)], how)
+    reader_options = ReaderOptions(nil_is_a_value=True, options=options)
+    history, layout = read_files([path], [detect_format(path, None)], reader_options)
     if not is_in_run(path):
         return history, layout.keyed or (by_key and _has_keys(history.pairs())), layout
     recorded = Recorded(history)
     primary_pairs = recorded.primary_pairs
     keyed = _has_keys(primary_pairs)
     if len(primary_pairs) < len(recorded.pairs):
-        others = {id(op) for p in recorded.pairs for op in (p.invoke, p.done)}
-        others -= {id(op) for p in primary_pairs for op in (p.invoke, p.done)}
-        history = History(op for op in history if op.process == NEMESIS or id(op) not in others)
+        omitted_ids = {id(op) for p in recorded.pairs for op in (p.invoke, p.done)}
+        omitted_ids -= {id(op) for p in primary_pairs for op in (p.invoke, p.done)}
+        history = History(
+            op for op in history if op.process == NEMESIS or id(op) not in omitted_ids
+        )
         left_out = len(recorded.pairs) - len(primary_pairs)
         layout.warnings.append(
             f"omitted {format_count(left_out, 'operation')} served by replicas from the export"
@@ -137,8 +139,8 @@ def _format_lines(events: Iterator[ExportedEvent], name: str, keyed: bool) -> It
 def _write_file_per_key(folder: Path, events: dict[str, list[ExportedEvent]], name: str) -> None:
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        for key, own in events.items():
-            lines = _format_lines(iter(own), name, keyed=False)
+        for key, key_events in events.items():
+            lines = _format_lines(iter(key_events), name, keyed=False)
             path = folder / f"{quote(key, safe='')[:200]}.{name}"
             path.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
     except OSError as e:

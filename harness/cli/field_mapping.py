@@ -17,10 +17,10 @@ _OUTCOMES: Final = ("ok", "fail", "info", "invoke")
 
 
 def _parse_mappings(
-    context: click.Context, option: click.Parameter, given: Sequence[str]
+    context: click.Context, option: click.Parameter, values: Sequence[str]
 ) -> tuple[tuple[str, str], ...]:
     pairs = []
-    for text in given:
+    for text in values:
         name, _, meaning = (part.strip() for part in text.rpartition("="))
         if not name or not meaning:
             raise click.BadParameter(f"expected {option.metavar}, not {text!r}")

@@ -19,11 +19,11 @@ from harness.printing import Styled, echo, format_safe_line
 Row = tuple[str, str]  # a term, such as `--seed N`, and its description
 
 UNGROUPED: Final = "Other options"
-TERM_MAX: Final = 24  # a longer term has its description on the next line
-_REMARK: Final = re.compile(r"\s+(\[(?:default|env var).*\])$")
+MAX_TERM_COLUMNS: Final = 24  # a longer term has its description on the next line
+_TRAILING_REMARK_PATTERN: Final = re.compile(r"\s+(\[(?:default|env var).*\])$")
 # click appends the range of a numeric option as a formula, such as `x>=1`. The help omits the
 # formula, because the error for an invalid value states the range.
-_RANGE: Final = re.compile(r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)")
+_NUMBER_RANGE_PATTERN: Final = re.compile(r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)")
 
 
 def wrap_help_text(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
@@ -44,7 +44,7 @@ def wrap_help_text(text: str, width: int, first: str = "", others: str | None = 
 
 def format_two_columns(rows: Sequence[Row], width: int) -> list[str]:
     """Format (term, description) rows as two indented columns."""
-    term_width = max((len(term) for term, _ in rows if len(term) <= TERM_MAX), default=4)
+    term_width = max((len(term) for term, _ in rows if len(term) <= MAX_TERM_COLUMNS), default=4)
     indent = " " * (term_width + 4)
     lines = []
     for term, text in rows:
@@ -103,12 +103,16 @@ class GroupedHelp(click.Command):
 
     def grouped_options(self) -> dict[str, list[click.Option]]:
         """Return the options by group title. An option belongs to the first group that lists it."""
-        left = [each for each in self.params if isinstance(each, click.Option) and not each.hidden]
+        ungrouped = [
+            each for each in self.params if isinstance(each, click.Option) and not each.hidden
+        ]
         found = {}
         for title, flags in self.groups.items():
-            found[title] = [each for flag in flags.split() for each in left if flag in each.opts]
-            left = [each for each in left if each not in found[title]]
-        found[UNGROUPED if self.groups else "Options"] = left
+            found[title] = [
+                each for flag in flags.split() for each in ungrouped if flag in each.opts
+            ]
+            ungrouped = [each for each in ungrouped if each not in found[title]]
+        found[UNGROUPED if self.groups else "Options"] = ungrouped
         return {title: options for title, options in found.items() if options}
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -149,10 +153,10 @@ class GroupedHelp(click.Command):
 def _option_help_row(option: click.Option, ctx: click.Context, short: bool) -> Row:
     record = option.get_help_record(ctx)
     assert record is not None, "hidden options are in no group"
-    term, text = record[0], _RANGE.sub("", record[1])
+    term, text = record[0], _NUMBER_RANGE_PATTERN.sub("", record[1])
     if not short:
         return term, text
-    description, *remarks = _REMARK.split(text)
+    description, *remarks = _TRAILING_REMARK_PATTERN.split(text)
     sentence = re.split(r"(?<=\.) ", description, maxsplit=1)[0]
     default = re.match(r"\[default: [^;\]]*", "".join(remarks))
     return term, f"{sentence} {default[0]}]" if default else sentence

@@ -18,11 +18,11 @@ from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState
 from harness.campaigns.hunt.generator import SIMULATED, SpecGenerator, can_simulate
 from harness.campaigns.hunt.page import write_page
 from harness.campaigns.journal import writing_to
-from harness.campaigns.outcome import PASSWORD
+from harness.campaigns.outcome import PASSWORD_ENV_VAR
 from harness.campaigns.workers import workers
 from harness.cli.output.hunts import HuntProgress, print_hunt
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import SCHEDULER, Command, Time
+from harness.cli.parameters import SCHEDULER_OPTION, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
@@ -41,7 +41,7 @@ ALLOWED_WITH_RESUME = frozenset(
     {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"}
 )
 # Defaults to show in --help for the `harness run` options that a hunt does not randomize.
-DEFAULTS = {
+HELP_DEFAULTS = {
     "target": "redis",
     "environment": "simulated if possible, otherwise as in `harness run`",
 }
@@ -88,7 +88,7 @@ DEFAULTS = {
     metavar="N",
     help="Number of runs in parallel.  [default: one per CPU; 1 for existing servers]",
 )
-@SCHEDULER
+@SCHEDULER_OPTION
 @click.option(
     "--resume",
     is_flag=False,
@@ -137,12 +137,12 @@ def command(
     if at_once is None and (spec.addresses is not None or spec.place.given()):
         at_once = 1  # all runs use the same servers
     with workers(at_once, scheduler) as executor:
-        state = _hunt(state, folder, executor)
+        state = _run_hunt(state, folder, executor)
     print_hunt(state, folder)
     return state.exit_code
 
 
-def _hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
+def _run_hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
     spec = state.asked.spec
     generator = SpecGenerator(spec.target, spec.seed, state.asked.fixed_values)
     try:
@@ -167,7 +167,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     params["repeat_s"] = None
     password = read_login(params)
     if password is not None:
-        os.environ[PASSWORD] = password  # inherited by the worker processes
+        os.environ[PASSWORD_ENV_VAR] = password  # inherited by the worker processes
     read_faults(params)
     read_application(params)
     spec = unresolved_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
@@ -215,8 +215,8 @@ def _without_default(option: click.Parameter) -> click.Parameter:
     if isinstance(option, click.Option):
         option.show_default = False
         option.help = (option.help or "").partition("  [default")[0]
-        if option.name in DEFAULTS:
-            option.help += f"  [default: {DEFAULTS[option.name]}]"
+        if option.name in HELP_DEFAULTS:
+            option.help += f"  [default: {HELP_DEFAULTS[option.name]}]"
     return option
 
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 # `timeout` and `uv run` deliver one Ctrl-C twice, to the process and to its process group. Two
 # signals within this time count as one.
-SAME_PRESS_S: Final = 0.1
+DUPLICATE_SIGINT_WINDOW_S: Final = 0.1
 
 
 class Interrupts:
@@ -40,7 +40,7 @@ class Interrupts:
         self._on_first = on_first
         self._first_at = 0.0
         self._original = signal.getsignal(signal.SIGINT)
-        self._next: Callable[[int, FrameType | None], Any] | None = None
+        self._chained_handler: Callable[[int, FrameType | None], Any] | None = None
         # Only the main thread may set signal handlers, and a custom handler is left in place.
         self._enabled = (
             threading.current_thread() is threading.main_thread()
@@ -61,8 +61,8 @@ class Interrupts:
             self._listening = False
             handler = signal.getsignal(signal.SIGINT)
             if callable(handler):
-                self._next = handler
-                signal.signal(signal.SIGINT, self._handle)
+                self._chained_handler = handler
+                signal.signal(signal.SIGINT, self._handle_sigint)
 
     def before_checking(self) -> None:
         """Let the checks run to completion after the first Ctrl-C.
@@ -70,19 +70,19 @@ class Interrupts:
         Raises `KeyboardInterrupt` if Ctrl-C has already been pressed twice.
         """
         if self._enabled:
-            self._next = None
-            signal.signal(signal.SIGINT, self._handle)
+            self._chained_handler = None
+            signal.signal(signal.SIGINT, self._handle_sigint)
         if self.count > 1:
             raise KeyboardInterrupt
 
-    def _handle(self, number: int, frame: FrameType | None) -> None:
+    def _handle_sigint(self, number: int, frame: FrameType | None) -> None:
         now = os.times().elapsed  # the simulator replaces the clocks of the `time` module
-        if self.count == 1 and now - self._first_at < SAME_PRESS_S:
+        if self.count == 1 and now - self._first_at < DUPLICATE_SIGINT_WINDOW_S:
             return
         self.count += 1
         if self.count > 1:
             raise KeyboardInterrupt
         self._first_at = now
         self._on_first()
-        if self._next is not None:
-            self._next(number, frame)
+        if self._chained_handler is not None:
+            self._chained_handler(number, frame)

@@ -26,8 +26,8 @@ from harness.printing import Styled, echo
 from harness.registry import load, usable_names
 
 # Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
-NODES = 5
-ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, NODES + 1))
+EXAMPLE_NODE_COUNT = 5
+PLACEHOLDER_ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, EXAMPLE_NODE_COUNT + 1))
 Deployment = tuple[Database, Environment]
 Deployments = tuple[dict[str, list[Deployment]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
@@ -180,11 +180,11 @@ def find_deployments() -> Deployments:
 
 def _unstarted_target(name: str, env: Environment) -> Database:
     """Construct a target without starting it, with three shards if the target supports shards."""
-    kind = load("harness.targets", name)
-    if "shards" in kind.settings and isinstance(env, CanStart):
-        instance: Database = kind(env, TargetOptions(options={"shards": "3"}))
+    plugin_class = load("harness.targets", name)
+    if "shards" in plugin_class.settings and isinstance(env, CanStart):
+        instance: Database = plugin_class(env, TargetOptions(options={"shards": "3"}))
     else:
-        instance = kind(env, TargetOptions())
+        instance = plugin_class(env, TargetOptions())
     return instance
 
 
@@ -193,24 +193,24 @@ def _unopened_environment(name: str, folder: Path) -> Environment:
 
     Raises `UsageError` if the environment needs more than these placeholders.
     """
-    kind = load("harness.environments", name)
-    refused: UsageError | None = None
-    for addresses in (None, ADDRESSES):
+    plugin_class = load("harness.environments", name)
+    first_error: UsageError | None = None
+    for addresses in (None, PLACEHOLDER_ADDRESSES):
         options = EnvironmentOptions(
-            nodes=NODES,
+            nodes=EXAMPLE_NODE_COUNT,
             run_dir=folder,
             only_listed=True,
             addresses=addresses,
             place=example_deployment(name),
         )
         try:
-            instance: Environment = kind(options)
+            instance: Environment = plugin_class(options)
         except UsageError as e:
-            refused = refused or e
+            first_error = first_error or e
         else:
             return instance
-    assert refused is not None
-    raise refused
+    assert first_error is not None
+    raise first_error
 
 
 def deployments_supporting(

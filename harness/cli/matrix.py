@@ -18,12 +18,12 @@ from harness.cli.output import screen
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.output.verdict import links
-from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
+from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER_OPTION, Command
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
 from harness.history.sentences import format_count
 from harness.printing import COLOUR, Styled, display_path, echo
-from harness.report.overview import grouped, table, write_overview
+from harness.report.overview import group_failures, table, write_overview
 from harness.results import Run, plan_run
 from harness.results.listing import Entry, entries
 from harness.verdicts import worst_code
@@ -109,7 +109,7 @@ MATRIX_OPTIONS = frozenset(
     help="Number of runs in parallel.  [default: half the CPUs; with --scheduler, the capacity of "
     "its workers]",
 )
-@SCHEDULER
+@SCHEDULER_OPTION
 @click.option(
     "--resume",
     is_flag=False,
@@ -129,7 +129,7 @@ def command(
     scheduler: str | None,
     resume: str | None,
     options: tuple[str, ...],
-    **given: tuple[str, ...] | int | None,
+    **params: tuple[str, ...] | int | None,
 ) -> int:
     """Run every combination of targets, workloads, faults and seeds.
 
@@ -138,7 +138,7 @@ def command(
     """
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
-    axes = {name: value for name, value in given.items() if value not in (None, ())}
+    axes = {name: value for name, value in params.items() if value not in (None, ())}
     if resume is not None:
         if axes or file is not None or options:
             raise UsageError(
@@ -148,12 +148,12 @@ def command(
         folder = STATE.find(resume, results_dir)
         state, folder = read_state(folder), folder.resolve()
     else:
-        state = MatrixState.new(_matrices(file, axes, options))
+        state = MatrixState.new(_load_matrices(file, axes, options))
         folder = plan_run(results_dir, "matrix").path
     if scheduler is None:
         jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
     with workers(jobs, scheduler) as executor:
-        codes = _run_all(state, folder, outputs, executor)
+        codes = _run_remaining_cells(state, folder, outputs, executor)
     # An interrupted run was repeated in a new folder, so ignore its stale `running` entry.
     found = [each for each in entries(folder) if each.verdict != "running"]
     write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs")
@@ -164,7 +164,7 @@ def command(
     return worst_code(codes)
 
 
-def _matrices(
+def _load_matrices(
     file: Path | None, axes: Mapping[str, object], options: tuple[str, ...]
 ) -> list[Matrix]:
     """Return the matrices that the --file or the command line defines. Raises `UsageError`."""
@@ -196,7 +196,9 @@ def _validate_run_options(options: Sequence[str]) -> None:
             raise UsageError(f"--{option} applies to the whole matrix: pass it before --")
 
 
-def _run_all(state: MatrixState, folder: Path, outputs: Outputs, executor: Executor) -> list[int]:
+def _run_remaining_cells(
+    state: MatrixState, folder: Path, outputs: Outputs, executor: Executor
+) -> list[int]:
     """Run and print the combinations that have no verdict yet. Return the exit codes of all."""
     cells = state.cells
     first = outputs.announce_runs(*(cell.name for cell in cells))
@@ -208,14 +210,14 @@ def _run_all(state: MatrixState, folder: Path, outputs: Outputs, executor: Execu
     def progress() -> str:
         return f"{len(codes)} of {format_count(len(cells), 'run')} finished"
 
-    results = run_matrix(state, folder, executor, lambda index: outputs.started(first + index))
+    results = run_matrix(state, folder, executor, lambda index: outputs.mark_started(first + index))
     try:
         with LiveLine(quiet=not _uses_terminal_layout(outputs)) as line:
             line(progress())
             for index, result in results:
                 line("")
                 if result.path is None:
-                    outputs.failed(first + index, result.error)
+                    outputs.mark_failed(first + index, result.error)
                     screen.echo_prose(f"error  {cells[index].name}: {result.error}", err=True)
                     codes.append(result.exit_code)
                 else:
@@ -233,7 +235,7 @@ def _uses_terminal_layout(outputs: Outputs) -> bool:
     return outputs.form in ("text", "brief") and screen.is_terminal()
 
 
-def _links(entry: Entry, folder: Path) -> dict[str, str]:
+def _report_and_rerun_links(entry: Entry, folder: Path) -> dict[str, str]:
     """Return a run's report path and the command that repeats the run, if it has a report."""
     run = Run(folder / entry.path)
     if not entry.path or not run.report.exists():
@@ -246,16 +248,19 @@ def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) 
     """Print the table, the first run of each kind of failure, and the verdict last."""
     echo()
     rows = table(found)
-    fits, figures = max(map(len, rows)) <= screen.terminal_size().columns, rows[0].index("valid")
+    fits, counts_column = (
+        max(map(len, rows)) <= screen.terminal_size().columns,
+        rows[0].index("valid"),
+    )
     for row in rows:  # in a narrow terminal, print the counts below the test's name
-        for line in [row] if fits else [row[:figures].rstrip(), f"  {row[figures:]}"]:
+        for line in [row] if fits else [row[:counts_column].rstrip(), f"  {row[counts_column:]}"]:
             echo(line)
-    for group in grouped(found):
+    for group in group_failures(found):
         first = group.runs[0]
         label = Styled(first.verdict, COLOUR.get(first.verdict, "red"))
         heading = Styled(f"{group.what} ({format_count(len(group.runs), 'run')})", bold=True)
         screen.show([()], screen.paragraph(label, heading, first.why))
-        for name, text in _links(first, folder).items():
+        for name, text in _report_and_rerun_links(first, folder).items():
             screen.show(screen.copyable_line(name, text))
     screen.show([()], screen.copyable_line("all runs", display_path(folder / "index.html")))
     errors = sum(each.verdict == "error" for each in found)
@@ -267,11 +272,11 @@ def _print_plain(found: Sequence[Entry], folder: Path) -> None:
     echo()
     for line in table(found):
         echo(line)
-    for group in grouped(found):
+    for group in group_failures(found):
         first = group.runs[0]
         echo()
         echo(f"{len(group.runs)} x {group.what}: {first.why}")
-        for name, text in _links(first, folder).items():
+        for name, text in _report_and_rerun_links(first, folder).items():
             echo(f"  {name:8}{text}")
     echo()
     echo(f"all runs  {display_path(folder / 'index.html')}")

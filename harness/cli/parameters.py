@@ -182,7 +182,7 @@ def warn_if_repeated(what: str, times: int) -> None:
         echo(f"harness: {what} was passed {times} times; using the last value", err=True)
 
 
-SCHEDULER = click.option(
+SCHEDULER_OPTION = click.option(
     "--scheduler",
     metavar="tcp://HOST:PORT",
     default=None,

@@ -33,8 +33,8 @@ def command(run: Path) -> int:
     RUN is the folder of a run made with --env simulated. If the two runs differ, the first
     difference is printed. The exit code is 0 if they are identical, otherwise 1.
     """
-    with LiveLine() as say:
-        say("replaying the run")
+    with LiveLine() as line:
+        line("replaying the run")
         done = replay(find_run(run))
     for note in done.notes:
         screen.echo_prose(f"note: {note}")
@@ -45,10 +45,10 @@ def command(run: Path) -> int:
         reason = (
             f"The replay differs from the original run in {join_with_and(where) or 'its hashes'}."
         )
-        reason = f"The replay matches: {_hashes(done.first)}" if done.identical else reason
+        reason = f"The replay matches: {_format_hashes(done.first)}" if done.identical else reason
         screen.show(screen.closing_block(verdict, str(run), reason, colour=colour))
     else:
-        echo(Styled(verdict, colour, bold=True), f"  {_hashes(done.first)}" * done.identical)
+        echo(Styled(verdict, colour, bold=True), f"  {_format_hashes(done.first)}" * done.identical)
         _print_differences(done)
     return int(not done.identical)
 
@@ -56,8 +56,8 @@ def command(run: Path) -> int:
 def _print_differences(done: Replay) -> None:
     if done.identical:
         return
-    echo(f"  original  {_hashes(done.first)}")
-    echo(f"  replay    {_hashes(done.second)}")
+    echo(f"  original  {_format_hashes(done.first)}")
+    echo(f"  replay    {_format_hashes(done.second)}")
     for difference in done.differences:
         echo(f"first difference in the {difference.what}, line {difference.line}:")
         for line in difference.before:
@@ -66,5 +66,5 @@ def _print_differences(done: Replay) -> None:
         echo(Styled(f"  + {difference.second or '(end of file)'}", "green"))
 
 
-def _hashes(hashes: Hashes) -> str:
+def _format_hashes(hashes: Hashes) -> str:
     return f"history {hashes.history}, trace {hashes.trace} ({hashes.events} events)"

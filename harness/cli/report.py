@@ -31,10 +31,10 @@ def command(run: Path) -> int:
     before it wrote a report.
     """
     with LiveLine() as line:
-        judged = pipeline.recheck_run(find_run(run), line)
-        for warning in judged.results.warnings:
+        checked_run = pipeline.recheck_run(find_run(run), line)
+        for warning in checked_run.results.warnings:
             line(f"warning: {warning}\n")
         line("writing the report")
-        pipeline.report(judged)
-    echo(display_path(judged.run.report))
+        pipeline.report(checked_run)
+    echo(display_path(checked_run.run.report))
     return 0

@@ -26,16 +26,16 @@ from harness.cli.parameters import (
     warn_if_repeated,
 )
 from harness.cli.server_options import (
-    BINARY,
-    ENVIRONMENT,
-    FAULT_COMMAND,
-    OPTION,
-    PASSWORD,
+    BINARY_OPTION,
+    ENVIRONMENT_OPTION,
+    FAULT_COMMAND_OPTION,
+    PASSWORD_OPTION,
+    SERVER_CONFIG_OPTION,
     SERVER_GROUPS,
-    TLS,
-    TLS_CA,
-    TLS_CERT,
-    USER,
+    TLS_CA_OPTION,
+    TLS_CERT_OPTION,
+    TLS_OPTION,
+    USER_OPTION,
     deployment_options,
 )
 from harness.errors import UsageError
@@ -176,9 +176,9 @@ def require_single_value(
     help="Faults to inject, as in partition,kill. Faults that are listed together overlap in "
     "time. Also accepts `none` and `all`; see `harness list faults`.  [default: none]",
 )
-@ENVIRONMENT
+@ENVIRONMENT_OPTION
 @deployment_options(lambda option: option.help)
-@FAULT_COMMAND
+@FAULT_COMMAND_OPTION
 @click.option(
     "--fault-commands",
     "fault_file",
@@ -277,7 +277,7 @@ def require_single_value(
     metavar="N",
     help="Number of runs, with consecutive seeds.  [default: 1]",
 )
-@OPTION
+@SERVER_CONFIG_OPTION
 @click.option(
     "--env-option",
     "env_options",
@@ -285,7 +285,7 @@ def require_single_value(
     metavar="NAME=VALUE",
     help="Set an option of a custom environment. Can be repeated.",
 )
-@BINARY
+@BINARY_OPTION
 @click.option(
     "--command",
     "program",
@@ -310,11 +310,11 @@ def require_single_value(
     help="Port of the first node. The other nodes use the following ports.  [default: any free "
     "ports]",
 )
-@USER
-@PASSWORD
-@TLS
-@TLS_CA
-@TLS_CERT
+@USER_OPTION
+@PASSWORD_OPTION
+@TLS_OPTION
+@TLS_CA_OPTION
+@TLS_CERT_OPTION
 @click.option(
     "--expect",
     type=click.Choice(["valid", "invalid"]),
@@ -442,7 +442,7 @@ def command(
             raise outputs.interrupted_between_runs()
         spec = make_spec(seed, **given)
         folder = plan_run(results_dir, spec.directory_name)
-        results, interrupted = _run_one(spec, folder, password, outputs, trace=trace)
+        results, interrupted = _execute_run(spec, folder, password, outputs, trace=trace)
         failed = outputs.add(index, results, folder).code == FAILED
         return results.valid is False and (failed or spec.expect == "invalid")
 
@@ -494,11 +494,11 @@ def read_login(given: dict[str, Any]) -> str | None:
     """
     texts: tuple[str, ...] = given["nodes"]
     password: str | None = given.pop("password")
-    numbers = [place for place, text in enumerate(texts) if text.strip().isdecimal()]
+    count_indices = [index for index, text in enumerate(texts) if text.strip().isdecimal()]
     # Addresses accumulate. A number replaces all earlier values, and any later value replaces it.
-    last = numbers[-1] if numbers else -1
+    last = count_indices[-1] if count_indices else -1
     addresses = texts[last + 1 :]
-    given["nodes"] = int(texts[last]) if numbers and not addresses else None
+    given["nodes"] = int(texts[last]) if count_indices and not addresses else None
     warn_if_repeated("--nodes", last + 1 + bool(addresses))
     if not addresses:
         return password
@@ -580,7 +580,7 @@ def validate_custom_faults(commands: dict[str, str], nemesis: str, plan: str | N
             )
 
 
-def _run_one(
+def _execute_run(
     spec: Spec, folder: Run, password: str | None, outputs: Outputs, *, trace: bool
 ) -> tuple[Results, bool]:
     """Execute one run. Return (its results, whether Ctrl-C came too late to shorten it).

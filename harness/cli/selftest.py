@@ -13,11 +13,11 @@ from harness.campaigns.workers import workers
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_bug, print_selftest
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import SCHEDULER, Command, Time
+from harness.cli.parameters import SCHEDULER_OPTION, Command, Time
 from harness.errors import Interrupted
 from harness.printing import echo
 
-HEADER = (
+MARKDOWN_TABLE_HEADER = (
     "| bug | found | failed checks, or the last error | runs | unknown | CPU s | hits |",
     "|---|---|---|---|---|---|---|",
 )
@@ -67,7 +67,7 @@ HEADER = (
     metavar="N",
     help="Number of parallel processes.  [default: one per CPU]",
 )
-@SCHEDULER
+@SCHEDULER_OPTION
 @click.option(
     "--resume",
     is_flag=True,
@@ -95,22 +95,22 @@ def command(
     wanted = select_bugs(target, bugs)
     folder = results_dir.resolve() / f"selftest-{target}-{seed}"
     on_terminal = screen.is_terminal()
-    print_result = print_bug if on_terminal else lambda result: echo(row(result))
+    print_result = print_bug if on_terminal else lambda result: echo(markdown_row(result))
     try:
         with writing_to(folder):
             selftest = Selftest(folder, resume=resume)
             results = selftest.results
-            for text in () if on_terminal else HEADER:
+            for text in () if on_terminal else MARKDOWN_TABLE_HEADER:
                 echo(text)
             for result in (each for each in results.values() if each.bug in wanted):
                 print_result(result)
             searches = [BugSearch(target, bug, seed, budget_s) for bug in wanted]
             with workers(at_once, scheduler) as executor, LiveLine() as line:
-                line(_progress(wanted, results))
+                line(_progress_text(wanted, results))
                 for result in selftest.run(searches, executor):
                     line("")
                     print_result(result)
-                    line(_progress(wanted, results))
+                    line(_progress_text(wanted, results))
     except KeyboardInterrupt as e:
         raise Interrupted("interrupted; to continue, repeat the command with --resume") from e
     if on_terminal:
@@ -119,12 +119,12 @@ def command(
     return int(any(results[bug].found is (bug == NO_BUG) for bug in wanted))
 
 
-def _progress(wanted: Sequence[str], done: Container[str]) -> str:
+def _progress_text(wanted: Sequence[str], done: Container[str]) -> str:
     left = [bug for bug in wanted if bug not in done]
     return f"fuzzing: {len(wanted) - len(left)} of {len(wanted)} done; left: {', '.join(left)}"
 
 
-def row(result: SearchResult) -> str:
+def markdown_row(result: SearchResult) -> str:
     """Format the result of the search for one bug as a row of a Markdown table."""
     found = "yes" if result.found else "no"
     why = ", ".join(result.claims) or " ".join(result.error.split())

@@ -68,12 +68,12 @@ def command(host: str, port: int, names: tuple[str, ...], results_dir: Path) -> 
         raise UsageError(f"cannot listen on {host}, port {port}: {e.strerror}; pass {other}") from e
     with listener:
         url_host = f"[{host}]" if ":" in host else host
-        own = [*LOOPBACK_NAMES, url_host, *names]
+        accepted_hosts = [*LOOPBACK_NAMES, url_host, *names]
         if host in WILDCARD_ADDRESSES:
-            own += _names_of_this_machine()
-            echo(f"accepted host names: {', '.join(own)}; add others with --name")
+            accepted_hosts += _names_of_this_machine()
+            echo(f"accepted host names: {', '.join(accepted_hosts)}; add others with --name")
         echo(f"http://{url_host}:{listener.getsockname()[1]}/")
-        app = application(results_dir.resolve(), own)
+        app = application(results_dir.resolve(), accepted_hosts)
         server = uvicorn.Server(uvicorn.Config(app, log_level="warning"))
         server.run(sockets=[listener])
     return 0

@@ -19,7 +19,7 @@ SERVER_GROUPS = {
     ),
 }
 
-ENVIRONMENT = click.option(
+ENVIRONMENT_OPTION = click.option(
     "--env",
     "environment",
     default=None,
@@ -28,7 +28,7 @@ ENVIRONMENT = click.option(
     help="Where to run, such as local or docker. See `harness list "
     "environments`, or pass module:Class.  [default: local; external if --nodes has addresses]",
 )
-FAULT_COMMAND = click.option(
+FAULT_COMMAND_OPTION = click.option(
     "--fault-command",
     "fault_commands",
     nargs=2,
@@ -37,7 +37,7 @@ FAULT_COMMAND = click.option(
     help="Define a custom fault by shell commands: `begin` injects it, `heal` removes it, and "
     "`probe` must succeed while it is in effect. Can be repeated.",
 )
-OPTION = click.option(
+SERVER_CONFIG_OPTION = click.option(
     "--option",
     "options",
     multiple=True,
@@ -45,16 +45,16 @@ OPTION = click.option(
     help="Set a configuration option of the server or target, such as appendonly=yes. Can be "
     "repeated.",
 )
-BINARY = click.option(
+BINARY_OPTION = click.option(
     "--binary",
     default=None,
     metavar="PATH",
     help="Server executable to start. Use it to test another version of redis-server, for example.",
 )
-USER = click.option(
+USER_OPTION = click.option(
     "--user", "username", default=None, metavar="USER", help="ACL user to log in as."
 )
-PASSWORD = click.option(
+PASSWORD_OPTION = click.option(
     "--password",
     envvar="HARNESS_PASSWORD",
     default=None,
@@ -62,15 +62,17 @@ PASSWORD = click.option(
     metavar="PASSWORD",
     help="Password of the servers. It is never written to the results.",
 )
-TLS = click.option(
+TLS_OPTION = click.option(
     "--tls",
     is_flag=True,
     help=(
         "Connect with TLS. With --application or --driver, your program's connections use TLS too."
     ),
 )
-TLS_CA = click.option("--tls-ca", default=None, metavar="FILE", help="CA certificates to trust.")
-TLS_CERT = click.option(
+TLS_CA_OPTION = click.option(
+    "--tls-ca", default=None, metavar="FILE", help="CA certificates to trust."
+)
+TLS_CERT_OPTION = click.option(
     "--tls-cert",
     default=None,
     metavar="FILE",
@@ -85,7 +87,7 @@ def deployment_options(help_of: Callable[[Option], str]) -> Callable[[Any], Any]
         help_of: Returns an option's help text. An option without text is omitted.
     """
 
-    def decorated(command: Any) -> Any:
+    def add_options(command: Any) -> Any:
         # Reversed, because decorators apply from the bottom up.
         for option in reversed(DECLARED_OPTIONS):
             if help_of(option):
@@ -99,4 +101,4 @@ def deployment_options(help_of: Callable[[Option], str]) -> Callable[[Any], Any]
                 )(command)
         return command
 
-    return decorated
+    return add_options

@@ -33,7 +33,7 @@ from harness.violations import type_of
     },
 )
 @click.argument("run", type=click.Path(path_type=Path))
-@screen.VERBOSE
+@screen.VERBOSE_OPTION
 @RESULTS
 def command(run: Path, results_dir: Path) -> int:
     """Minimize a failing simulated run.
@@ -53,7 +53,7 @@ def command(run: Path, results_dir: Path) -> int:
         f"minimized in {format_count(done.trials, 'attempt')}; the check {done.claim} "
         f"still fails{kind}"
     )
-    sizes = {"before": _describe(done.before), "after": _describe(done.after)}
+    sizes = {"before": _describe_run_size(done.before), "after": _describe_run_size(done.after)}
     for label, size in sizes.items():
         if screen.is_terminal():
             screen.show(screen.paragraph(label, size))
@@ -66,7 +66,7 @@ def command(run: Path, results_dir: Path) -> int:
     return 0 if done.results.valid is False else 1
 
 
-def _describe(size: RunSize) -> str:
+def _describe_run_size(size: RunSize) -> str:
     faults = ", ".join(f.fault for f in size.faults) or "no fault"
     counts = [(size.operations, "operation"), (size.concurrency, "client"), (size.nodes, "node")]
     amounts = ", ".join(format_count(count, what) for count, what in counts if count)

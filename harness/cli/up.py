@@ -9,21 +9,21 @@ from typing import Any, Literal
 
 import click
 
-from harness.cli.background import NAME
+from harness.cli.background import NAME_OPTION
 from harness.cli.completion import name_completer
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command
 from harness.cli.server_options import (
-    BINARY,
-    ENVIRONMENT,
-    FAULT_COMMAND,
-    OPTION,
-    PASSWORD,
+    BINARY_OPTION,
+    ENVIRONMENT_OPTION,
+    FAULT_COMMAND_OPTION,
+    PASSWORD_OPTION,
+    SERVER_CONFIG_OPTION,
     SERVER_GROUPS,
-    TLS,
-    TLS_CA,
-    TLS_CERT,
-    USER,
+    TLS_CA_OPTION,
+    TLS_CERT_OPTION,
+    TLS_OPTION,
+    USER_OPTION,
     deployment_options,
 )
 from harness.errors import HarnessError
@@ -67,7 +67,7 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
     metavar="NAME",
     help="Database to start. See `harness list targets`, or pass module:Class.  [default: redis]",
 )
-@NAME
+@NAME_OPTION
 @click.option(
     "--nodes",
     default=None,
@@ -75,11 +75,11 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
     help="Number of nodes to start, or addresses of running servers. Addresses are "
     "comma-separated host:port pairs.  [default: 3]",
 )
-@ENVIRONMENT
+@ENVIRONMENT_OPTION
 @deployment_options(lambda option: option.help)
-@FAULT_COMMAND
-@OPTION
-@BINARY
+@FAULT_COMMAND_OPTION
+@SERVER_CONFIG_OPTION
+@BINARY_OPTION
 @click.option(
     "--command",
     "program",
@@ -87,11 +87,11 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
     metavar="'PROGRAM …'",
     help="Command that starts your own server; see `harness run --help`.",
 )
-@USER
-@PASSWORD
-@TLS
-@TLS_CA
-@TLS_CERT
+@USER_OPTION
+@PASSWORD_OPTION
+@TLS_OPTION
+@TLS_CA_OPTION
+@TLS_CERT_OPTION
 @click.option(
     "--keep-values",
     is_flag=True,
@@ -115,7 +115,7 @@ def command(
     fault_commands: tuple[tuple[str, str], ...],
     form: Literal["export", "json"] | None,
     results_dir: Path,
-    **given: Any,
+    **params: Any,
 ) -> int:
     """Start a database in the background and print its addresses.
 
@@ -123,12 +123,12 @@ def command(
     recorded. Use `harness fault` to inject faults, and `harness down` to stop the database and
     check the recorded commands.
     """
-    entry = StateFile(default_database_name() if name is None else name)
+    state_file = StateFile(default_database_name() if name is None else name)
     try:
-        if not (reuse and entry.is_running):
+        if not (reuse and state_file.is_running):
             with LiveLine(quiet=form is not None) as line:
-                _start(entry, given, dict(fault_commands), results_dir, line)
-        status = describe(entry)
+                _start_database(state_file, params, dict(fault_commands), results_dir, line)
+        status = describe(state_file)
     except HarnessError:
         if form == "export":
             # Make `eval "$(harness up --export)"` fail, so that tests do not run without a
@@ -136,37 +136,41 @@ def command(
             echo_data("false")
         raise
     if form == "json":
-        echo_json({"name": entry.name, **status})
+        echo_json({"name": state_file.name, **status})
     elif form == "export":
         for variable, value in status["variables"].items():
             echo_data(f"export {variable}={shlex.quote(value)}")
     else:
-        _print_status(entry.name, status)
+        _print_status(state_file.name, status)
     return 0
 
 
-def _start(
-    entry: StateFile,
-    given: Mapping[str, Any],
+def _start_database(
+    state_file: StateFile,
+    params: Mapping[str, Any],
     fault_commands: Mapping[str, str],
     results_dir: Path,
     line: LiveLine,
 ) -> None:
     for fault in fault_commands:
         catalogue.fault(fault, fault_commands)  # raises `UsageError` if the definition is invalid
-    options = {name: value for name, value in given.items() if value not in (None, (), False)}
+    options = {name: value for name, value in params.items() if value not in (None, (), False)}
     spec, password = spec_from_options(
         {**options, "workload": APPLICATION, "fault_commands": fault_commands}
     )
-    start(entry, spec, results_dir, password, line)
+    start(state_file, spec, results_dir, password, line)
 
 
 def _print_status(name: str, status: Mapping[str, Any]) -> None:
     echo(Styled(name, bold=True), f"  {status['target']}, {status['version']}, accepting writes")
-    wide = max(map(len, status["nodes"]))
+    name_width = max(map(len, status["nodes"]))
     for node, details in status["nodes"].items():
         state = "" if details["state"] == "running" else details["state"]
-        echo(f"  {node:{wide}}  {details['address']}  {details['role'] or ''}  {state}".rstrip())
+        echo(
+            (
+                f"  {node:{name_width}}  {details['address']}  {details['role'] or ''}  {state}"
+            ).rstrip()
+        )
     password = status["variables"].get("REDIS_PASSWORD")
     for variable, value in status["variables"].items():
         # REDIS_URL is secret only if the database has a password.

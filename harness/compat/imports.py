@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import importlib
 import sys
-import warnings
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import Any, Final
@@ -17,6 +16,7 @@ from typing import Any, Final
 from harness.compat.members import MEMBERS
 from harness.compat.old_members import RENAMED_MEMBERS
 from harness.compat.old_names import ADAPTERS, MODULES, NAMES
+from harness.compat.renamed import accept_old_keywords, add_old_members, warn_renamed
 
 _MODULES_WITH_OLD_NAMES: Final = frozenset(
     name.partition(":")[0] for name in (*NAMES, *MEMBERS, *RENAMED_MEMBERS)
@@ -54,7 +54,7 @@ class _Alias(ModuleType):
             return _resolve(f"{self.__name__}:{name}")
         if name.startswith("__") or f"{self.__name__}.{name}" in MODULES:
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(MODULES[self.__name__]), name)
+        return accept_old_keywords(getattr(importlib.import_module(MODULES[self.__name__]), name))
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name.startswith("__") or isinstance(value, _Alias):  # set by the import system
@@ -81,7 +81,7 @@ class _AliasLoader:
         return _Alias(spec.name)
 
     def exec_module(self, module: ModuleType) -> None:
-        _warn(module.__name__, MODULES[module.__name__])
+        warn_renamed(module.__name__, MODULES[module.__name__])
 
     def get_code(self, name: str) -> CodeType:
         """Return the program that `python -m` runs for an old name."""
@@ -103,7 +103,7 @@ class _ExtendingLoader:
             old = f"{module.__name__}:{name}"
             if old not in NAMES:
                 raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
-            _warn(old, NAMES[old])
+            warn_renamed(old, NAMES[old])
             found = _resolve(old)
             setattr(module, name, found)  # warn only once
             return found
@@ -114,38 +114,12 @@ class _ExtendingLoader:
             name, restore = MEMBERS[module.__name__]
             restore(getattr(module, name))
         for name, value in vars(module).items():
-            for old, new in RENAMED_MEMBERS.get(f"{module.__name__}:{name}", {}).items():
-                setattr(value, old, _RenamedMember(f"{name}.{old}", new))
-
-
-class _RenamedMember:
-    """A descriptor that reads and writes a method or attribute under its old name."""
-
-    def __init__(self, old: str, new: str) -> None:
-        self._old, self._new = old, new
-
-    def __get__(self, instance: Any, owner: type) -> Any:
-        if instance is None:  # no warning, because introspection reads every member of a class
-            return getattr(owner, self._new, self)
-        _warn(self._old, self._new)
-        return getattr(instance, self._new)
-
-    def __set__(self, instance: Any, value: Any) -> None:
-        _warn(self._old, self._new)
-        setattr(instance, self._new, value)
-
-    def __delete__(self, instance: Any) -> None:
-        delattr(instance, self._new)
+            if new_names := RENAMED_MEMBERS.get(f"{module.__name__}:{name}"):
+                add_old_members(value, new_names)
 
 
 def _resolve(old: str) -> Any:
     module, _, name = NAMES[old].partition(":")
     if old in ADAPTERS:
         module, name = ADAPTERS[old], old.partition(":")[2]
-    return getattr(importlib.import_module(module), name)
-
-
-def _warn(old: str, new: str) -> None:
-    """Warn about the line that imports or uses the old name."""
-    message = f"{old} has been renamed to {new}".replace(":", ".")
-    warnings.warn(message, DeprecationWarning, stacklevel=3)
+    return accept_old_keywords(getattr(importlib.import_module(module), name))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.nodes import node_names
 from harness.environments.protocol import EnvironmentOptions
-from harness.environments.real import RealTime
+from harness.environments.real import RealTimeEnvironment
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
@@ -22,7 +22,7 @@ def parse_nodes(text: str) -> list[Address]:
     return list(parse_server_addresses(text).addresses)
 
 
-class ExternalEnvironment(RealTime):
+class ExternalEnvironment(RealTimeEnvironment):
     """Servers that are already running. Only the links of clients can be partitioned."""
 
     name = "external"

@@ -38,7 +38,7 @@ MAX_SHOWN_CHARS = 200  # how much of a failed command, and of its output, is pri
 PASSWORD = "HARNESS_PASSWORD"
 
 
-def journals() -> Path:
+def journal_directory() -> Path:
     """Return this user's journal directory, creating it if necessary.
 
     Raises OSError if it belongs to another user or is a symbolic link.
@@ -72,7 +72,8 @@ class Guard:
         with self._log.open("wb") as log:
             self._process = await asyncio.create_subprocess_exec(
                 *python_command(
-                    "harness.environments.guard", str(journals() / f"{secrets.token_hex(8)}.jsonl")
+                    "harness.environments.guard",
+                    str(journal_directory() / f"{secrets.token_hex(8)}.jsonl"),
                 ),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -135,14 +136,16 @@ def clean_earlier_runs() -> None:
 def clean_leftovers(tries: int = TRIES) -> list[str]:
     """Execute the journals of guards that were killed. Return a message for each failure."""
     failed: list[str] = []
-    for journal in sorted(journals().glob("*.jsonl")):
+    for journal in sorted(journal_directory().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
             # Raises OSError, which skips the journal, if a live guard holds the lock.
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             # a new guard has created the file, but not locked it yet
             if journal.stat().st_size == 0:
                 continue
-            remaining = undo(_registered(file.read().decode().splitlines()), tries)
+            remaining = run_cleanup_commands(
+                _pending_commands(file.read().decode().splitlines()), tries
+            )
             failed += [
                 f"{failure}; later runs retry this cleanup step until you delete {journal}"
                 for failure in remaining
@@ -155,7 +158,7 @@ def clean_leftovers(tries: int = TRIES) -> list[str]:
 def live_journal_text() -> str:
     """Return the concatenated journals of all live guards."""
     texts = []
-    for journal in sorted(journals().glob("*.jsonl")):
+    for journal in sorted(journal_directory().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -164,7 +167,7 @@ def live_journal_text() -> str:
     return "".join(texts)
 
 
-def undo(commands: Sequence[Sequence[str]], tries: int = TRIES) -> list[str]:
+def run_cleanup_commands(commands: Sequence[Sequence[str]], tries: int = TRIES) -> list[str]:
     """Run each command until it succeeds, at most `tries` times. Return a line for each failure."""
     remaining = [(argv, "") for argv in commands]
     for attempt in range(tries):
@@ -176,7 +179,7 @@ def undo(commands: Sequence[Sequence[str]], tries: int = TRIES) -> list[str]:
     return [f"{shlex.join(argv)[-MAX_SHOWN_CHARS:]} {reason}" for argv, reason in remaining]
 
 
-def _registered(lines: Iterable[str]) -> list[Sequence[str]]:
+def _pending_commands(lines: Iterable[str]) -> list[Sequence[str]]:
     """Replay journal lines and return the commands that were not withdrawn, newest first."""
     commands: dict[str, list[str]] = {}
     for line in lines:
@@ -193,7 +196,7 @@ def _run_command(argv: Sequence[str]) -> str | None:
     try:
         # Output goes to a file: a pipe would stay open as long as any daemon that the command
         # starts.
-        with _scratch() as output:
+        with _open_output_file() as output:
             done = subprocess.run(
                 argv, stdout=output, stderr=output, stdin=subprocess.DEVNULL,
                 timeout=COMMAND_TIMEOUT_S, check=False,
@@ -207,7 +210,7 @@ def _run_command(argv: Sequence[str]) -> str | None:
     return f"failed with exit code {done.returncode}: {tail[-1][:MAX_SHOWN_CHARS] if tail else ''}"
 
 
-def _scratch() -> IO[bytes]:
+def _open_output_file() -> IO[bytes]:
     """Return a temporary file for output, or /dev/null if none can be created."""
     try:
         return tempfile.TemporaryFile()
@@ -230,7 +233,7 @@ def main() -> None:
             # the harness may have exited
             with contextlib.suppress(OSError):
                 print("ok", flush=True)
-        remaining = undo(_registered(lines))
+        remaining = run_cleanup_commands(_pending_commands(lines))
         if not remaining:
             path.unlink(missing_ok=True)
     with contextlib.suppress(OSError):

@@ -16,17 +16,22 @@ from itertools import product
 
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.nodes import CLIENT, node_names
-from harness.environments.ports import LOOPBACK, Ports, accepts_connections, kill_listeners
-from harness.environments.preload.machines import Preloading
-from harness.environments.processes import Processes
+from harness.environments.ports import (
+    LOOPBACK,
+    PortReservations,
+    accepts_connections,
+    kill_listeners,
+)
+from harness.environments.preload.disk_clock_faults import Preloading
+from harness.environments.processes import ProcessManager
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
-from harness.environments.real import RealTime
+from harness.environments.real import RealTimeEnvironment
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
 
-class LocalProcesses(RealTime, Preloading):
+class LocalProcesses(RealTimeEnvironment, Preloading):
     """The base of environments whose nodes are child processes of the harness."""
 
     name: str
@@ -37,19 +42,19 @@ class LocalProcesses(RealTime, Preloading):
         options.refuse_place(self.name)
         self.nodes = node_names(options.nodes)
         self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self._running = Processes(options.run_dir, self.exits, self.now)
+        self._process_manager = ProcessManager(options.run_dir, self.exits, self.now)
 
     def declare(self, process: str, host: str) -> None:
         self.processes[process] = host
 
     def data_dir(self, process: str) -> str:
-        return self._running.data_dir(process)
+        return self._process_manager.data_dir(process)
 
     async def wipe(self, process: str) -> None:
-        self._running.wipe(process)
+        self._process_manager.wipe(process)
 
     async def damage(self, process: str, part: float) -> str | None:
-        return self._running.damage(process, part)
+        return self._process_manager.damage(process, part)
 
     async def _spawn(self, spec: ProcessSpec, *prefix: str) -> None:
         """Start a process, and register it with the proxy, which kills it at exit.
@@ -59,35 +64,38 @@ class LocalProcesses(RealTime, Preloading):
         """
         async with self.proxy.starting():
             spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
-            await self._running.start(spec, *prefix)
-            pid, marker = self._running.pid(spec.name), self._running.marker(spec.name)
+            await self._process_manager.start(spec, *prefix)
+            pid, marker = (
+                self._process_manager.pid(spec.name),
+                self._process_manager.marker(spec.name),
+            )
             await self.proxy.guard(spec.name, pid, guard=True, marker=marker)
         await self.proxy.refuse(spec.name, refuse=False)
 
     async def _kill_tree(self, process: str) -> None:
-        await self.proxy.guard(process, await self._running.kill(process), guard=False)
+        await self.proxy.guard(process, await self._process_manager.kill(process), guard=False)
 
     async def pause(self, process: str) -> None:
-        await self._running.pause(process)
+        await self._process_manager.pause(process)
 
     async def resume(self, process: str) -> None:
-        self._running.resume(process)
+        self._process_manager.resume(process)
 
     async def state(self, process: str) -> str:
-        return self._running.state(process)
+        return self._process_manager.state(process)
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
-        return self._running.tail(process, lines)
+        return self._process_manager.tail(process, lines)
 
     async def logs(self) -> dict[str, str | None]:
-        return await self._running.logs()
+        return await self._process_manager.logs()
 
     async def stop(self) -> None:
-        await self._running.stop_all()
+        await self._process_manager.stop_all()
         with contextlib.suppress(EnvironmentFailed):
             # Unregister the dead processes, so that the proxy does not kill a reused pid.
-            for name in self._running.names():
-                await self.proxy.guard(name, self._running.pid(name), guard=False)
+            for name in self._process_manager.names():
+                await self.proxy.guard(name, self._process_manager.pid(name), guard=False)
         await self.close_helpers()
 
 
@@ -98,7 +106,7 @@ class LocalEnvironment(LocalProcesses):
 
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options)
-        self._reserved = Ports()
+        self._reserved = PortReservations()
         self._ports: dict[tuple[str, str], int] = {}  # by process and port name
         # killed processes whose port still accepts connections
         self._survivors: dict[str, None] = {}
@@ -117,7 +125,7 @@ class LocalEnvironment(LocalProcesses):
         for sink in self.processes:
             others = [process for process in self.processes if process != sink]
             if self._announces:
-                await self._link_announced(sink, others)
+                await self._open_shared_ports(sink, others)
             else:
                 await self.link(sink, sources=(*self.client_hosts, *others))
         await self.install_library()
@@ -136,18 +144,20 @@ class LocalEnvironment(LocalProcesses):
             if (process, port) not in self._ports:
                 self._ports[process, port] = self._reserved.take()
 
-    async def _link_announced(self, sink: str, others: Sequence[str]) -> None:
+    async def _open_shared_ports(self, sink: str, others: Sequence[str]) -> None:
         """Open the proxy ports for a server that announces its address to its peers.
 
         All peers share one proxy port for each of the server's ports. Applications use the shared
         port too, because the servers announce it to them. Client hosts get dedicated ports.
         """
         for port in self._port_names:
-            outside = self.client_hosts[0] if self.admits and port == CLIENT else ""
+            application_host = self.client_hosts[0] if self.admits and port == CLIENT else ""
             to = self._direct_address(sink, port)
-            self._announced[sink, port] = await self.proxy.common(others, sink, to, port, outside)
+            self._announced[sink, port] = await self.proxy.open_shared_port(
+                others, sink, to, port, application_host
+            )
         if self.admits:
-            self._public[sink] = self._announced[sink, CLIENT]
+            self._application_ports[sink] = self._announced[sink, CLIENT]
         await self.link(sink)
 
     def announce(self) -> None:
@@ -176,14 +186,14 @@ class LocalEnvironment(LocalProcesses):
             # The server is no descendant of the killed process: a service manager started it.
             self._survivors[process] = None
             return
-        await self.proxy.died(process, drop_held=drop_held)
+        await self.proxy.handle_killed(process, drop_held=drop_held)
 
     async def state(self, process: str) -> str:
         return "running" if process in self._survivors else await super().state(process)
 
     async def stop(self) -> None:
-        await self._running.stop_all()
-        for name in self._running.names():  # a server may have outlived its launcher
+        await self._process_manager.stop_all()
+        for name in self._process_manager.names():  # a server may have outlived its launcher
             await kill_listeners(self._ports[name, CLIENT], self._run_dir)
         await super().stop()
         self._reserved.close()

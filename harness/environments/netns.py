@@ -26,14 +26,14 @@ from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
 from harness.environments.real import OnRealNetwork
-from harness.environments.shell import LocalShell, require
+from harness.environments.shell import LocalShell, require_programs
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
 # The number of usable /24 networks, starting at 198.18.0.0/24. RFC 2544 reserves these addresses
 # for benchmarks.
-NETWORKS = 256
+NETWORK_COUNT = 256
 
 
 class NetnsEnvironment(OnRealNetwork, LocalProcesses):
@@ -51,8 +51,10 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
             )
         if not options.only_listed:
             _check_requirements()
-        self._number: int | None = None  # N in 198.18.N.0/24
-        self._lock: int | None = None  # the file descriptor of the lock that reserves the network
+        self._network_number: int | None = None  # N in 198.18.N.0/24
+        self._network_lock: int | None = (
+            None  # the file descriptor of the lock that reserves the network
+        )
         self._addresses: dict[str, str] = {}
 
     def dials_from(self, process: str) -> tuple[int, int] | None:
@@ -64,33 +66,35 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     # --- namespaces
 
     def _namespace(self, process: str) -> str:
-        return f"harness{self._number}-{process}"
+        return f"harness{self._network_number}-{process}"
 
     async def open(self) -> None:
         await self.open_helpers()
         await self.delete_data_at_exit()
-        number, self._lock = await asyncio.to_thread(_reserve_network)
-        self._number = number
+        number, self._network_lock = await asyncio.to_thread(_reserve_network)
+        self._network_number = number
         # Register the removal first, so that a partly built network is removed too.
         removal = ["sh", "-c", _removal_script(number)]
         await self.guard.register("namespaces", removal)
-        await asyncio.to_thread(self._build)
-        await self.network.examine(LocalShell(), sys.executable)
+        await asyncio.to_thread(self._create_namespaces)
+        await self.network.detect_delay_support(LocalShell(), sys.executable)
         settings = tcp.settings()
         for process in self.processes:
             shell = LocalShell("nsenter", f"--net=/run/netns/{self._namespace(process)}")
             await shell.run("".join(f"echo {v} > {tcp.FOLDER}/{n}\n" for n, v in settings.items()))
-            end = Endpoint(addresses=(self._addresses[process],))
-            placed = Location(zone=process, shell=shell, end=end, ports=self._named_ports(process))
-            await self.network.placed(process, placed)
+            endpoint = Endpoint(addresses=(self._addresses[process],))
+            location = Location(
+                zone=process, shell=shell, end=endpoint, ports=self._named_ports(process)
+            )
+            await self.network.register_location(process, location)
             await self.link(process)
         await self.install_library()
 
-    def _build(self) -> None:
+    def _create_namespaces(self) -> None:
         """Create the namespaces, and connect each to the switch."""
         from pyroute2 import IPRoute, NetlinkError, NetNS, netns
 
-        number = self._number
+        number = self._network_number
         switch = f"harness{number}-switch"
         hosts = ["host", *self.processes]
         try:
@@ -133,17 +137,17 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
         # Kill whatever else runs in the namespace, except the process that delays its packets.
-        for pid in await asyncio.to_thread(_pids, self._namespace(process)):
+        for pid in await asyncio.to_thread(_pids_in_namespace, self._namespace(process)):
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
-                if await asyncio.to_thread(_name_of, pid) != delay_line.PROCESS:
+                if await asyncio.to_thread(_process_name, pid) != delay_line.PROCESS_NAME:
                     os.kill(pid, 9)
-        await self.proxy.died(process, drop_held=drop_held)
+        await self.proxy.handle_killed(process, drop_held=drop_held)
 
     async def stop(self) -> None:
         await super().stop()  # the guard removes the namespaces
-        if self._lock is not None:
-            os.close(self._lock)
-            self._lock = None
+        if self._network_lock is not None:
+            os.close(self._network_lock)
+            self._network_lock = None
 
     def describe(self) -> EnvironmentInfo:
         return EnvironmentInfo(
@@ -159,7 +163,7 @@ def _check_requirements() -> None:
             "--env netns requires root on Linux to create network namespaces; run as root, or use "
             "--env local"
         )
-    require("nft", "nsenter", "ip", "tc")
+    require_programs("nft", "nsenter", "ip", "tc")
 
 
 def _reserve_network() -> tuple[int, int]:
@@ -168,7 +172,7 @@ def _reserve_network() -> tuple[int, int]:
 
     with IPRoute() as ip:
         routes = [route.get_attr("RTA_DST") for route in ip.get_routes(family=2)]
-    for number in range(NETWORKS):
+    for number in range(NETWORK_COUNT):
         lock = os.open(_lock_dir() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -182,7 +186,7 @@ def _reserve_network() -> tuple[int, int]:
     raise EnvironmentFailed("all networks from 198.18.0.0/24 to 198.18.255.0/24 are in use")
 
 
-def remove_abandoned() -> list[str]:
+def remove_abandoned_namespaces() -> list[str]:
     """Remove the namespaces that killed runs left behind, and return their names.
 
     A live run holds the lock of its network, so its namespaces are skipped.
@@ -232,11 +236,11 @@ def _removal_script(number: int) -> str:
     )
 
 
-def _name_of(pid: int) -> str:
+def _process_name(pid: int) -> str:
     return Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
 
 
-def _pids(namespace: str) -> list[int]:
+def _pids_in_namespace(namespace: str) -> list[int]:
     """Return the pids in a network namespace; an empty list if the namespace is gone."""
     from pyroute2 import netns
 

@@ -18,7 +18,7 @@ def node_names(count: int) -> tuple[str, ...]:
     return tuple(f"n{i + 1}" for i in range(count))
 
 
-def on_port(process: str, port: str) -> str:
+def link_end_name(process: str, port: str) -> str:
     """Return the name of a link's end, as it appears in grudges and histories.
 
     The name is `n1` for the client port of n1, and `n1/peer` for its port `peer`.
@@ -26,9 +26,9 @@ def on_port(process: str, port: str) -> str:
     return process if port == CLIENT else f"{process}/{port}"
 
 
-def link_on(pair: tuple[str, str], port: str) -> tuple[str, str]:
+def link_end_names(pair: tuple[str, str], port: str) -> tuple[str, str]:
     """Return the names of both ends of the link that connects two processes on a port."""
-    return on_port(pair[0], port), on_port(pair[1], port)
+    return link_end_name(pair[0], port), link_end_name(pair[1], port)
 
 
 def port_number(ports: tuple[str, ...], port: str) -> int:
@@ -39,10 +39,10 @@ def port_number(ports: tuple[str, ...], port: str) -> int:
         port: The name to look up.
     """
     if port not in ports:
-        raise undeclared_port(port)
+        raise undeclared_port_error(port)
     index = ports.index(port)
     return CLIENT_PORT_NUMBER + (NAMED_PORTS_OFFSET + index - 1 if index else 0)
 
 
-def undeclared_port(port: str) -> UsageError:
+def undeclared_port_error(port: str) -> UsageError:
     return UsageError(f"the database uses the port {port!r}, which is not in its `ports`")

@@ -49,7 +49,7 @@ class Server(NamedTuple):
     port: int
 
 
-class Found(NamedTuple):
+class DiscoveredContainers(NamedTuple):
     """The roles of the selected containers.
 
     Attributes:
@@ -66,7 +66,9 @@ class Found(NamedTuple):
 class Discovery(Protocol):
     """A plugin that identifies servers that are already running, by querying them."""
 
-    def find(self, containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
+    def find(
+        self, containers: Sequence[Any], port: int | None, credentials: Credentials
+    ) -> DiscoveredContainers:
         """Sort running containers into nodes, failover monitors and others.
 
         Raises `UsageError` if no container is a node.
@@ -97,19 +99,21 @@ def executables() -> dict[str, Executable]:
 def executable(kind: str) -> Executable:
     """Return the `Executable` registered as `kind`, or else one that searches the PATH."""
     if kind not in registry.names(EXECUTABLES):
-        return Executable(kind, partial(_on_path, kind))
+        return Executable(kind, partial(_find_on_path, kind))
     found: Executable = registry.load(EXECUTABLES, kind)
     return found
 
 
-def _on_path(name: str, given: str | None) -> Path:
+def _find_on_path(name: str, given: str | None) -> Path:
     found = shutil.which(given or name)
     if found is None:
         raise UsageError(f"cannot find {given or name}: pass --binary, or put the server on PATH")
     return Path(found).absolute()
 
 
-def find_servers(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
+def find_servers(
+    containers: Sequence[Any], port: int | None, credentials: Credentials
+) -> DiscoveredContainers:
     """Identify the containers with the first `Discovery` plugin that finds nodes.
 
     Raises the first plugin's `UsageError` if no plugin does.

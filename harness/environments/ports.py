@@ -23,14 +23,14 @@ from pathlib import Path
 from harness.errors import EnvironmentFailed
 
 LOOPBACK = "127.0.0.1"
-FIRST, LAST = 15_000, 61_000
-DEFAULT_RANGE = (32_768, 60_999)
-_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
+FIRST_PORT, LAST_PORT = 15_000, 61_000
+DEFAULT_EPHEMERAL_RANGE = (32_768, 60_999)
+_EPHEMERAL_RANGE_FILE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 CONNECT_TIMEOUT_S = 0.2
 _LISTEN_STATE = "0A"  # the state of a listening socket in /proc/net/tcp
 
 
-class Ports:
+class PortReservations:
     """Reserves local ports against other runs, until `close` is called."""
 
     def __init__(self) -> None:
@@ -44,24 +44,24 @@ class Ports:
             EnvironmentFailed: No port is free.
         """
         if port is not None:
-            self._take(port)
+            self._reserve(port)
             return port
         low, high = _ephemeral_range()
-        outside = [p for p in range(FIRST, LAST) if not low <= p <= high]
-        inside = range(max(low, FIRST), min(high, LAST))
+        outside = [p for p in range(FIRST_PORT, LAST_PORT) if not low <= p <= high]
+        inside = range(max(low, FIRST_PORT), min(high, LAST_PORT))
         candidate: int
         # Ephemeral ports come last: an outgoing connection could take one while its server is down.
         for candidate in chain(outside, inside):
             if candidate in self._locks:
                 continue
             with contextlib.suppress(OSError):
-                self._take(candidate)
+                self._reserve(candidate)
                 return candidate
-        raise EnvironmentFailed(f"no port between {FIRST} and {LAST} is free")
+        raise EnvironmentFailed(f"no port between {FIRST_PORT} and {LAST_PORT} is free")
 
-    def _take(self, port: int) -> None:
+    def _reserve(self, port: int) -> None:
         """Lock a port on which nothing listens. Raises OSError."""
-        lock = _lock(port)
+        lock = _lock_port(port)
         try:
             with socket.socket() as s:
                 s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -78,7 +78,7 @@ class Ports:
         self._locks.clear()
 
 
-def _lock(port: int) -> int:
+def _lock_port(port: int) -> int:
     """Lock a port, and return the lock's file descriptor. Raises OSError if it is taken."""
     if sys.platform == "linux":
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as name:
@@ -99,10 +99,10 @@ def _lock(port: int) -> int:
 def _ephemeral_range() -> tuple[int, int]:
     """Return the first and the last port of the kernel's ephemeral range."""
     try:
-        low, high = _RANGE.read_text().split()
+        low, high = _EPHEMERAL_RANGE_FILE.read_text().split()
         return int(low), int(high)
     except (OSError, ValueError):
-        return DEFAULT_RANGE
+        return DEFAULT_EPHEMERAL_RANGE
 
 
 async def accepts_connections(port: int) -> bool:
@@ -122,7 +122,7 @@ async def kill_listeners(port: int, folder: Path) -> None:
     """SIGKILL the processes that listen on `port` and have their working directory in `folder`."""
     if not await accepts_connections(port):
         return
-    for pid in listening(port):
+    for pid in listening_pids(port):
         with contextlib.suppress(OSError):
             if _has_cwd_in(pid, folder):
                 os.kill(pid, signal.SIGKILL)
@@ -132,7 +132,7 @@ def _has_cwd_in(pid: int, folder: Path) -> bool:
     return Path(f"/proc/{pid}/cwd").resolve().is_relative_to(folder.resolve())
 
 
-def listening(port: int | None = None, among: Iterable[int] | None = None) -> list[int]:
+def listening_pids(port: int | None = None, among: Iterable[int] | None = None) -> list[int]:
     """Return the pids of this user's processes that listen on a port; empty without /proc.
 
     Args:
@@ -149,8 +149,8 @@ def listening(port: int | None = None, among: Iterable[int] | None = None) -> li
         with contextlib.suppress(OSError):
             for line in Path(f"{net}/{table}").read_text().splitlines()[1:]:
                 columns = line.split()
-                at = int(columns[1].rpartition(":")[2], 16)
-                if columns[3] == _LISTEN_STATE and port in (None, at):
+                local_port = int(columns[1].rpartition(":")[2], 16)
+                if columns[3] == _LISTEN_STATE and port in (None, local_port):
                     inodes.add(f"socket:[{columns[9]}]")
     found = []
     for pid in pids:

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 
 RLIMIT_LOCKS: Final = 10  # Python's `resource` module does not define this constant
 # The states in /proc/PID/stat of a process that a signal or a tracer has stopped.
-STOPPED: Final = ("T", "t")
+STOPPED_STATES: Final = ("T", "t")
 MAX_SCANS: Final = 100  # bounds the race with a process that keeps forking
 _HAS_PROC: Final = sys.platform == "linux" and os.path.exists("/proc/self/stat")
 
@@ -125,7 +125,9 @@ class ProcessTree:
         A process in uninterruptible sleep counts as stopped, because it stops as soon as it wakes.
         """
         states = [each.state for each in self.members().values()]
-        return any(s in STOPPED for s in states) and all(s in (*STOPPED, "D") for s in states)
+        return any(s in STOPPED_STATES for s in states) and all(
+            s in (*STOPPED_STATES, "D") for s in states
+        )
 
 
 def status(pid: int) -> Status | None:

@@ -21,15 +21,21 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from harness.environments.ports import listening
+from harness.environments.ports import listening_pids
 from harness.environments.preload.control import STATE_DIR
-from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
+from harness.environments.process_tree import (
+    STOPPED_STATES,
+    ProcessTree,
+    new_marker,
+    set_marker,
+    status,
+)
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
 from harness.errors import EnvironmentFailed
 
 _PR_SET_PDEATHSIG = 1
 POLL_S = 0.02
-DAEMON_START_S = 10.0  # the longest wait for a daemon to listen after its launcher exits
+DAEMON_START_TIMEOUT_S = 10.0  # the longest wait for a daemon to listen after its launcher exits
 KILL_TIMEOUT_S = 10.0
 LOG_FLUSH_S = 0.05  # time for a descendant such as `tee` to copy a dead server's last output
 
@@ -51,7 +57,7 @@ def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
     return prepare
 
 
-class _Running:
+class _ServerInstance:
     """A server's processes, from one start until the last descendant has exited.
 
     Attributes:
@@ -72,7 +78,7 @@ class _Running:
         self.watcher: asyncio.Task[None] | None = None
 
 
-class Processes:
+class ProcessManager:
     """Starts and signals the local processes of a run, and reads their logs.
 
     Args:
@@ -84,8 +90,10 @@ class Processes:
         self._run_dir = run_dir
         self._exits = exits
         self._now = now
-        self._running: dict[str, _Running] = {}
-        self._logged: dict[str, tuple[int, int]] = {}  # inode and size of each log, when last read
+        self._running: dict[str, _ServerInstance] = {}
+        self._log_stats: dict[
+            str, tuple[int, int]
+        ] = {}  # inode and size of each log, when last read
 
     def __contains__(self, process: str) -> bool:
         return process in self._running
@@ -159,17 +167,17 @@ class Processes:
         except OSError as e:
             raise EnvironmentFailed(f"{spec.name}: cannot run {spec.argv[0]}: {e.strerror}") from e
         self._track_log(spec.name, logs / f"{spec.name}.log")
-        running = self._running[spec.name] = _Running(spec, process, marker)
+        running = self._running[spec.name] = _ServerInstance(spec, process, marker)
         running.watcher = asyncio.create_task(self._watch(running))
 
     def _track_log(self, process: str, path: Path) -> None:
         with contextlib.suppress(OSError):
-            self._logged.setdefault(process, (path.stat().st_ino, 0))
+            self._log_stats.setdefault(process, (path.stat().st_ino, 0))
 
-    async def _watch(self, running: _Running) -> None:
+    async def _watch(self, running: _ServerInstance) -> None:
         """Record the exit of a server, and kill its remaining descendants."""
         code = await running.process.wait()
-        exit = self._exit(running, code, expected=running.killed and was_killed(code))
+        exit = self._describe_exit(running, code, expected=running.killed and was_killed(code))
         self._exits.append(exit)
         if code == 0 and await _find_daemon(running):
             # The process only launched a daemon, so withdraw its exit and watch the daemon.
@@ -178,12 +186,12 @@ class Processes:
             assert running.server_pid is not None
             await _await_exit(running.server_pid, math.inf, POLL_S)
             # The daemon is not a child of the harness, so its exit code is unavailable.
-            exit = self._exit(running, -signal.SIGKILL, expected=running.killed)
+            exit = self._describe_exit(running, -signal.SIGKILL, expected=running.killed)
             self._exits.append(replace(exit, code_known=running.killed))
         running.server_pid, running.exited = running.process.pid, True
         if not running.killed and running.tree.members():
             await asyncio.sleep(LOG_FLUSH_S)
-        await _kill(running.tree)
+        await _kill_and_wait(running.tree)
         running.gone = True
 
     async def _await_exit_recorded(self, process: str) -> None:
@@ -192,7 +200,7 @@ class Processes:
         if running is not None and running.watcher is not None and self.state(process) == "dead":
             await asyncio.shield(running.watcher)
 
-    def _exit(self, running: _Running, code: int, *, expected: bool) -> Exit:
+    def _describe_exit(self, running: _ServerInstance, code: int, *, expected: bool) -> Exit:
         name = running.spec.name
         log = self.log(name)
         lines = None if log is None else count_lines(log)
@@ -218,10 +226,10 @@ class Processes:
             text = path.read_bytes().decode(errors="replace")
         except OSError:
             return None
-        before = self._logged.get(process, (found.st_ino, 0))
+        before = self._log_stats.get(process, (found.st_ino, 0))
         if found.st_ino != before[0] or found.st_size < before[1]:
             return None
-        self._logged[process] = found.st_ino, found.st_size
+        self._log_stats[process] = found.st_ino, found.st_size
         return text
 
     # --- signals
@@ -232,13 +240,13 @@ class Processes:
         await self._kill(running)
         return running.process.pid
 
-    async def _kill(self, running: _Running) -> None:
+    async def _kill(self, running: _ServerInstance) -> None:
         if running.gone:
             return
         # A server that has already crashed must not count as killed by the harness.
         if running.server_pid is None or status(running.server_pid) is not None:
             running.killed = True
-        await _kill(running.tree)
+        await _kill_and_wait(running.tree)
         if running.watcher is not None:
             await asyncio.shield(running.watcher)
 
@@ -269,14 +277,16 @@ class Processes:
             # is still running.
             undecided = not running.killed and not running.exited
             return "running" if undecided and running.tree.members() else "dead"
-        return "paused" if server.state in STOPPED and running.tree.is_stopped() else "running"
+        return (
+            "paused" if server.state in STOPPED_STATES and running.tree.is_stopped() else "running"
+        )
 
     async def stop_all(self) -> None:
         """SIGKILL every process and its descendants."""
         await asyncio.gather(*map(self._kill, self._running.values()), return_exceptions=True)
 
 
-async def _kill(tree: ProcessTree) -> None:
+async def _kill_and_wait(tree: ProcessTree) -> None:
     """SIGKILL all members of a tree, and wait until they have released their files and ports."""
     deadline = time.monotonic() + KILL_TIMEOUT_S
     for pid in tree.signal(signal.SIGKILL):
@@ -294,16 +304,16 @@ async def _await_exit(pid: int, deadline: float, poll_s: float) -> None:
         await asyncio.sleep(poll_s)
 
 
-async def _find_daemon(running: _Running) -> bool:
+async def _find_daemon(running: _ServerInstance) -> bool:
     """Wait for a descendant of an exited launcher to listen, and treat it as the server.
 
     Returns whether such a daemon was found. Other descendants do not count, because a server that
     shuts down may leave some behind.
     """
     running.server_pid = None
-    deadline = time.monotonic() + DAEMON_START_S
+    deadline = time.monotonic() + DAEMON_START_TIMEOUT_S
     while (members := running.tree.members()) and time.monotonic() < deadline:
-        running.server_pid = next(iter(listening(among=members)), None)
+        running.server_pid = next(iter(listening_pids(among=members)), None)
         if running.server_pid is not None:
             return True
         await asyncio.sleep(POLL_S)

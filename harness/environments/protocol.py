@@ -205,7 +205,7 @@ class Environment(Protocol):
 
 
 @runtime_checkable
-class PassesOnLogs(Environment, Protocol):
+class StreamsLogs(Environment, Protocol):
     """Streams the logs of processes.
 
     Attributes:
@@ -216,7 +216,7 @@ class PassesOnLogs(Environment, Protocol):
 
 
 @runtime_checkable
-class LooksAtHosts(Protocol):
+class CanInspectHosts(Protocol):
     """An environment class that can check its hosts before a run."""
 
     @staticmethod
@@ -403,7 +403,7 @@ class CanWipe(CanKill, CanStart, Protocol):
 
 
 @runtime_checkable
-class CanDamage(CanKill, CanStart, Protocol):
+class CanCorruptFiles(CanKill, CanStart, Protocol):
     async def damage(self, process: str, part: float) -> str | None:
         """Flip one bit in the largest file of a dead process, and return the file's name.
 
@@ -432,10 +432,10 @@ def newest_segment(name: str, names: Iterable[str]) -> str:
 def damaged_bit(size: int, part: float) -> tuple[int, int]:
     """Return the byte offset and bit mask to flip in a file; see `CanCorruptFiles.damage`."""
     if part < 0:
-        place, bit = divmod(int(8 * (size + part * min(size, TAIL_BYTES))), 8)
-        return place, 1 << bit
-    place = int(size * part / 2)
-    return place, 1 << place % 8
+        offset, bit = divmod(int(8 * (size + part * min(size, TAIL_BYTES))), 8)
+        return offset, 1 << bit
+    offset = int(size * part / 2)
+    return offset, 1 << offset % 8
 
 
 @runtime_checkable
@@ -476,7 +476,7 @@ class Preloads(Environment, Protocol):
 
 
 @runtime_checkable
-class CanWatchPoints(Environment, Protocol):
+class CanWatchFailpoints(Environment, Protocol):
     async def next_point(
         self, is_chosen: Callable[[int], bool], named: str | None = None
     ) -> tuple[str, str]:
@@ -574,21 +574,21 @@ class CanPartition(Environment, Protocol):
 
 
 @runtime_checkable
-class CanLose(CanPartition, Protocol):
+class CanDropPackets(CanPartition, Protocol):
     async def lose(self, source: str, sink: str, share: float) -> None:
         """Drop a fraction (0 to 1) of the segments from `source` to `sink`; TCP retransmits."""
         ...
 
 
 @runtime_checkable
-class CanGarble(CanPartition, Protocol):
+class CanReorderPackets(CanPartition, Protocol):
     async def garble(self, source: str, sink: str, share: float) -> None:
         """Duplicate or reorder a share (0 to 1) of the packets from one process to another."""
         ...
 
 
 @runtime_checkable
-class Silences(Protocol):
+class CanBlackholeConnections(Protocol):
     """A network that can blackhole individual connections."""
 
     async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
@@ -600,7 +600,7 @@ class Silences(Protocol):
         ...
 
 
-class Heard(NamedTuple):
+class TrafficCounts(NamedTuple):
     """Counts of recorded application traffic. `writes` counts the commands that may write."""
 
     connections: int = 0
@@ -639,7 +639,7 @@ class ServesApplications(Environment, Protocol):
         """Forward the applications' address for `PRIMARY` to the process `primary`."""
         ...
 
-    async def heard(self) -> Heard:
+    async def heard(self) -> TrafficCounts:
         """Return the counts of the traffic recorded so far."""
         ...
 
@@ -657,7 +657,7 @@ class ServesApplications(Environment, Protocol):
 
 
 @runtime_checkable
-class ReachesOthers(ServesApplications, Protocol):
+class ProxiesOtherServers(ServesApplications, Protocol):
     """An environment that also proxies applications to servers other than the nodes."""
 
     def reach(self, process: str, address: Address) -> None:
@@ -668,7 +668,7 @@ class ReachesOthers(ServesApplications, Protocol):
         ...
 
 
-class Undo(Protocol):
+class CleanupRegistry(Protocol):
     """A registry of local cleanup commands that run when the harness exits for any reason."""
 
     async def register(self, key: str, argv: Sequence[str]) -> None: ...
@@ -681,7 +681,7 @@ class Guarded(Environment, Protocol):
     """Has a guard process that undoes faults if the harness is killed before healing them."""
 
     @property
-    def guard(self) -> Undo: ...
+    def guard(self) -> CleanupRegistry: ...
 
 
 @runtime_checkable

@@ -12,7 +12,7 @@ from typing import Any
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.guard import Guard, clean_earlier_runs
 from harness.environments.network.kernel import KernelNetwork
-from harness.environments.nodes import CLIENT, link_on, undeclared_port
+from harness.environments.nodes import CLIENT, link_end_names, undeclared_port_error
 from harness.environments.plugins import announced_hosts
 from harness.environments.ports import LOOPBACK
 from harness.environments.protocol import (
@@ -21,7 +21,7 @@ from harness.environments.protocol import (
     EnvironmentOptions,
     Exit,
     HasMonitors,
-    Heard,
+    TrafficCounts,
 )
 from harness.environments.shielded import shielded
 from harness.host import Address
@@ -29,7 +29,7 @@ from harness.host import Address
 CLIENT_HOSTS = ("c1", "c2", "c3")
 
 
-class RealTime:
+class RealTimeEnvironment:
     """The base class of environments that run in real time.
 
     Attributes:
@@ -56,8 +56,10 @@ class RealTime:
         self._credentials = options.credentials
         self.admits = False  # whether applications may connect
         self.trusted: Path | None = None
-        self._record: Path | None = None
-        self._public: dict[str, int] = {}  # the proxy's port for applications, by process
+        self._recording_path: Path | None = None
+        self._application_ports: dict[
+            str, int
+        ] = {}  # the proxy's port for applications, by process
 
     def now(self) -> int:
         return time.monotonic_ns() - self._started
@@ -70,7 +72,7 @@ class RealTime:
 
     def control_address(self, process: str, port: str = CLIENT) -> Address:
         if port not in self._port_names:
-            raise undeclared_port(port)
+            raise undeclared_port_error(port)
         return self._listen_address(process, port)
 
     def _listen_address(self, process: str, port: str) -> Address:
@@ -88,11 +90,11 @@ class RealTime:
         return {port: self._listen_address(process, port)[1] for port in self._port_names[1:]}
 
     def address(self, process: str, *, seen_from: str, port: str = CLIENT) -> Address:
-        number = self._links.get(link_on((seen_from, process), port))
+        number = self._links.get(link_end_names((seen_from, process), port))
         return self._direct_address(process, port) if number is None else (LOOPBACK, number)
 
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
-        self.admits, self._record = True, record
+        self.admits, self._recording_path = True, record
         self.trusted = self._logs.parent.absolute() / "tls" if tls else None
         # Applications all use the first client host. Drop the others, so that no fault is wasted on
         # an unused host.
@@ -100,13 +102,13 @@ class RealTime:
 
     def public_address(self, process: str) -> Address:
         """Return the proxy's address for applications, or else the process's direct address."""
-        port = self._public.get(process)
+        port = self._application_ports.get(process)
         return self.control_address(process) if port is None else (LOOPBACK, port)
 
     async def follow(self, primary: str) -> None:
-        self._public[PRIMARY] = await self.proxy.follow(self.client_hosts[0], primary)
+        self._application_ports[PRIMARY] = await self.proxy.follow(self.client_hosts[0], primary)
 
-    async def heard(self) -> Heard:
+    async def heard(self) -> TrafficCounts:
         return await self.proxy.heard()
 
     async def origins(self) -> Collection[str]:
@@ -127,9 +129,9 @@ class RealTime:
         await self.proxy.open()
         if self.trusted is not None:
             plain = isinstance(self, CanStart)  # servers that the harness starts use no TLS
-            await self.proxy.secure(self.trusted, None if plain else self._credentials)
-        if self._record is not None:
-            await self.proxy.record(self._record.absolute())
+            await self.proxy.require_tls(self.trusted, None if plain else self._credentials)
+        if self._recording_path is not None:
+            await self.proxy.record(self._recording_path.absolute())
 
     async def delete_data_at_exit(self) -> None:
         """Have the guard delete the local data directories when the harness exits or is killed."""
@@ -141,8 +143,8 @@ class RealTime:
             number = await self.proxy.link(
                 source, process, self._direct_address(process, port), port
             )
-            self._links[link_on((source, process), port)] = number
-        if self.admits and process not in self._public:
+            self._links[link_end_names((source, process), port)] = number
+        if self.admits and process not in self._application_ports:
             # Collect all names of the server, so that the proxy can rewrite them in replies.
             hosts = [self.control_address(process)[0]]
             if isinstance(self, HasMonitors):
@@ -150,8 +152,10 @@ class RealTime:
             if not isinstance(self, CanStart):
                 address = self.control_address(process)
                 hosts += await asyncio.to_thread(announced_hosts, address, self._credentials)
-            self._public[process] = await self.proxy.public(self.client_hosts[0], process, hosts)
-            if PRIMARY not in self._public:
+            self._application_ports[process] = await self.proxy.open_application_port(
+                self.client_hosts[0], process, hosts
+            )
+            if PRIMARY not in self._application_ports:
                 await self.follow(process)
 
     async def helpers_ended(self) -> list[str]:
@@ -170,7 +174,7 @@ class RealTime:
         await self.guard.close()  # runs the remaining cleanup commands
 
 
-class OnRealNetwork(RealTime):
+class OnRealNetwork(RealTimeEnvironment):
     """The base class of environments whose nodes have their own IP addresses.
 
     Args:

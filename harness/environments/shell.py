@@ -16,7 +16,7 @@ from harness.errors import EnvironmentFailed, UsageError
 SCRIPT_TIMEOUT_S = 15.0
 
 
-class ZoneGone(EnvironmentFailed):
+class NamespaceGone(EnvironmentFailed):
     """The network namespace does not currently exist, so it has no processes and no rules."""
 
 
@@ -67,7 +67,7 @@ class LocalShell:
 
 
 @functools.cache
-def as_root() -> Sequence[str]:
+def root_prefix() -> Sequence[str]:
     """Return the prefix that runs a command as root: nothing, or `sudo -n`. Raises `UsageError`."""
     if os.geteuid() == 0:
         return ()
@@ -80,7 +80,7 @@ def as_root() -> Sequence[str]:
     )
 
 
-def require(*tools: str) -> None:
+def require_programs(*tools: str) -> None:
     """Raise `UsageError` if a tool is missing on this machine."""
     packages = {"nft": "nftables", "ip": "iproute2", "tc": "iproute2", "nsenter": "util-linux"}
     for tool in tools:

@@ -98,22 +98,22 @@ class SimulatedEnvironment:
                 "--port does not apply to --env simulated, because simulated servers use no real "
                 "ports; remove the option"
             )
-        shape = options.world or SimulatorConfig()
+        config = options.world or SimulatorConfig()
         delays = Delays(
-            low_ns=shape.low_ns,
-            high_ns=shape.high_ns,
-            slow_per_1024=shape.slow_per_1024,
-            bytes_per_s=shape.bytes_per_s,
+            low_ns=config.low_ns,
+            high_ns=config.high_ns,
+            slow_per_1024=config.slow_per_1024,
+            bytes_per_s=config.bytes_per_s,
         )
         self.nodes = node_names(options.nodes)
         self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self.client_hosts = tuple(f"c{i + 1}" for i in range(shape.client_hosts))
+        self.client_hosts = tuple(f"c{i + 1}" for i in range(config.client_hosts))
         self.exits: list[Exit] = []
         self.on_log: Callable[[str, str], None] = lambda process, text: None
         self.world = SimulatedWorld(
             options.seed,
             delays=delays,
-            service_ns=shape.service_ns,
+            service_ns=config.service_ns,
             trace=Trace(options.trace),
         )
         self._network = SimulatedLinks(self.world)
@@ -244,13 +244,13 @@ class SimulatedEnvironment:
         return "dead" if found is None else found.state
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
-        printed = [line for line in self._log(process).strip().splitlines() if line.strip()]
+        printed = [line for line in self._read_log(process).strip().splitlines() if line.strip()]
         return " | ".join(printed[-lines:])
 
     async def logs(self) -> dict[str, str | None]:
-        return {process: self._log(process) for process in self._logs}
+        return {process: self._read_log(process) for process in self._logs}
 
-    def _log(self, process: str) -> str:
+    def _read_log(self, process: str) -> str:
         node = self._processes[process].machine.name
         path = self._run_dir / "logs" / node / f"{process}.log"
         return path.read_bytes().decode(errors="replace")

@@ -28,7 +28,7 @@ from harness.formats.layout import (
 from harness.formats.lazy_history import Dialect
 from harness.formats.native_jsonl import is_foreign_json, read_native_jsonl
 from harness.formats.records import read_records
-from harness.formats.text import head
+from harness.formats.text import read_head
 from harness.history import History
 from harness.history.compressed import strip_compression_suffix
 
@@ -148,8 +148,8 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
                     f"{path}: --merge supports only CSV, JSON and EDN files with timestamps"
                 )
             sources.append(form.source(path, how.options))
-        is_own = form.parse is read_native_jsonl and not is_foreign_json(head(path))
-        return read_records(sources, how._replace(nil_is_a_value=True) if is_own else how)
+        is_native = form.parse is read_native_jsonl and not is_foreign_json(read_head(path))
+        return read_records(sources, how._replace(nil_is_a_value=True) if is_native else how)
     except RecursionError:
         raise HistoryError(f"cannot read {path}: values are nested too deeply") from None
 
@@ -179,7 +179,7 @@ def format_of(path: Path, name: str | None) -> Format:
     Raises:
         UsageError: The format is unknown, or a table lacks a required column.
     """
-    form, text = detect(path, name), head(path)
+    form, text = detect_format(path, name), read_head(path)
     if form is FORMATS["csv"]:
         try:
             whole_lines = text.rpartition("\n")[0] or text
@@ -193,12 +193,12 @@ def format_of(path: Path, name: str | None) -> Format:
     return form
 
 
-def detect(path: Path, name: str | None) -> Format:
+def detect_format(path: Path, name: str | None) -> Format:
     """Return the format called `name`, or detect a file's format if `name` is None.
 
     Detection uses the start of the file, or else its suffix. Raises `UsageError`.
     """
-    text = head(path)
+    text = read_head(path)
     form = FORMATS[name or _guess_format_name(path, text)]
     if form.dialect is not None and form.dialect.own and is_foreign_json(text):
         return form._replace(dialect=Dialect())

@@ -34,10 +34,10 @@ PARSER_SOURCES = (
     "formats/*.py",
     "history/*.py",
     "checkers/history_files/loading.py",
-    "checkers/history_files/evidence.py",
+    "checkers/history_files/sufficient_data.py",
 )
 _CRC = anycrc.Model("CRC64-XZ")
-_NUMBERS = {
+_COLUMN_TYPE_CODES = {
     "call": "q",
     "ret": "q",
     "key": "i",
@@ -71,7 +71,7 @@ class _CacheEntry(msgspec.Struct):
     layout: Layout
 
 
-def folder() -> Path:
+def cache_folder() -> Path:
     """Return the folder in which this user's parsed histories are cached."""
     cache_home = os.environ.get("XDG_CACHE_HOME", "")
     base = Path(cache_home) if cache_home.startswith("/") else Path.home() / ".cache"
@@ -84,7 +84,7 @@ def cache_path_for(history: Path) -> Path:
 
 
 def _cache_file(checksum: int) -> Path:
-    return folder() / f"{checksum:016x}.columns"
+    return cache_folder() / f"{checksum:016x}.columns"
 
 
 @functools.cache
@@ -105,7 +105,7 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
         how: The parser's options, which must equal the options that were passed to `save`.
     """
     try:
-        if not folder().is_dir() or not _is_private_to_user(folder()):
+        if not cache_folder().is_dir() or not _is_private_to_user(cache_folder()):
             return None
         checksum = _checksum(history)
         content = memoryview(_cache_file(checksum).read_bytes())
@@ -120,7 +120,7 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
     except (OSError, RuntimeError, msgspec.MsgspecError):
         return None
     columns = Columns()
-    for name, kind in _NUMBERS.items():
+    for name, kind in _COLUMN_TYPE_CODES.items():
         numbers = array(kind)
         numbers.frombytes(stored.columns[name])
         if len(numbers) != (0 if name == "key" and not stored.keys else stored.operations):
@@ -146,10 +146,10 @@ def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> Non
     differed = next((i for i, value in enumerate(values) if value is DIFFERED), -1)
     if differed >= 0:
         values[differed] = None
-    numbers = {name: getattr(columns, name).tobytes() for name in _NUMBERS}
+    numbers = {name: getattr(columns, name).tobytes() for name in _COLUMN_TYPE_CODES}
     with contextlib.suppress(OSError, RuntimeError, HistoryError):
-        folder().mkdir(mode=0o700, parents=True, exist_ok=True)
-        if not _is_private_to_user(folder()):
+        cache_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not _is_private_to_user(cache_folder()):
             return
         checksum = _checksum(history)
         stored = _CacheEntry(VERSION, checksum, [*how, _parser_hash()], len(columns), numbers,
@@ -166,7 +166,9 @@ def _is_private_to_user(path: Path) -> bool:
 
 
 def _delete_oldest() -> None:
-    found = sorted(folder().glob("*.columns"), key=lambda path: path.stat().st_mtime, reverse=True)
+    found = sorted(
+        cache_folder().glob("*.columns"), key=lambda path: path.stat().st_mtime, reverse=True
+    )
     total = 0
     for i, path in enumerate(found):
         total += path.stat().st_size

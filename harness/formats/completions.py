@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from harness.history.sentences import format_count
 
 READ_STEPS: Final = frozenset(("r", "read"))
-_STEPS: Final = frozenset(("r", "w", "append", "read", "write"))
+_STEP_NAMES: Final = frozenset(("r", "w", "append", "read", "write"))
 # Operations whose completion repeats the value of the invocation.
 WRITE_OPERATIONS: Final = frozenset(
     ("write", "put", "set", "append", "add", "enqueue", "push", "insert", "cas")
@@ -92,7 +92,12 @@ def is_transaction(value: Any) -> bool:
 
 
 def _is_step(step: Any) -> bool:
-    return type(step) is list and 2 <= len(step) <= 3 and type(step[0]) is str and step[0] in _STEPS
+    return (
+        type(step) is list
+        and 2 <= len(step) <= 3
+        and type(step[0]) is str
+        and step[0] in _STEP_NAMES
+    )
 
 
 def _match_steps(invoked: list[Any], value: list[Any]) -> CompletionMatch:

@@ -38,8 +38,8 @@ _RADIX = re.compile(r"([+-]?)(?:(0)[xX]|(0)(?=[0-7]+N?\Z)|(\d+)[rR])([0-9a-zA-Z]
 _RATIO = re.compile(r"([+-]?\d+)/(\d+)\Z")
 _FLOAT = re.compile(r"[+-]?\d+(\.\d*)?([eE][+-]?\d+)?M?\Z")
 _KEYWORD = re.compile(r"[A-Za-z][\w.*+!?-]*\Z", re.ASCII)
-_ESCAPED = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r", "\t": "\\t"})
-_WORDS = {"nil": None, "true": True, "false": False}
+_ESCAPE_TABLE = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r", "\t": "\\t"})
+_LITERALS = {"nil": None, "true": True, "false": False}
 _ESCAPES = {"t": "\t", "r": "\r", "n": "\n", "b": "\b", "f": "\f"}
 _CHARS = {
     "newline": "\n",
@@ -81,51 +81,51 @@ class _Reader:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._at = 0
-        self._line, self._counted = 1, 0
+        self._position = 0
+        self._line, self._lines_counted_to = 1, 0
         self._depth = 0
 
     def forms(self) -> Iterator[tuple[int, Any]]:
         while (token := self._next_token()) is not None:
             line = self._line_of(token.start())
             if token.lastgroup == "discard":
-                self._form()
+                self._read_form()
             elif token.lastgroup == "close":
                 raise EdnError(line, f"unmatched {token.group()}")
             else:
-                yield line, self._value(token)
+                yield line, self._read_value(token)
 
-    def _form(self) -> Any:
+    def _read_form(self) -> Any:
         """Return the value of the next form that is not discarded by #_."""
         while (token := self._next_token()) is not None:
             if token.lastgroup == "discard":
-                self._form()
+                self._read_form()
             elif token.lastgroup == "close":
                 raise self._error(
                     token.start(), f"found {token.group()} where a value was expected"
                 )
             else:
-                return self._value(token)
-        raise self._error(self._at, "unexpected end of input where a value was expected")
+                return self._read_value(token)
+        raise self._error(self._position, "unexpected end of input where a value was expected")
 
-    def _value(self, token: re.Match[str]) -> Any:
+    def _read_value(self, token: re.Match[str]) -> Any:
         text = token.group()
         match token.lastgroup:
             case "open":
-                return self._sequence(text, token.start())
+                return self._read_collection(text, token.start())
             case "string":
                 return re.sub(r"\\(u[0-9a-fA-F]{4}|.)", _unescape, text[1:-1], flags=re.DOTALL)
             case "char":
-                return self._char(text[1:], token.start())
+                return self._parse_char(text[1:], token.start())
             case "symbolic":
                 return float(text[2:].lower())
             case "printed":
                 return text[2:-1] if text[1] in '"<' else text[2:]
             case "tag":
-                return self._form()
-        return self._atom(text, token.start())
+                return self._read_form()
+        return self._parse_atom(text, token.start())
 
-    def _char(self, name: str, start: int) -> str:
+    def _parse_char(self, name: str, start: int) -> str:
         if len(name) == 1 or name in _CHARS:
             return _CHARS.get(name, name)
         if name[0] == "o" and name[1:].isdigit():
@@ -134,16 +134,16 @@ class _Reader:
             raise self._error(start, f"\\{name} is not a character")
         return chr(int(name[1:], 16))
 
-    def _sequence(self, opening: str, start: int) -> Any:
+    def _read_collection(self, opening: str, start: int) -> Any:
         items = []
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._error(start, f"values are nested more than {DEPTH_MAX} levels deep")
         while (token := self._next_token()) is not None:
             if token.lastgroup == "discard":
-                self._form()
+                self._read_form()
             elif token.lastgroup != "close":
-                items.append(self._value(token))
+                items.append(self._read_value(token))
             elif token.group() != _CLOSING[opening]:
                 raise self._error(
                     token.start(), f"found {token.group()} where {_CLOSING[opening]} was expected"
@@ -152,17 +152,17 @@ class _Reader:
                 self._depth -= 1
                 if opening == "#{":  # sort sets, so that equal sets become equal lists
                     items.sort(key=_set_sort_key)
-                return self._map(items, token.start()) if opening == "{" else items
+                return self._build_map(items, token.start()) if opening == "{" else items
         raise self._error(start, f"unclosed {opening}")
 
-    def _map(self, items: list[Any], end: int) -> dict[Any, Any]:
+    def _build_map(self, items: list[Any], end: int) -> dict[Any, Any]:
         if len(items) % 2:
             raise self._error(end, "a map has a key without a value")
         return {_to_hashable(k): v for k, v in zip(items[::2], items[1::2], strict=True)}
 
-    def _atom(self, text: str, start: int) -> Any:
-        if text in _WORDS:
-            return _WORDS[text]
+    def _parse_atom(self, text: str, start: int) -> Any:
+        if text in _LITERALS:
+            return _LITERALS[text]
         if text[0] == ":":
             return text[1:]
         try:
@@ -172,19 +172,21 @@ class _Reader:
 
     def _next_token(self) -> re.Match[str] | None:
         text, size = self._text, len(self._text)
-        while self._at < size:
-            token = _TOKEN.match(text, self._at)
+        while self._position < size:
+            token = _TOKEN.match(text, self._position)
             if token is None:
-                raise self._error(self._at, f"cannot parse {text[self._at : self._at + 20]!r}")
-            self._at = token.end()
+                raise self._error(
+                    self._position, f"cannot parse {text[self._position : self._position + 20]!r}"
+                )
+            self._position = token.end()
             if token.lastgroup is not None:
                 return token
         return None
 
     def _line_of(self, at: int) -> int:
         """Return the line number of a position. Positions must not decrease between calls."""
-        self._line += self._text.count("\n", self._counted, at)
-        self._counted = at
+        self._line += self._text.count("\n", self._lines_counted_to, at)
+        self._lines_counted_to = at
         return self._line
 
     def _error(self, at: int, why: str) -> EdnError:
@@ -239,7 +241,7 @@ def write(value: Any, *, keyword: bool = False) -> str:
     if isinstance(value, str):
         if keyword and _KEYWORD.match(value):
             return f":{value}"
-        return '"' + value.translate(_ESCAPED) + '"'
+        return '"' + value.translate(_ESCAPE_TABLE) + '"'
     if isinstance(value, dict):
         return "{" + ", ".join(f"{write(k)} {write(v)}" for k, v in value.items()) + "}"
     if isinstance(value, (list, tuple)):

@@ -67,11 +67,13 @@ class _Translator:
             for operations in (txn.get(name) or [] for name in taken):
                 results = (reply.get("Results") or []) if known else [None] * len(operations)
                 pairs = zip(operations, results, strict=True)
-                branches.append([step for pair in pairs for step in self._steps(*pair)])
+                branches.append([step for pair in pairs for step in self._operation_steps(*pair)])
         elif request["Type"] == "range" and request["Range"].get("Revision"):
             self.unchecked.add("reads of past revisions")
         elif request["Type"] == "range":
-            branches.append(self._reads(request["Range"], response["Range"] if known else None))
+            branches.append(
+                self._read_steps(request["Range"], response["Range"] if known else None)
+            )
         elif request["Type"] not in _WITHOUT_EFFECT:
             raise ValueError(f"unknown request type {request['Type']}")
         elif request["Type"].startswith("lease"):
@@ -80,29 +82,29 @@ class _Translator:
             yield {"ClientId": record["ClientId"], "Call": record["Call"], "steps": steps,
                    "Return": record.get("Return") if known else None}  # fmt: skip
 
-    def _steps(self, operation: Record, result: Record | None) -> list[list[Any]]:
+    def _operation_steps(self, operation: Record, result: Record | None) -> list[list[Any]]:
         kind = operation["Type"].removesuffix("-operation")
         details = operation.get(kind.capitalize()) or operation
         if kind == "range":
-            return self._reads(details, result)
+            return self._read_steps(details, result)
         if kind == "delete":
             return [["delete", details["Key"], None]]
         if kind != "put":
             raise ValueError(f"unknown operation type {kind}")
         if details.get("LeaseID"):
             self.unchecked.add("leases")
-        return [["w", details["Key"], _value(details["Value"])]]
+        return [["w", details["Key"], _value_or_hash(details["Value"])]]
 
-    def _reads(self, request: Record, result: Record | None) -> list[list[Any]]:
+    def _read_steps(self, request: Record, result: Record | None) -> list[list[Any]]:
         if result is None:
             return []
-        steps = [["r", kv["Key"], _value(kv["Value"])] for kv in result.get("KVs") or []]
+        steps = [["r", kv["Key"], _value_or_hash(kv["Value"])] for kv in result.get("KVs") or []]
         if request.get("End") or request.get("WithPrefix"):
             self.unchecked.add("keys that are missing from a range")
             return steps
         return steps or [["r", request["Start" if "Start" in request else "Key"], None]]
 
 
-def _value(value: Record) -> str:
+def _value_or_hash(value: Record) -> str:
     """Return an etcd value as a string. For a long value, etcd's tests record only a hash."""
     return f"hash {value['Hash']}" if value.get("Hash") else str(value.get("Value", ""))

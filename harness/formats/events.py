@@ -110,7 +110,9 @@ def _order_simultaneous_events(
 # timestamps contradict it, as they do when a program logs each call together with its reply, or
 # when the logs of clients are concatenated.
 
-SORTED: Final = "the timestamps contradict the line order, so events are sorted by time"
+SORTED_BY_TIME_NOTE: Final = (
+    "the timestamps contradict the line order, so events are sorted by time"
+)
 
 
 class _Event(NamedTuple):
@@ -138,19 +140,19 @@ def add_events(
     """
     events, without_time = _read_events(assembly, files)
     if without_time is not None and len(files) > 1:
-        raise without_time.wrong("--merge requires a timestamp on every event")
+        raise without_time.history_error("--merge requires a timestamp on every event")
     if all(a.time <= b.time for a, b in pairwise(events)) and len(files) == 1:
-        _add(assembly, events, independent)
+        _add_to_builder(assembly, events, independent)
         return
     ordered = sorted(events, key=attrgetter("time"))
-    invoked = files[0][0].fields.timed
+    has_invocations = files[0][0].fields.timed
     if len(files) == 1 and without_time is not None:
         why = "this event has no timestamp, so all events are ordered by line instead of by time"
         assembly.warn(without_time.line, why)
         ordered = events
     elif (
         len(files) == 1
-        and invoked
+        and has_invocations
         and not _invocations_alternate_with_completions(ordered)
         and _invocations_alternate_with_completions(events)
     ):
@@ -160,32 +162,32 @@ def add_events(
             "time",
         )
         ordered = events
-    elif invoked and _has_ambiguous_ties(ordered):
+    elif has_invocations and _has_ambiguous_ties(ordered):
         if len(files) == 1:
             assembly.note(
-                f"{SORTED}; events of different processes with equal timestamps are treated as "
-                "concurrent"
+                f"{SORTED_BY_TIME_NOTE}; events of different processes "
+                "with equal timestamps are treated as concurrent"
             )
-        add_in_time_order(assembly, _intervals(ordered, independent))
+        add_in_time_order(assembly, _pair_into_intervals(ordered, independent))
         return
     elif len(files) == 1:
-        assembly.note(SORTED)
-    _add(assembly, ordered, independent)
+        assembly.note(SORTED_BY_TIME_NOTE)
+    _add_to_builder(assembly, ordered, independent)
 
 
 def _read_events(
-    assembly: HistoryBuilder, files: Sequence[Sequence[Row]]
+    builder: HistoryBuilder, files: Sequence[Sequence[Row]]
 ) -> tuple[list[_Event], Row | None]:
     """Return the events in line order, and the first row without a time."""
     events, without_time, run = [], None, 0
     for rows in files:
-        times = [_time(assembly, row) for row in rows]
+        times = [_event_time(builder, row) for row in rows]
         if None in times:
             without_time = without_time or rows[times.index(None)]
         timed = [(time or 0, row) for time, row in zip(times, rows, strict=True)]
         if None not in times and is_newest_first([time for time, _ in timed]):
             timed.reverse()
-            assembly.note("the file lists the newest event first, so its lines are sorted by time")
+            builder.note("the file lists the newest event first, so its lines are sorted by time")
         last = float("inf")
         for time, row in timed:
             run += time < last
@@ -199,14 +201,14 @@ def is_newest_first(times: Sequence[float]) -> bool:
     return bool(times) and times[-1] < times[0] and all(a >= b for a, b in pairwise(times))
 
 
-def _time(assembly: HistoryBuilder, row: Row) -> float | None:
+def _event_time(builder: HistoryBuilder, row: Row) -> float | None:
     try:
         return row.time("time")
     except HistoryError:
         if row.fields.source.is_table:
             raise
     # Timestamps are optional in Jepsen's formats, so a malformed one causes only a warning.
-    assembly.warn(
+    builder.warn(
         row.line, f"{row.value('time')!r} is not a valid timestamp, so events are ordered by line"
     )
     return None
@@ -265,10 +267,10 @@ def _events_with_values(
             invoked[event.process] = f, key
             value = row.argument()
         else:
-            asked_f, key = invoked.pop(event.process, (None, None))
+            invoked_f, key = invoked.pop(event.process, (None, None))
             if fields.keyed and (key is None or row.value("key") is not None):
                 key = row.key()
-            value = _completion_value(row, f or asked_f or "txn", independent)
+            value = _completion_value(row, f or invoked_f or "txn", independent)
         value = with_lock_owner(f, value, event.process, keyed=independent and not fields.keyed)
         yield event, f, [key, value] if fields.keyed else value
 
@@ -284,15 +286,15 @@ def _completion_value(row: Row, f: str, independent: bool) -> Any:
     return row.final_value(f)
 
 
-def _add(assembly: HistoryBuilder, events: Sequence[_Event], independent: bool) -> None:
+def _add_to_builder(builder: HistoryBuilder, events: Sequence[_Event], independent: bool) -> None:
     for event, f, value in _events_with_values(events, independent):
         row = event.row
         error = row.value("error")
-        assembly.add(row.line, event.kind, event.process, f, value, event.time,
+        builder.add(row.line, event.kind, event.process, f, value, event.time,
                      None if error is None else str(error), final=row.is_final)  # fmt: skip
 
 
-def _intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
+def _pair_into_intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
     found: list[Interval] = []
     pending: dict[int | str, Interval] = {}
     for event, f, value in _events_with_values(events, independent):
@@ -300,14 +302,16 @@ def _intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
         op = pending.pop(process, None)
         if event.kind == "invoke":
             if op is not None:
-                raise row.wrong(
+                raise row.history_error(
                     f"process {process} invokes an operation while its previous operation is still "
                     "in flight"
                 )
             pending[process] = Interval(row.line, process, f or "txn", value, value, event.time,
                                         event.time, "info", final=row.is_final)  # fmt: skip
         elif op is None or f not in (None, op.f):
-            raise row.wrong(f"process {process} completes {f or 'txn'}, which it did not invoke")
+            raise row.history_error(
+                f"process {process} completes {f or 'txn'}, which it did not invoke"
+            )
         else:
             found.append(op._replace(line=row.line, value=value, end=event.time, outcome=event.kind,
                                      error=row.error, final=op.final or row.is_final))  # fmt: skip
@@ -318,8 +322,12 @@ def _intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
 
 _SECOND_NS: Final = 10**9
 _NEVER_RETURNED: Final = -1  # Porcupine histories use this return time for a pending operation
-_BEGINS: Final = ("begin", "begin transaction", "start transaction")
-_ENDS: Final[dict[str, OpType]] = {"commit": "ok", "rollback": "fail", "abort": "fail"}
+_BEGIN_COMMANDS: Final = ("begin", "begin transaction", "start transaction")
+_OUTCOME_BY_END_COMMAND: Final[dict[str, OpType]] = {
+    "commit": "ok",
+    "rollback": "fail",
+    "abort": "fail",
+}
 
 
 def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> None:
@@ -329,7 +337,11 @@ def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> 
     for rows in files:
         ordered = rows if fields.timed else _in_session_order(assembly, rows)
         steps = "transaction" in fields.roles
-        found += _transactions(ordered) if steps else [_operation(row) for row in ordered]
+        found += (
+            _group_into_transactions(ordered)
+            if steps
+            else [_parse_operation(row) for row in ordered]
+        )
     if fields.timed:
         add_in_time_order(assembly, _to_relative_nanoseconds(found, has_unit=bool(fields.units)))
         return
@@ -337,24 +349,24 @@ def add_operations(assembly: HistoryBuilder, files: Sequence[Sequence[Row]]) -> 
         assembly.add(op.line, op.outcome, op.process, op.f, op.value, 0, op.error, final=op.final)
 
 
-def _in_session_order(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[Row]:
+def _in_session_order(builder: HistoryBuilder, rows: Sequence[Row]) -> list[Row]:
     """Sort rows that have a single timestamp, or none, oldest first."""
     timed = [(row.time("time") or 0, row) for row in rows]
     if is_newest_first([time for time, _ in timed]):
         timed.reverse()
     ordered = [row for _, row in sorted(timed, key=itemgetter(0))]
     if ordered != list(rows):
-        assembly.note(SORTED)
+        builder.note(SORTED_BY_TIME_NOTE)
     return ordered
 
 
-def _operation(row: Row) -> Interval:
+def _parse_operation(row: Row) -> Interval:
     # Without a process field, only timestamps order the operations.
     process = row.line if row.process is None else row.process
     argument = row.argument()
     f = row.f or ("txn" if "steps" in row.fields.roles or is_transaction(argument) else None)
     if f is None:
-        raise row.wrong("the row has no operation name, such as read or write")
+        raise row.history_error("the row has no operation name, such as read or write")
     value = row.final_value(f)
     # A read has no argument, except the `get` of a hash, which names a field.
     if f in READS and (f != "get" or type(argument) is not list):
@@ -362,7 +374,7 @@ def _operation(row: Row) -> Interval:
     argument, value = (with_lock_owner(f, each, process, keyed=False) for each in (argument, value))
     if row.fields.keyed:
         argument, value = [row.key(), argument], [row.key(), value]
-    start, end = _times(row)
+    start, end = _start_and_end(row)
     outcome = row.outcome or ("info" if end is None else "ok")
     if end is None and outcome == "ok":
         outcome = "info"  # without an end time, the operation may take effect at any later time
@@ -370,18 +382,18 @@ def _operation(row: Row) -> Interval:
                     outcome, row.error, row.is_final)  # fmt: skip
 
 
-def _times(row: Row) -> tuple[float, float | None]:
+def _start_and_end(row: Row) -> tuple[float, float | None]:
     """Return when an operation began and ended; the end is None if it never did."""
     if not row.fields.timed:
         return 0, 0
     start, end = row.time("start"), row.time("end")
     if start is None:
-        raise row.wrong("the operation has no start time")
+        raise row.history_error("the operation has no start time")
     if "duration" in row.fields.roles and end is None:
         units = row.fields.units
         if (row.is_date("start") or "start" in units) != ("duration" in units):
             name = row.fields.roles["start" if "duration" in units else "duration"][0]
-            raise row.wrong(
+            raise row.history_error(
                 f"the time field {name} has no unit; add _s, _ms, _us or _ns to its name"
             )
         duration = row.time("duration")
@@ -389,11 +401,11 @@ def _times(row: Row) -> tuple[float, float | None]:
     if end is not None and end < start:
         if row.value("end") == _NEVER_RETURNED:
             return start, None
-        raise row.wrong("the operation ends before it starts")
+        raise row.history_error("the operation ends before it starts")
     return start, end
 
 
-def _transactions(rows: Sequence[Row]) -> list[Interval]:
+def _group_into_transactions(rows: Sequence[Row]) -> list[Interval]:
     """Group rows, one per step, into transactions in the order of their first rows."""
     found: dict[Any, list[Row]] = {}
     reuses: Counter[Any] = Counter()  # a session may use an id again after its commit
@@ -401,27 +413,33 @@ def _transactions(rows: Sequence[Row]) -> list[Interval]:
         name = row.value("transaction")
         txn_key = row.process, (row.line,) if name is None else str(name)
         steps = found.get((txn_key, reuses[txn_key]), [])
-        if len(steps) > 1 and steps[-1].f in _ENDS and row.f not in _ENDS:
+        if (
+            len(steps) > 1
+            and steps[-1].f in _OUTCOME_BY_END_COMMAND
+            and row.f not in _OUTCOME_BY_END_COMMAND
+        ):
             reuses[txn_key] += 1
         found.setdefault((txn_key, reuses[txn_key]), []).append(row)
     commits = any(row.f == "commit" for row in rows)
-    return [_transaction(steps, commits=commits) for steps in found.values()]
+    return [_combine_steps(steps, commits=commits) for steps in found.values()]
 
 
-def _transaction(rows: Sequence[Row], *, commits: bool) -> Interval:
+def _combine_steps(rows: Sequence[Row], *, commits: bool) -> Interval:
     """Combine rows, one per step, into a transaction.
 
     Args:
         commits: Whether the file marks committed transactions with a commit row.
     """
     invoked, completed = [], []
-    steps = [_operation(row) for row in rows]
+    steps = [_parse_operation(row) for row in rows]
     for row, step in zip(rows, steps, strict=True):
-        if step.f not in _ENDS and step.f not in _BEGINS:
+        if step.f not in _OUTCOME_BY_END_COMMAND and step.f not in _BEGIN_COMMANDS:
             name = row.step_name(step.f)
             invoked.append([name, row.key(), None if name in ("r", "delete") else step.asked])
             completed.append([name, row.key(), None if name == "delete" else step.value])
-    outcomes = {row.outcome for row in rows} | {_ENDS.get(step.f) for step in steps}
+    outcomes = {row.outcome for row in rows} | {
+        _OUTCOME_BY_END_COMMAND.get(step.f) for step in steps
+    }
     last = [step.outcome for step in steps if step.f == "commit" or not commits]
     unknown = "info" in outcomes or "info" in last or not last
     outcome: OpType = "fail" if "fail" in outcomes else "info" if unknown else "ok"

@@ -60,7 +60,7 @@ def has_transactions(history: History, *, keyed: bool) -> bool:
     return any(is_transaction(value) for value in values)
 
 
-def by_key(events: Iterator[ExportedEvent]) -> dict[str, list[ExportedEvent]]:
+def group_by_key(events: Iterator[ExportedEvent]) -> dict[str, list[ExportedEvent]]:
     """Group events by the string form of their key, and strip the key from their values."""
     found: dict[str, list[ExportedEvent]] = {}
     for event in events:

@@ -63,7 +63,7 @@ METADATA: Final = frozenset({
 })  # fmt: skip
 FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
 # Words that suggest a role but are too ambiguous to assign it. The user is asked to choose.
-_SUGGESTED: Final = {
+_SUGGESTIVE_WORDS: Final = {
     "key": {"key", "account", "item", "register", "entity", "resource", "document", "doc", "var",
             "variable", "location", "pk", "row", "object", "path", "table", "bucket", "db",
             "database", "namespace", "collection", "queue", "topic", "name"},
@@ -116,7 +116,7 @@ def unit_of(name: str) -> int | None:
     return _UNITS_NS.get(words[-1]) if len(words) > 1 else None
 
 
-def recognize(name: str) -> RoleMatch | None:
+def recognize_role(name: str) -> RoleMatch | None:
     """Return the role that a field's name implies, or None.
 
     A dotted name such as `Input.Key` refers to a field within an object.
@@ -124,7 +124,7 @@ def recognize(name: str) -> RoleMatch | None:
     outer, _, inner = name.lower().partition(".")
     if inner and (outer in REQUESTS or outer in RESPONSES):
         roles = _IN_REQUEST if outer in REQUESTS else _IN_RESPONSE
-        found = recognize(name.partition(".")[2])
+        found = recognize_role(name.partition(".")[2])
         return found._replace(role=roles[found.role]) if found and found.role in roles else None
     words = split_name(name)[: -1 if unit_of(name) else None]
     known = _ROLE_OF.get("".join(words))
@@ -141,12 +141,12 @@ def is_metadata(name: str) -> bool:
 
 def suggested_role(name: str) -> str | None:
     """Return `key`, `result`, `status` or `error` if the name of an ignored field suggests it."""
-    known = recognize(name)
-    if known is not None and known.role in ("value", *_SUGGESTED):
+    known = recognize_role(name)
+    if known is not None and known.role in ("value", *_SUGGESTIVE_WORDS):
         return "result" if known.role == "value" else known.role
     words = split_name(name.rpartition(".")[2])
     for word in reversed(words):  # the last word is the noun: `account_balance` is a value
-        for role, suggesting in _SUGGESTED.items():
+        for role, suggesting in _SUGGESTIVE_WORDS.items():
             if word in suggesting:
                 return role
     return None

@@ -52,16 +52,16 @@ class FieldMap:
         }
         self.outcomes = {normalize_word(word): outcome for word, outcome in options.outcomes}
         self.roles: dict[str, tuple[str, ...]] = {}
-        for name, role in dict(self._resolve(*pair) for pair in options.fields).items():
+        for name, role in dict(self._parse_field_option(*pair) for pair in options.fields).items():
             self.roles[role] = (*self.roles.get(role, ()), name)
         self.given = set(self.roles)
         self._assign_by_name()
         self.ignored_by_user = self.roles.pop(IGNORE, ())
-        self._check_times()
-        self._check_type()
-        self._check_lists_and_results()
+        self._correct_time_roles()
+        self._correct_type_role()
+        self._correct_step_and_result_roles()
         if self.has_events:
-            self._check_event_fields()
+            self._correct_event_roles()
         elif "end" in self.roles and not self._occurs_without("duration", self.roles["end"]):
             self._drop_guessed_roles("duration")
         if "start" in self.roles:
@@ -111,7 +111,7 @@ class FieldMap:
             for name in self.ignored
             if name not in self.ignored_by_user
             and not field_names.is_metadata(name)
-            and getattr(field_names.recognize(name), "role", None) not in ("duration", "final")
+            and getattr(field_names.recognize_role(name), "role", None) not in ("duration", "final")
             and not (name == JEPSEN_EXCEPTION and self._completions_have_outcomes())
         ]
 
@@ -162,14 +162,17 @@ class FieldMap:
     def require_roles(self) -> None:
         """Raise `HistoryError` if the file lacks a field for a required role."""
         roles = self.roles
-        alone = roles.keys().isdisjoint(("start", "end", "transaction", "steps"))
+        lacks_times_and_steps = roles.keys().isdisjoint(("start", "end", "transaction", "steps"))
         # Jepsen's histories have Elle's defaults for a missing :f or :process.
         lenient = self.has_events and not self.source.is_table
         transactions = "steps" in roles or any(map(is_transaction, self.sample("value")))
         for role, needed in (
-            ("type", roles.get("f") == ("f",) and not self.source.is_table and alone),
+            (
+                "type",
+                roles.get("f") == ("f",) and not self.source.is_table and lacks_times_and_steps,
+            ),
             ("f", not transactions and not (lenient and not self.unrecognized)),
-            ("process", alone and not lenient),
+            ("process", lacks_times_and_steps and not lenient),
             ("end", "start" in roles and "duration" not in roles),
             ("start", "end" in roles),
             ("key", "transaction" in roles),
@@ -229,7 +232,7 @@ class FieldMap:
 
     # --- assigning roles
 
-    def _resolve(self, name: str, role: str) -> tuple[str, str]:
+    def _parse_field_option(self, name: str, role: str) -> tuple[str, str]:
         """Return the field and the role of a --field option, given in either order."""
         known = {columns.lower(): columns for columns in self.source.names} | {
             n: n for n in self.source.names
@@ -248,7 +251,9 @@ class FieldMap:
     def _assign_by_name(self) -> None:
         taken = {name for columns in self.roles.values() for name in columns}
         found = [
-            (field_names.recognize(name), name) for name in self.source.names if name not in taken
+            (field_names.recognize_role(name), name)
+            for name in self.source.names
+            if name not in taken
         ]
         # In Jepsen's formats the exact name comes first: `f` rather than `F` or `op`.
         ranked = sorted(
@@ -290,7 +295,7 @@ class FieldMap:
     def _reassign_role(self, role: str, to: str) -> None:
         self.roles.setdefault(to, self.roles.pop(role))
 
-    def _check_times(self) -> None:
+    def _correct_time_roles(self) -> None:
         """Reassign fields that are named like times but hold something else.
 
         `call` may hold the operation, and `return` or `response` its result.
@@ -304,7 +309,7 @@ class FieldMap:
                 if not are_times or "start" not in self.roles:
                     self._reassign_role(role, other)
 
-    def _check_type(self) -> None:
+    def _correct_type_role(self) -> None:
         """Decide whether a field named `type` holds the event type, operation or outcome."""
         if not self._is_guessed("type") or not self.source.records:
             return
@@ -317,7 +322,7 @@ class FieldMap:
         elif "invoke" not in types and "start" in self.roles and "end" in self.roles:
             self._reassign_role("type", "status")
 
-    def _check_lists_and_results(self) -> None:
+    def _correct_step_and_result_roles(self) -> None:
         """Correct the guessed roles `steps`, `transaction` and `result` from the contents."""
         if self._is_guessed("steps") and not all(type(v) is list for v in self.sample("steps")):
             self._drop_guessed_roles("steps")
@@ -334,7 +339,7 @@ class FieldMap:
             if is_status:
                 self._reassign_role("result", "status")
 
-    def _check_event_fields(self) -> None:
+    def _correct_event_roles(self) -> None:
         """Drop the guessed roles that a file of invocations and completions does not need.
 
         Jepsen tests add custom fields to events, under any name. Such a field keeps its role only
@@ -348,7 +353,7 @@ class FieldMap:
         self._drop_guessed_roles("transaction")
         known = field_names.OUTCOMES.keys() | field_names.BOOLEANS.keys() | self.outcomes.keys()
         # false if the types are only `call` and `return`
-        states_outcomes = bool(self._events("ok"))
+        states_outcomes = bool(self._sample_events("ok"))
         if states_outcomes and not all(normalize_word(v) in known for v in self.sample("status")):
             self._drop_guessed_roles("status")
         if self._is_guessed("key") and not self._has_separate_keys():
@@ -357,13 +362,13 @@ class FieldMap:
         if self._is_guessed("result") and not is_export and self._reads_have_values():
             self._drop_guessed_roles("result")
 
-    def _events(self, event_type: str) -> list[Record]:
+    def _sample_events(self, event_type: str) -> list[Record]:
         records = islice(self.source.records, SAMPLE_RECORDS)
         return [record for record in records if self.event_type(record) == event_type]
 
     def _has_separate_keys(self) -> bool:
         """Return whether every operation has a key that its value does not already contain."""
-        records = self._events("invoke") or self._events("ok")
+        records = self._sample_events("invoke") or self._sample_events("ok")
         pairs = [(self.read_or_none(r, "key"), self.read_or_none(r, "value")) for r in records]
         if any(key is None or is_transaction(value) for key, value in pairs):
             return False
@@ -374,7 +379,7 @@ class FieldMap:
 
         The result field then holds something else, such as a status.
         """
-        asked: dict[str, Any] = {}
+        invoked_values: dict[str, Any] = {}
         records = self.source.records[:SAMPLE_RECORDS]
         written = {
             str(self.read_or_none(record, "value"))
@@ -387,11 +392,11 @@ class FieldMap:
                 self.read_or_none(record, "value"),
             )
             if self.has_events and self.event_type(record) == "invoke":
-                asked[process] = value
+                invoked_values[process] = value
             elif value is None or self.read_or_none(record, "result") is None:
                 continue
             elif self.has_events:
-                if value != asked.get(process):
+                if value != invoked_values.get(process):
                     return True
             elif (
                 normalize_word(self.read_or_none(record, "f")) in field_names.READS

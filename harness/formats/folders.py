@@ -10,7 +10,7 @@ from typing import Final
 from harness.errors import UsageError
 from harness.formats import format_of
 from harness.formats.tables import has_operations
-from harness.formats.text import head
+from harness.formats.text import read_head
 from harness.history.compressed import strip_compression_suffix
 
 # These files mark the folder of a Jepsen run, in which only `history.*` is a history.
@@ -50,10 +50,10 @@ def find_history_files(folder: Path, format_name: str | None = None) -> list[Pat
         named = [here / name for name in sorted(files) if not name.startswith(".")]
         state_files.update(_state_files(here, files))
         named = [path for path in named if path not in state_files]
-        known = [path for path in named if format_name is not None or _has_format(path)]
-        own = [path for path in known if path.name.startswith("history.")]
-        if own and not _JEPSEN_RUN_FILES.isdisjoint(files):
-            known = own[:1]  # Jepsen stores the same history in several formats.
+        known = [path for path in named if format_name is not None or _looks_like_history(path)]
+        named_history = [path for path in known if path.name.startswith("history.")]
+        if named_history and not _JEPSEN_RUN_FILES.isdisjoint(files):
+            known = named_history[:1]  # Jepsen stores the same history in several formats.
             folders.clear()
         found += known
     return found
@@ -66,13 +66,13 @@ def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
         names: The names of the files in the folder.
     """
     for name, (field, patterns) in _STATE_FILES.items():
-        if name in names and f'"{field}":' in head(folder / name):
+        if name in names and f'"{field}":' in read_head(folder / name):
             yield folder / name
             for pattern in patterns:
                 yield from folder.glob(pattern)
 
 
-def _has_format(path: Path) -> bool:
+def _looks_like_history(path: Path) -> bool:
     """Return whether a file looks like a history.
 
     A table that lacks a required column counts too, so that it is reported as an error instead of
@@ -82,6 +82,6 @@ def _has_format(path: Path) -> bool:
         format_of(path, None)
     except UsageError:
         return strip_compression_suffix(path).suffix.lower() in (".csv", ".tsv") and has_operations(
-            head(path)
+            read_head(path)
         )
     return True

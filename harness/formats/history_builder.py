@@ -17,7 +17,7 @@ from harness.history.operations import OpType
 from harness.history.sentences import format_count
 from harness.history.strict_bool import with_strict_bools
 
-LOCKING: Final = ("acquire", "release")
+LOCK_OPERATIONS: Final = ("acquire", "release")
 _TYPES: Final = ("invoke", "ok", "fail", "info")
 _WARNINGS_MAX: Final = 3  # Further warnings are only counted.
 _MAY_HAVE_BOOLS: Final = frozenset((bool, list, dict))
@@ -48,18 +48,18 @@ class HistoryBuilder:
         self._path = path
         self._nil_is_a_value = nil_is_a_value
         self._keyed = keyed
-        self._invoked = invoked
+        self._has_invocations = invoked
         self._ops: list[Op | None] = []
         self._in_flight: dict[int | str, tuple[Line, int]] = {}  # process: (line, position)
         # The dequeue invocations that replace each drain, by the drain's position.
         self._drained: dict[int, list[Op]] = {}
-        self._fractions: dict[int, float] = {}  # by position
+        self._fractional_times: dict[int, float] = {}  # by position
         self._warnings: list[str] = []
         self._notes: list[str] = []
         self._nil_reads = 0
-        self._final: dict[int, Op] = {}  # the invocations of final reads, by `id`
+        self._final_reads: dict[int, Op] = {}  # the invocations of final reads, by `id`
         # The line of each pending or indeterminate write that has no value, by position.
-        self._without_value: dict[int, Line] = {}
+        self._writes_without_value: dict[int, Line] = {}
 
     def add(
         self,
@@ -82,7 +82,7 @@ class HistoryBuilder:
         """
         if self._keyed and f == "cas" and type(value) is list and len(value) == 3:
             value = [value[0], value[1:]]  # from [key, old, new] to [key, [old, new]]
-        if kind == "invoke" or not self._invoked:
+        if kind == "invoke" or not self._has_invocations:
             if process in self._in_flight:
                 raise HistoryError(
                     f"{self._location(line)}: process {process} invokes {f or 'txn'} while its "
@@ -90,10 +90,10 @@ class HistoryBuilder:
                 )
             self._in_flight[process] = line, len(self._ops)
             if f in WRITE_OPERATIONS and self._without_key(value) is None:
-                self._without_value[len(self._ops)] = line
+                self._writes_without_value[len(self._ops)] = line
             invocation = self._append("invoke", process, f or "txn", value, time, None)
             if final:
-                self._final[id(invocation)] = invocation
+                self._final_reads[id(invocation)] = invocation
             if kind == "invoke":
                 return
         if process not in self._in_flight:
@@ -101,13 +101,13 @@ class HistoryBuilder:
                 f"{self._location(line)}: process {process} completes {f or 'txn'}, "
                 "which it never invoked"
             )
-        began, at = self._in_flight.pop(process)
+        invoked_line, at = self._in_flight.pop(process)
         invoke_op = self._ops[at]
         assert invoke_op is not None
         if f is not None and f != invoke_op.f:
             raise HistoryError(
-                f"{self._location(line)}: process {process} completes {f}, but at line {began} it "
-                f"invoked {invoke_op.f}"
+                f"{self._location(line)}: process {process} completes {f}, "
+                f"but at line {invoked_line} it invoked {invoke_op.f}"
             )
         if invoke_op.f == "drain":
             self._expand_drain(line, kind, at, value, time)
@@ -115,7 +115,7 @@ class HistoryBuilder:
         if kind == "ok":
             value = self._completion_value(line, invoke_op, value)
             is_nil = invoke_op.f == "read" and self._without_key(value) is None
-            is_final = final or id(invoke_op) in self._final
+            is_final = final or id(invoke_op) in self._final_reads
             # Keep a final read of nil: dropping it would hide total data loss.
             if is_nil and not self._nil_is_a_value and not is_final:
                 self._ops[at] = None
@@ -126,9 +126,9 @@ class HistoryBuilder:
             # value only after invoking, only the completion contains the value.
             invoke_op.value = fill_from_completion(invoke_op.value, value)
         if kind != "info" or self._without_key(invoke_op.value) is not None:
-            self._without_value.pop(at, None)
+            self._writes_without_value.pop(at, None)
         if final:
-            self._final[id(invoke_op)] = invoke_op
+            self._final_reads[id(invoke_op)] = invoke_op
         self._append(kind, process, invoke_op.f, value, time, error)
 
     def note(self, text: str) -> None:
@@ -146,7 +146,7 @@ class HistoryBuilder:
 
     def build(self) -> ParsedHistory:
         """Return the history, and a layout with the notes and warnings about the file."""
-        if self._fractions:
+        if self._fractional_times:
             self._to_nanoseconds()
         ops = self._ops
         if self._drained:
@@ -169,9 +169,9 @@ class HistoryBuilder:
         layout = Layout(
             warnings=warnings,
             notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self._nil_reads)],
-            final_reads=frozenset(op.index for op in self._final.values()),
+            final_reads=frozenset(op.index for op in self._final_reads.values()),
         )
-        for line in list(self._without_value.values())[:1]:
+        for line in list(self._writes_without_value.values())[:1]:
             layout.unproven = (
                 f"{self._location(line)}: a write with unknown outcome has no value, so it could "
                 "explain any read"
@@ -194,23 +194,23 @@ class HistoryBuilder:
         error: str | None,
     ) -> Op:
         if type(time) is not int:
-            self._fractions[len(self._ops)] = time
+            self._fractional_times[len(self._ops)] = time
             time = 0
         op = Op(0, time, kind, process, f, value, error)
         self._ops.append(op)
         return op
 
-    def _completion_value(self, line: Line, asked: Op, value: Any) -> Any:
-        found = match_completion(asked.f, asked.value, value, keyed=self._keyed)
+    def _completion_value(self, line: Line, invocation: Op, value: Any) -> Any:
+        found = match_completion(invocation.f, invocation.value, value, keyed=self._keyed)
         if found.wrong is not None:
             raise HistoryError(
-                f"{self._location(line)}: the completion of process {asked.process} does not match "
-                f"its invocation: it has {found.wrong}"
+                f"{self._location(line)}: the completion of process {invocation.process} "
+                f"does not match its invocation: it has {found.wrong}"
             )
         if found.differs is not None:
             self.warn(
                 line,
-                f"{asked.f} completed with {found.differs}; the checker uses the value of the "
+                f"{invocation.f} completed with {found.differs}; the checker uses the value of the "
                 "completion, not that of the invocation",
             )
         return found.value
@@ -250,7 +250,7 @@ class HistoryBuilder:
         """Convert all timestamps from seconds to nanoseconds. Fractional times imply seconds."""
         for at, op in enumerate(self._ops):
             if op is not None:
-                op.time = round(self._fractions.get(at, op.time) * 10**9)
+                op.time = round(self._fractional_times.get(at, op.time) * 10**9)
 
 
 def nil_reads_note(path: Path, count: int) -> list[str]:
@@ -262,7 +262,7 @@ def nil_reads_note(path: Path, count: int) -> list[str]:
 
 def with_lock_owner(f: str | None, value: Any, process: int | str, *, keyed: bool) -> Any:
     """Return an operation's value, with the process as owner if a lock operation has none."""
-    if f not in LOCKING:
+    if f not in LOCK_OPERATIONS:
         return value
     if value is None:
         return process

@@ -30,9 +30,16 @@ MAX_ACCIDENTALLY_VALID_OPS: Final = 50
 # An ignored field may be the key if at least this fraction of the values that reads returned were
 # written under the same value of that field.
 MIN_KEY_AGREEMENT: Final = 0.8
-_NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "error": "an error",
-                 "process": "a process", "time": "a time", "transaction": "a transaction",
-                 "type": "an event type"}  # fmt: skip
+_ROLE_DESCRIPTIONS: Final = {
+    "key": "a key",
+    "result": "a value",
+    "status": "an outcome",
+    "error": "an error",
+    "process": "a process",
+    "time": "a time",
+    "transaction": "a transaction",
+    "type": "an event type",
+}
 
 
 class _Operation(NamedTuple):
@@ -54,23 +61,23 @@ def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping
     There is a warning for each ignored field whose name suggests a key, a value or an outcome.
     """
     alternatives, warnings = [], []
-    operations = _operations(fields) if fields.unrecognized else []
+    operations = _operations_to_examine(fields) if fields.unrecognized else []
     for name in fields.unrecognized:
         column = _IgnoredField(fields, operations, name)
         if not column.distinct:
             continue
         suggested = field_names.suggested_role(name)
         if suggested is not None:
-            warnings.append(_reason(fields, name, suggested))
-        for role, fits in _TESTS.items():
+            warnings.append(_ignored_field_message(fields, name, suggested))
+        for role, fits in _ROLE_TESTS.items():
             if role == "key" and suggested not in (None, "key"):
                 continue
             if fits(column, role == suggested):
                 by_contents = role == "key" and suggested != "key"
                 alternatives.append(
                     AlternativeMapping(
-                        FieldOptions(fields=_mapping(fields, name, role)),
-                        _reason(fields, name, role),
+                        FieldOptions(fields=_field_options(fields, name, role)),
+                        _ignored_field_message(fields, name, role),
                         is_likely=role == suggested,
                         affects_valid=not by_contents
                         or len(operations) <= MAX_ACCIDENTALLY_VALID_OPS,
@@ -79,7 +86,7 @@ def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping
     return alternatives, warnings
 
 
-def _mapping(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], ...]:
+def _field_options(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], ...]:
     """Return the --field pairs that assign `role` to the field `name`.
 
     A new key field is combined with the existing key fields.
@@ -88,15 +95,18 @@ def _mapping(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], .
     return tuple((each, role) for each in (name, *others))
 
 
-def _reason(fields: FieldMap, name: str, role: str) -> str:
-    use = " ".join(f"--field {quote('='.join(pair))}" for pair in _mapping(fields, name, role))
+def _ignored_field_message(fields: FieldMap, name: str, role: str) -> str:
+    use = " ".join(
+        f"--field {quote('='.join(pair))}" for pair in _field_options(fields, name, role)
+    )
     return (
-        f"the field {name} is ignored but looks like {_NOUNS[role]}; pass {use} to use it, or "
-        f"--field {quote(f'{name}={field_names.IGNORE}')} to confirm that it is irrelevant"
+        f"the field {name} is ignored but looks like {_ROLE_DESCRIPTIONS[role]}; "
+        f"pass {use} to use it, or --field {quote(f'{name}={field_names.IGNORE}')} "
+        "to confirm that it is irrelevant"
     )
 
 
-def _operations(fields: FieldMap) -> list[_Operation]:
+def _operations_to_examine(fields: FieldMap) -> list[_Operation]:
     """Return the operations in which to examine the ignored fields.
 
     If each row is an operation, all rows are used, since a single row may report a failure. Events
@@ -145,9 +155,11 @@ class _IgnoredField:
     def __init__(self, fields: FieldMap, operations: Sequence[_Operation], name: str) -> None:
         self._fields, self._operations, self._name = fields, operations, name
         self._roles = fields.roles
-        self._firsts = [self._value(op.first) for op in operations]
+        self._invocation_values = [self._value(op.first) for op in operations]
         lasts = (self._value(op.last) for op in operations)
-        self.values = [a if b is None else b for a, b in zip(self._firsts, lasts, strict=True)]
+        self.values = [
+            a if b is None else b for a, b in zip(self._invocation_values, lasts, strict=True)
+        ]
         self.distinct = {normalize_word(value) for value in self.values if value is not None}
 
     def _value(self, record: Record) -> Any:
@@ -171,10 +183,12 @@ class _IgnoredField:
         return set(_scalars_in(value)) if op.f in WRITE_OPERATIONS else set()
 
     @property
-    def _is_label(self) -> bool:
+    def _could_group_operations(self) -> bool:
         """Whether every operation has a scalar in the field, and the scalars are not all equal."""
-        scalars = all(v is not None and type(v) not in (list, dict) for v in self._firsts)
-        return scalars and self._firsts == self.values and len(self.distinct) > 1
+        scalars = all(
+            v is not None and type(v) not in (list, dict) for v in self._invocation_values
+        )
+        return scalars and self._invocation_values == self.values and len(self.distinct) > 1
 
     def fits_key(self, named: bool) -> bool:
         if "transaction" in self._roles or "steps" in self._roles or len(self.distinct) < 2:
@@ -188,7 +202,11 @@ class _IgnoredField:
             return False  # the field would not split any existing key
         if named:
             return True
-        if "key" in self._roles or not self._is_label or len(set(keys)) == len(keys) > 2:
+        if (
+            "key" in self._roles
+            or not self._could_group_operations
+            or len(set(keys)) == len(keys) > 2
+        ):
             return False
         # If the field is the key, reads return values that were written under the same key.
         pairs = list(zip(keys, self._operations, strict=True))
@@ -211,13 +229,15 @@ class _IgnoredField:
             if op.f not in WRITE_OPERATIONS and (op.first is not op.last or not self._fields.timed
                                         or not self._fields.has_events)
         ]  # fmt: skip
-        answered = {op.f for op, _, seen in reads if next(_scalars_in(seen), None) is not None}
+        names_with_results = {
+            op.f for op, _, seen in reads if next(_scalars_in(seen), None) is not None
+        }
         candidates = [
             value
             for op, value, seen in reads
-            if value is not None and value != seen and (named or op.f not in answered)
+            if value is not None and value != seen and (named or op.f not in names_with_results)
         ]
-        if named and candidates and not answered:
+        if named and candidates and not names_with_results:
             return True
         return any(not written.isdisjoint(_scalars_in(value)) for value in candidates)
 
@@ -227,9 +247,15 @@ class _IgnoredField:
             # The file already states the outcome, so only a field named like a status can overrule
             # it.
             words = {normalize_word(value) for value in self._values_in_ok_operations()} - {""}
-            doubtful = {w for w in words if field_names.OUTCOMES.get(w) != "ok" and w[:2] != "20"}
+            not_ok_words = {
+                w for w in words if field_names.OUTCOMES.get(w) != "ok" and w[:2] != "20"
+            }
             varies = len(set(map(normalize_word, self._values_in_ok_operations()))) > 1
-            return named and bool(doubtful) and (varies or doubtful <= field_names.OUTCOMES.keys())
+            return (
+                named
+                and bool(not_ok_words)
+                and (varies or not_ok_words <= field_names.OUTCOMES.keys())
+            )
         if self.distinct <= field_names.OUTCOMES.keys():
             return True
         if field_names.suggested_role(self._name) == "error":
@@ -271,8 +297,12 @@ class _IgnoredField:
         repeats = len(self.distinct) < len(self.values)
         is_constant = len(self.distinct) == 1 and None not in self.values
         if self._fields.has_events:  # without a process field, all events belong to one process
-            return "process" not in self._roles and self._is_label
-        return "process" not in self._roles and repeats and (self._is_label or is_constant)
+            return "process" not in self._roles and self._could_group_operations
+        return (
+            "process" not in self._roles
+            and repeats
+            and (self._could_group_operations or is_constant)
+        )
 
     def fits_transaction(self, named: bool) -> bool:
         if "transaction" in self._roles or self._fields.has_events or "key" not in self._roles:
@@ -307,7 +337,7 @@ class _IgnoredField:
         return len(set(known)) > len(known) // 2  # mostly distinct, unlike an operation id
 
 
-_TESTS: Final[dict[str, Callable[[_IgnoredField, bool], bool]]] = {
+_ROLE_TESTS: Final[dict[str, Callable[[_IgnoredField, bool], bool]]] = {
     "key": _IgnoredField.fits_key,
     "result": _IgnoredField.fits_result,
     "status": _IgnoredField.fits_status,

@@ -29,7 +29,15 @@ from harness.native import _core
 
 # Nested documents: finding the records within a document, and the fields within a record.
 
-_LISTS: Final = ("history", "operations", "ops", "events", "transactions", "sessions", "data")
+_HISTORY_FIELD_NAMES: Final = (
+    "history",
+    "operations",
+    "ops",
+    "events",
+    "transactions",
+    "sessions",
+    "data",
+)
 # The key-value store in Porcupine's tests and in MIT 6.5840 numbers its operations.
 _PORCUPINE_FIELDS: Final = {"ClientId", "Input.Op", "Input.Key", "Input.Value", "Output.Value"}
 _PORCUPINE_OPERATIONS: Final = {"0": "get", "1": "put", "2": "append"}
@@ -42,8 +50,10 @@ def extract_records(source: RecordSource, document: Any) -> list[tuple[int, Any]
     list. The result is empty if the document is a single record.
     """
     if type(document) is dict:
-        lists = [name for name in _LISTS if _holds_records(document.get(name))]
-        roles = {known.role for name in document if (known := field_names.recognize(str(name)))}
+        lists = [name for name in _HISTORY_FIELD_NAMES if _holds_records(document.get(name))]
+        roles = {
+            known.role for name in document if (known := field_names.recognize_role(str(name)))
+        }
         if not lists or "process" in roles:
             return []
         others = ", ".join(str(name) for name in document if name != lists[0])
@@ -82,11 +92,11 @@ def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
     """
     found = dict.fromkeys(chain.from_iterable(source.records))
     paths = [name.split(".") for pair in options.fields for name in pair if name not in found]
-    opened = {".".join(path[:i]).lower() for path in paths for i in range(1, len(path))}
+    to_flatten = {".".join(path[:i]).lower() for path in paths for i in range(1, len(path))}
     if "f" not in found:
-        opened.update(name.lower() for name in found if _holds_fields(source, name))
-    if opened or any(type(name) is not str for name in found):
-        source.records = [dict(_fields(record, opened)) for record in source.records]
+        to_flatten.update(name.lower() for name in found if _has_nested_fields(source, name))
+    if to_flatten or any(type(name) is not str for name in found):
+        source.records = [dict(_flatten_record(record, to_flatten)) for record in source.records]
         found = dict.fromkeys(chain.from_iterable(source.records))
     source.names = list(found)
     if found.keys() >= _PORCUPINE_FIELDS and all(map(_has_porcupine_opcode, source.records)):
@@ -97,20 +107,22 @@ def flatten_nested_fields(source: RecordSource, options: FieldOptions) -> None:
             )
 
 
-def _holds_fields(source: RecordSource, name: Any) -> bool:
+def _has_nested_fields(source: RecordSource, name: Any) -> bool:
     if type(name) is not str or name.lower() not in field_names.REQUESTS | field_names.RESPONSES:
         return False
     objects = (record.get(name) for record in islice(source.records, SAMPLE_RECORDS))
     inner = {key for each in objects if type(each) is dict for key in each}
-    return any(field_names.recognize(f"{name}.{key}") for key in inner)
+    return any(field_names.recognize_role(f"{name}.{key}") for key in inner)
 
 
-def _fields(record: Any, opened: Collection[str], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def _flatten_record(
+    record: Any, to_flatten: Collection[str], prefix: str = ""
+) -> Iterator[tuple[str, Any]]:
     for key, value in record.items() if type(record) is dict else enumerate(record):
         name = f"{prefix}{key}"
-        if name.lower() in opened and type(value) in (dict, list):
-            yield from _fields(value, opened, f"{name}.")
-        elif value is not None or name.lower() not in opened:
+        if name.lower() in to_flatten and type(value) in (dict, list):
+            yield from _flatten_record(value, to_flatten, f"{name}.")
+        elif value is not None or name.lower() not in to_flatten:
             yield name, value
 
 
@@ -151,7 +163,7 @@ def edn_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
     check_line_lengths(path, data)
     with gc_disabled():
         return _build_source(
-            path, _parse_edn_natively(data) or _edn_forms(path, data), data, options
+            path, _parse_edn_natively(data) or _parse_edn(path, data), data, options
         )
 
 
@@ -162,7 +174,7 @@ def json_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
     with gc_disabled():
         return _build_source(
             path,
-            _json_values(path, normalize_newlines(decode_file_content(path, data))),
+            _parse_json(path, normalize_newlines(decode_file_content(path, data))),
             data,
             options,
         )
@@ -185,14 +197,14 @@ def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
     return list(zip(lines, maps, strict=True)) if len(lines) == len(maps) else None
 
 
-def _edn_forms(path: Path, data: bytes) -> list[tuple[int, Any]]:
+def _parse_edn(path: Path, data: bytes) -> list[tuple[int, Any]]:
     try:
         return list(edn.read(normalize_newlines(decode_file_content(path, data))))
     except edn.EdnError as e:
         raise HistoryError(f"{path}:{e.line}: invalid EDN: {e}") from e
 
 
-def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
+def _parse_json(path: Path, text: str) -> list[tuple[int, Any]]:
     """Return the top-level values of a JSON text, each with its line number.
 
     If a value spans several lines, the values are numbered by position instead. A text with one

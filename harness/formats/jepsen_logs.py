@@ -24,70 +24,70 @@ from harness.formats.history_builder import (
 from harness.formats.jepsen import edn_source
 from harness.formats.layout import ParsedHistory, ReaderOptions
 from harness.formats.records import read_records
-from harness.formats.text import lines
+from harness.formats.text import nonempty_lines
 from harness.history import NEMESIS, History
 
 _OPERATION = r"(\S+)\s+:(invoke|ok|fail|info)\s+(:\S+|nil)(?:\s+(.*))?\Z"
-_PRINTED = re.compile(_OPERATION)
+_HISTORY_TXT_LINE = re.compile(_OPERATION)
 # Matches an operation after the log prefix of any Jepsen version:
 # - `INFO  jepsen.util - 3 …`
 # - `DATE INFO [jepsen worker 3] jepsen.util: 3 …`
 # - `INFO [DATE] jepsen worker 3 - jepsen.util 3 …`
-_LOGGED = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
+_LOG_LINE = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
 # Matches Porcupine's etcd logs, in which reads return nil as a register's initial value.
-_ETCD = re.compile(r"INFO\s+jepsen\.util - ")
+_ETCD_LOG_PREFIX = re.compile(r"INFO\s+jepsen\.util - ")
 
 
 def read_history_txt(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read a history.txt. Raises `HistoryError`."""
-    assembly = _new_builder(path, how)
-    error_goes_on = False
-    for number, line in lines(path):
-        match = _PRINTED.match(line)
+    builder = _new_builder(path, how)
+    error_may_continue = False
+    for number, line in nonempty_lines(path):
+        match = _HISTORY_TXT_LINE.match(line)
         if match is not None:
-            error_goes_on = _add_operation(path, assembly, number, match, how)
-        elif not error_goes_on:
+            error_may_continue = _add_operation(path, builder, number, match, how)
+        elif not error_may_continue:
             raise HistoryError(
                 f"{path}:{number}: expected an operation in the format of Jepsen's history.txt: "
                 "PROCESS :TYPE :F VALUE, separated by tabs"
             )
-    return _finish_history(assembly)
+    return _finish_history(builder)
 
 
 def read_jepsen_log(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read the operations in a jepsen.log. Raises `HistoryError`."""
-    assembly, found, any_line = None, False, False
-    for number, line in lines(path):
+    builder, found, any_line = None, False, False
+    for number, line in nonempty_lines(path):
         any_line = True
-        match = _LOGGED.match(line)
+        match = _LOG_LINE.match(line)
         if match is None:
             continue
-        if assembly is None:
-            if _ETCD.match(line):
+        if builder is None:
+            if _ETCD_LOG_PREFIX.match(line):
                 how = how._replace(nil_is_a_value=True)
-            assembly = _new_builder(path, how)
+            builder = _new_builder(path, how)
         found = True
-        _add_operation(path, assembly, number, match, how)
+        _add_operation(path, builder, number, match, how)
     if not found and any_line:
         raise HistoryError(
             f"{path}: no operations found; expected Jepsen log lines such as 'INFO jepsen.util - 3 "
             ":invoke :read nil'"
         )
-    return _finish_history(assembly or _new_builder(path, how))
+    return _finish_history(builder or _new_builder(path, how))
 
 
 def _new_builder(path: Path, how: ReaderOptions) -> HistoryBuilder:
     return HistoryBuilder(path, nil_is_a_value=how.nil_is_a_value, keyed=how.independent)
 
 
-def _finish_history(assembly: HistoryBuilder) -> ParsedHistory:
-    parsed = assembly.build()
+def _finish_history(builder: HistoryBuilder) -> ParsedHistory:
+    parsed = builder.build()
     distinguish_booleans(parsed.history)
     return parsed
 
 
 def _add_operation(
-    path: Path, assembly: HistoryBuilder, number: int, match: re.Match[str], how: ReaderOptions
+    path: Path, builder: HistoryBuilder, number: int, match: re.Match[str], how: ReaderOptions
 ) -> bool:
     """Add the operation of a matched line. Return whether its text may continue on the next."""
     name, word, f, text = match.groups()
@@ -101,7 +101,7 @@ def _add_operation(
     f = f.removeprefix(":")
     f = next((to for name, to in how.options.operations if name.lower() == f.lower()), f)
     value = with_lock_owner(f, value, process, keyed=how.independent)
-    assembly.add(number, kind, process, f, value, 0, error)
+    builder.add(number, kind, process, f, value, 0, error)
     return kind != "ok" and kind != "invoke"
 
 

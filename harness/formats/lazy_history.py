@@ -21,11 +21,11 @@ from typing_extensions import Buffer
 
 from harness.errors import HistoryError
 from harness.formats import field_names, transactions
-from harness.formats.events import SORTED
+from harness.formats.events import SORTED_BY_TIME_NOTE
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
 from harness.formats.history_builder import nil_reads_note
 from harness.formats.layout import FieldOptions, Layout, RecordSource
-from harness.formats.records import describe
+from harness.formats.records import add_fields_to_layout
 from harness.formats.text import check_line_lengths
 from harness.history import NEMESIS, Op
 from harness.history.columns import Columns, freeze
@@ -37,7 +37,7 @@ from harness.native import _core
 
 _NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
 _FIELDS: Final = ("time", "type", "process", "f", "value", "error")
-_any = msgspec.json.Decoder()
+_json_decoder = msgspec.json.Decoder()
 
 
 class Dialect(NamedTuple):
@@ -152,16 +152,18 @@ class LazyEventHistory(LazyHistory):
         others = [name for name in others if not field_names.is_metadata(name)]
         if not self or (others and self._fields is None):
             return None
-        if any(field_names.recognize(name) or field_names.suggested_role(name) for name in others):
+        if any(
+            field_names.recognize_role(name) or field_names.suggested_role(name) for name in others
+        ):
             return None
         events: dict[int, bytes] = {}
         for at in range(min(len(self), SAMPLE_RECORDS // 2 if others else 1)):
             call, ret, invoked, ended = self.text.operation(at)
             events |= {call: invoked} if ended is None else {call: invoked, ret: ended}
-        records = [_any.decode(events[at]) for at in sorted(events)]
-        layout = Layout(notes=[f"{path}: {SORTED}"] if self.text.is_sorted else [])
+        records = [_json_decoder.decode(events[at]) for at in sorted(events)]
+        layout = Layout(notes=[f"{path}: {SORTED_BY_TIME_NOTE}"] if self.text.is_sorted else [])
         layout.notes += nil_reads_note(path, self.text.nil_reads)
-        describe(
+        add_fields_to_layout(
             FieldMap(RecordSource(path, records, [], found, with_strict_bools), FieldOptions()),
             layout,
         )
@@ -176,10 +178,12 @@ class LazyEventHistory(LazyHistory):
 
     def pair(self, at: int) -> Pair:
         call, ret, invoked, ended = self.text.operation(at)
-        return Pair(self._op(invoked, call), None if ended is None else self._op(ended, ret))
+        return Pair(
+            self._decode_op(invoked, call), None if ended is None else self._decode_op(ended, ret)
+        )
 
-    def _op(self, event: bytes, index: int) -> Op:
-        fields = _any.decode(event)
+    def _decode_op(self, event: bytes, index: int) -> Op:
+        fields = _json_decoder.decode(event)
         # Other tools may use the names of the harness's additional fields with another meaning.
         if self._fields is not None:
             fields = {name: fields[name] for name in self._fields if name in fields}
@@ -244,7 +248,7 @@ def _decode_values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> lis
     """Complete the native scanner's table of values with `others`: (index, JSON) pairs."""
     numbers[0] = None
     for at, text in others:
-        numbers[at] = freeze(with_strict_bools(_any.decode(text)))
+        numbers[at] = freeze(with_strict_bools(_json_decoder.decode(text)))
     return numbers
 
 

@@ -13,12 +13,12 @@ from harness.formats.fields import FieldMap
 from harness.formats.history_builder import distinguish_booleans
 from harness.formats.jepsen import json_source
 from harness.formats.layout import Layout, ParsedHistory, ReaderOptions, RecordSource
-from harness.formats.records import describe, read_records
-from harness.formats.text import head
+from harness.formats.records import add_fields_to_layout, read_records
+from harness.formats.text import read_head
 from harness.history import History, Op, read_history
 
-_op = msgspec.json.Decoder(Op)
-_fields = msgspec.json.Decoder(dict[str, msgspec.Raw])
+_op_decoder = msgspec.json.Decoder(Op)
+_fields_decoder = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
 def is_in_run(path: Path) -> bool:
@@ -30,7 +30,7 @@ def is_foreign_json(text: str) -> bool:
     """Return whether a text begins with JSON that is not in the harness's native format."""
     first = text.lstrip().split("\n", 1)[0]
     try:
-        _op.decode(first)
+        _op_decoder.decode(first)
     except (msgspec.DecodeError, RecursionError):
         return re.match(r'#|//|\[|\{\s*("|$)', first) is not None
     return False
@@ -38,7 +38,7 @@ def is_foreign_json(text: str) -> bool:
 
 def read_native_jsonl(path: Path, how: ReaderOptions) -> ParsedHistory:
     """Read a history of the harness, or JSON Lines of another tool. Raises `HistoryError`."""
-    text = head(path)
+    text = read_head(path)
     if is_in_run(path) or not (text.lstrip().startswith("{") or is_foreign_json(text)):
         history, warnings = read_history(path)
         distinguish_booleans(history)
@@ -58,8 +58,8 @@ def _read_if_only_native_fields(path: Path, how: ReaderOptions) -> ParsedHistory
     names: dict[str, object] = {}
 
     def decode(line: bytes) -> Op:
-        names.update(_fields.decode(line))
-        return _op.decode(line)
+        names.update(_fields_decoder.decode(line))
+        return _op_decoder.decode(line)
 
     try:
         history, warnings = read_history(path, decode)
@@ -69,7 +69,7 @@ def _read_if_only_native_fields(path: Path, how: ReaderOptions) -> ParsedHistory
         return None
     distinguish_booleans(history)
     layout = Layout(warnings=warnings)
-    describe(FieldMap(RecordSource(path, [], [], list(names)), how.options), layout)
+    add_fields_to_layout(FieldMap(RecordSource(path, [], [], list(names)), how.options), layout)
     return ParsedHistory(history, layout)
 
 

@@ -20,14 +20,14 @@ from harness.formats.completions import WRITE_OPERATIONS, match_completion
 from harness.formats.events import add_events, add_operations
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import (
-    LOCKING,
+    LOCK_OPERATIONS,
     HistoryBuilder,
     distinguish_booleans,
     index_operations,
     nil_reads_note,
 )
 from harness.formats.layout import FieldOptions, Layout, ParsedHistory, ReaderOptions, RecordSource
-from harness.formats.rows import Row, unclear_outcomes
+from harness.formats.rows import Row, report_unclear_outcomes
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.history.operations import OpType
@@ -37,11 +37,11 @@ from harness.history.strict_bool import with_strict_bools
 # `events` and `HistoryBuilder`, and falls back to them for unusual or invalid input, so that errors
 # include the line number.
 
-_STEPS = frozenset(("r", "w", "append"))
-_SPECIAL = frozenset((*LOCKING, "drain"))
+_STEP_NAMES = frozenset(("r", "w", "append"))
+_SLOW_PATH_OPERATIONS = frozenset((*LOCK_OPERATIONS, "drain"))
 
 
-class _Line(msgspec.Struct, gc=False):
+class _JepsenEvent(msgspec.Struct, gc=False):
     type: OpType
     process: int | str
     f: str
@@ -56,10 +56,10 @@ def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | 
     Returns None if an operation needs the general reader.
     """
     try:
-        lines = msgspec.convert(source.records, list[_Line])
+        lines = msgspec.convert(source.records, list[_JepsenEvent])
     except msgspec.ValidationError:
         return None
-    ops = _operations(lines, how.nil_is_a_value, how.independent)
+    ops = _convert_events(lines, how.nil_is_a_value, how.independent)
     if ops is None:
         return None
     dropped = (len(lines) - sum(op is not None for op in ops)) // 2
@@ -69,12 +69,14 @@ def read_fast_path(source: RecordSource, how: ReaderOptions) -> ParsedHistory | 
     return ParsedHistory(history, Layout(notes=nil_reads_note(source.path, dropped)))
 
 
-def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[Op | None] | None:
+def _convert_events(
+    lines: list[_JepsenEvent], nil_is_a_value: bool, keyed: bool
+) -> list[Op | None] | None:
     """Return the events as `Op`s, with None in place of the invocations of ignored reads.
 
     Returns None if an event needs the general reader.
     """
-    began: dict[int | str, int] = {}  # the position of each process's invocation
+    in_flight: dict[int | str, int] = {}  # the position of each process's invocation
     ops: list[Op | None] = []
     last = 0
     for line in lines:
@@ -83,7 +85,7 @@ def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[O
             return None
         last = time
         if kind == "invoke":
-            if f in _SPECIAL or process in began or (
+            if f in _SLOW_PATH_OPERATIONS or process in in_flight or (
                 type(process) is str and not process.isidentifier()
             ):  # fmt: skip
                 return None
@@ -92,9 +94,9 @@ def _operations(lines: list[_Line], nil_is_a_value: bool, keyed: bool) -> list[O
                     return None
             elif value is None and f in WRITE_OPERATIONS:
                 return None
-            began[process] = len(ops)
+            in_flight[process] = len(ops)
         else:
-            at = began.pop(process, -1)
+            at = in_flight.pop(process, -1)
             invocation = ops[at] if at >= 0 else None
             if invocation is None or invocation.f != f:
                 return None
@@ -130,7 +132,7 @@ def _completion_matches(invocation: Op, value: Any, keyed: bool) -> bool:
         if keyed and invocation.f == "read" and type(value[1]) is not list:
             if len(argument) == len(value) == 2 and argument[0] == value[0]:
                 return True
-        elif not keyed and value[0][0] in _STEPS and _steps_match(argument, value):
+        elif not keyed and value[0][0] in _STEP_NAMES and _steps_match(argument, value):
             return True
     except (TypeError, LookupError):
         pass  # Not a common shape: use the general comparison.
@@ -158,11 +160,11 @@ def read_records(sources: Sequence[RecordSource], how: ReaderOptions) -> ParsedH
         fields.require_roles()
     try:
         with gc_disabled():
-            history, layout = _assemble(maps, how)
+            history, layout = _build_history(maps, how)
     except HistoryError as e:
         raise HistoryError(f"{e}{mapping_hint(maps[0].unrecognized)}") from e
     for fields in reversed(maps):
-        describe(fields, layout)
+        add_fields_to_layout(fields, layout)
     return ParsedHistory(history, layout)
 
 
@@ -171,14 +173,14 @@ def _options_for(
 ) -> FieldOptions:
     """Return the options for one file of a merge, omitting fields that only other files have."""
 
-    def has(its: RecordSource, pair: tuple[str, str]) -> bool:
-        return not {name.lower() for name in its.names}.isdisjoint(map(str.lower, pair))
+    def has(candidate: RecordSource, pair: tuple[str, str]) -> bool:
+        return not {name.lower() for name in candidate.names}.isdisjoint(map(str.lower, pair))
 
     fields = (p for p in options.fields if has(source, p) or not any(has(s, p) for s in sources))
     return replace(options, fields=tuple(fields))
 
 
-def describe(fields: FieldMap, layout: Layout) -> None:
+def add_fields_to_layout(fields: FieldMap, layout: Layout) -> None:
     """Record in `layout` how the file's fields were interpreted, and the alternatives."""
     source = fields.source
     alternatives, warnings = ignored_fields.find_alternative_mappings(fields)
@@ -197,28 +199,28 @@ def mapping_hint(unrecognized: Sequence[str]) -> str:
     return f"; ignored fields: {', '.join(unrecognized)} (map one with --field NAME=ROLE)"
 
 
-def _assemble(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
+def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
     first, merged = maps[0], len(maps) > 1
     if not merged and first.is_jepsen and first.timed:
         ordinary = read_fast_path(first.source, how)
         if ordinary is not None:
             return ordinary
-    files = [rows for fields in maps if (rows := _rows(fields, merged=merged))]
+    files = [rows for fields in maps if (rows := _client_rows(fields, merged=merged))]
     # Knossos ignores a read of nil. Such reads are kept in a table or a list of whole operations,
     # which records what the database returned: there a lost write looks like a read of nil.
     keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
-    assembly = HistoryBuilder(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
+    builder = HistoryBuilder(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
                         keyed=first.keyed or how.independent)  # fmt: skip
     if merged:
         _check_same_shape(maps)
         _check_same_units(files)
         _separate_processes(files)
     if files and first.has_events:
-        add_events(assembly, files, independent=how.independent)
+        add_events(builder, files, independent=how.independent)
     elif files:
-        add_operations(assembly, files)
-    alternatives = [each for rows in files for each in unclear_outcomes(assembly, rows)]
-    parsed = assembly.build()
+        add_operations(builder, files)
+    alternatives = [each for rows in files for each in report_unclear_outcomes(builder, rows)]
+    parsed = builder.build()
     parsed.layout.alternatives += alternatives
     if merged:
         clock = "by timestamp, assuming that all were recorded with the same clock"
@@ -228,7 +230,7 @@ def _assemble(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
     return parsed
 
 
-def _rows(fields: FieldMap, *, merged: bool) -> list[Row]:
+def _client_rows(fields: FieldMap, *, merged: bool) -> list[Row]:
     source = fields.source
     rows = (
         Row(fields, f"{source.path}:{line}" if merged else line, record)
@@ -237,7 +239,7 @@ def _rows(fields: FieldMap, *, merged: bool) -> list[Row]:
     return [row for row in rows if row.process != NEMESIS]
 
 
-def _layout(fields: FieldMap) -> tuple[str, str, str]:
+def _describe_shape(fields: FieldMap) -> tuple[str, str, str]:
     """Describe a file's rows, keys and times; all files of a merge must agree in these."""
     rows = "one row per operation"
     if "transaction" in fields.roles:
@@ -250,7 +252,7 @@ def _layout(fields: FieldMap) -> tuple[str, str, str]:
 
 def _check_same_shape(maps: Sequence[FieldMap]) -> None:
     for fields in maps[1:]:
-        pairs = zip(_layout(maps[0]), _layout(fields), strict=True)
+        pairs = zip(_describe_shape(maps[0]), _describe_shape(fields), strict=True)
         differences = [
             f"{maps[0].source.path} has {first}, but {fields.source.path} has {other}"
             for first, other in pairs
@@ -271,7 +273,7 @@ def _check_same_units(files: Sequence[Sequence[Row]]) -> None:
             by_unit[role in row.fields.units or row.is_date(role)] = row, role
     if len(by_unit) > 1:
         row, role = by_unit[False]
-        raise row.wrong(
+        raise row.history_error(
             f"--merge: the time field {row.fields.roles[role][0]} has no unit, unlike the times in "
             f"{by_unit[True][0].fields.source.path}; add _s, _ms, _us or _ns to its name"
         )

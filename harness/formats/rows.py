@@ -11,18 +11,18 @@ from harness.formats import field_names
 from harness.formats.completions import WRITE_OPERATIONS
 from harness.formats.field_names import normalize_word
 from harness.formats.fields import FieldMap
-from harness.formats.history_builder import LOCKING, HistoryBuilder, parse_process
+from harness.formats.history_builder import LOCK_OPERATIONS, HistoryBuilder, parse_process
 from harness.formats.layout import AlternativeMapping, FieldOptions, Record
 from harness.formats.scalars import parse_timestamp
 from harness.history.operations import OpType
 from harness.history.strict_bool import Truth
 
-_SQL: Final = {"select": "read", "update": "write"}
-_NO_ERROR: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
+_SQL_OPERATIONS: Final = {"select": "read", "update": "write"}
+_NO_ERROR_WORDS: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
 _NUMBERED_BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False}
 _BOOLEAN_FIELDS: Final = ("success", "succeeded", "ok", "committed", "acknowledged", "acked")
 # Models expect the value of these reads to be [argument, result].
-_QUERIES: Final = ("contains", "score")
+_READS_WITH_ARGUMENT: Final = ("contains", "score")
 _STEP_FIELDS: Final = {"t": "f", "variable": "key"}
 
 
@@ -42,30 +42,30 @@ class Row:
         self.fields = fields
         self.line = line
         self.record = record
-        self.process = self._process() if "process" in fields.roles else None
+        self.process = self._parse_process() if "process" in fields.roles else None
 
     def value(self, role: str) -> Any:
         try:
             return self.fields.read(self.record, role)
         except ValueError as e:
-            raise self.wrong(str(e)) from None
+            raise self.history_error(str(e)) from None
 
-    def wrong(self, why: str) -> HistoryError:
+    def history_error(self, why: str) -> HistoryError:
         """Return a `HistoryError` that locates the message `why` at this row."""
-        place = self.line if type(self.line) is str else f"{self.fields.source.path}:{self.line}"
-        return HistoryError(f"{place}: {why}")
+        location = self.line if type(self.line) is str else f"{self.fields.source.path}:{self.line}"
+        return HistoryError(f"{location}: {why}")
 
-    def _process(self) -> int | str:
+    def _parse_process(self) -> int | str:
         raw = self.value("process")
         if raw is None and self.fields.has_events and not self.fields.source.is_table:
             return 0  # Elle's default
         if raw is None:
-            raise self.wrong(
+            raise self.history_error(
                 "the row does not identify the process (client) that performed the operation"
             )
         process = parse_process(str(raw) if type(raw) is Truth else raw)
         if process is None and not self.fields.source.is_table:
-            raise self.wrong(f"{raw!r} is not a valid :process")
+            raise self.history_error(f"{raw!r} is not a valid :process")
         return str(raw) if process is None else process
 
     @property
@@ -79,13 +79,13 @@ class Row:
             return None
         if fields.has_events and not fields.source.is_table:
             return str(raw)  # a user's model may distinguish `Read` from `read`
-        return _SQL.get(word, word)
+        return _SQL_OPERATIONS.get(word, word)
 
     @property
     def error(self) -> str | None:
         """The record's error, or None if the field is empty, 0, false or OK."""
         error = self.value("error")
-        return None if not error or normalize_word(error) in _NO_ERROR else str(error)
+        return None if not error or normalize_word(error) in _NO_ERROR_WORDS else str(error)
 
     @property
     def is_final(self) -> bool:
@@ -104,7 +104,9 @@ class Row:
                 if kind
                 else ""
             )
-            raise self.wrong(f"expected an operation with :type invoke, ok, fail or info{other}")
+            raise self.history_error(
+                f"expected an operation with :type invoke, ok, fail or info{other}"
+            )
         if "error" in self.fields.given and self.error:
             # Jepsen's own :error does not overrule :type, but an error field that the user assigned
             # does.
@@ -147,7 +149,7 @@ class Row:
                 "ok" if self.succeeded else "fail" if f == "cas" and not self.error else "info"
             )
         if word and outcome in (None, "invoke"):
-            raise self.wrong(
+            raise self.history_error(
                 f"unknown status {word!r}; use ok, fail or info, or map it with --outcome "
                 f"{word}=ok, {word}=fail or {word}=info"
             )
@@ -164,7 +166,9 @@ class Row:
 
     @property
     def is_update(self) -> bool:
-        return normalize_word(self.f) in WRITE_OPERATIONS or normalize_word(self.f) in LOCKING
+        return (
+            normalize_word(self.f) in WRITE_OPERATIONS or normalize_word(self.f) in LOCK_OPERATIONS
+        )
 
     @property
     def _is_result_a_status(self) -> bool:
@@ -203,7 +207,7 @@ class Row:
             raw = raw.replace(",", ".") if raw.replace(",", "", 1).isdigit() else raw
         number = parse_timestamp(raw)
         if number is None:
-            raise self.wrong(
+            raise self.history_error(
                 f"cannot parse {str(raw)!r} as a time; use a number or an unambiguous date such "
                 "as 2024-05-17 09:30:00.250"
             )
@@ -217,7 +221,7 @@ class Row:
     def key(self) -> Any:
         key = self.value("key")
         if key is None:
-            raise self.wrong(
+            raise self.history_error(
                 f"the row has no key: the field {' or '.join(self.fields.roles['key'])} is empty"
             )
         if type(key) is float and not key.is_integer() and self.fields.source.is_table:
@@ -230,8 +234,8 @@ class Row:
         steps = self.value("steps")
         if steps is not None:
             if type(steps) is not list:
-                raise self.wrong(f"{steps!r} is not a list of transaction steps")
-            return [self._step(step) for step in steps]
+                raise self.history_error(f"{steps!r} is not a list of transaction steps")
+            return [self._parse_step(step) for step in steps]
         value = self.value("value")
         if (
             "expected" in self.fields.roles
@@ -244,7 +248,7 @@ class Row:
     def final_value(self, f: str) -> Any:
         """Return the value of the operation's completion, in the form that models expect."""
         value, result, f = self.argument(), self.value("result"), f.lower()
-        if f in _QUERIES and type(value) is not list and result is not None:
+        if f in _READS_WITH_ARGUMENT and type(value) is not list and result is not None:
             return [value, result]
         if f in field_names.READS:
             # If there is a result field, a read's value field holds only an argument or
@@ -252,26 +256,26 @@ class Row:
             return value if result is None else result
         if value is None and not self.is_update:
             return result
-        is_answer = type(value) is list and type(result) is list and f == "txn"
-        return result if is_answer else value
+        has_completed_steps = type(value) is list and type(result) is list and f == "txn"
+        return result if has_completed_steps else value
 
-    def _step(self, step: Any) -> list[Any]:
+    def _parse_step(self, step: Any) -> list[Any]:
         """Return a step as [r, key, value]. It may be an object such as {"op": "read", …}."""
         if type(step) is dict:
             roles: dict[str | None, Any] = {}
             for name, value in step.items():
-                known = field_names.recognize(str(name))
+                known = field_names.recognize_role(str(name))
                 role = _STEP_FIELDS.get(name) or (known.role if known else None)
                 role = "f" if role == "type" else "value" if role == "result" else role
                 if role not in ("f", "key", "value") or roles.get(role) is not None:
-                    raise self.wrong(
+                    raise self.history_error(
                         f"a transaction step has the unexpected field {name}; expected op, key and "
                         "value"
                     )
                 roles[role] = value
             step = [roles.get(role) for role in ("f", "key", "value")]
         if type(step) is not list or len(step) != 3 or step[1] is None:
-            raise self.wrong(
+            raise self.history_error(
                 f"{step!r} is not a valid transaction step; expected an operation, a key and a "
                 "value"
             )
@@ -280,14 +284,16 @@ class Row:
 
     def step_name(self, word: str) -> str:
         if word not in field_names.STEPS and word != "select":
-            raise self.wrong(
+            raise self.history_error(
                 f"unknown transaction step {word!r}; use r, w, append or delete, or map it with an "
                 f"option such as --operation {word}=w"
             )
         return field_names.STEPS.get(word, word)
 
 
-def unclear_outcomes(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[AlternativeMapping]:
+def report_unclear_outcomes(
+    assembly: HistoryBuilder, rows: Sequence[Row]
+) -> list[AlternativeMapping]:
     """Add notes and warnings about rows with ambiguous outcomes.
 
     An update that is marked only as unsuccessful is treated as indeterminate. Return the
@@ -330,11 +336,11 @@ def unclear_outcomes(assembly: HistoryBuilder, rows: Sequence[Row]) -> list[Alte
     return [AlternativeMapping(FieldOptions(outcomes=outcomes), reason)]
 
 
-def _report_errors_and_empty_statuses(assembly: HistoryBuilder, rows: Sequence[Row]) -> None:
+def _report_errors_and_empty_statuses(builder: HistoryBuilder, rows: Sequence[Row]) -> None:
     roles = rows[0].fields.roles
     failed = [row for row in rows if "error" in roles and row.error and row.outcome == "info"]
     if failed:
-        assembly.note(
+        builder.note(
             f"{len(failed)} of {len(rows)} rows are treated as having an unknown outcome because "
             f"their {roles['error'][0]} field is set, for example to {failed[0].error!r}"
         )
@@ -342,6 +348,6 @@ def _report_errors_and_empty_statuses(assembly: HistoryBuilder, rows: Sequence[R
         ended = (row for row in rows if "end" not in roles or row.value("end") is not None)
         empty = next((row for row in ended if row.outcome is None), None)
         if empty is not None:
-            assembly.warn(
+            builder.warn(
                 empty.line, f"an empty {roles['status'][0]} field is treated as success (ok)"
             )

@@ -56,11 +56,11 @@ def _too_long_message(text: str) -> str:
     )
 
 
-_NAMED = re.compile(r"\s*(UTC|GMT)\Z")
+_UTC_SUFFIX = re.compile(r"\s*(UTC|GMT)\Z")
 _FRACTION = re.compile(r"(:\d\d)[.,](\d+)")
 # Go prints a zone's name after its offset, and then a reading of the monotonic clock.
 _GO_SUFFIX = re.compile(r"(?<=[+-]\d{4}) [A-Z]+( m=\S+)?\Z")
-_DAYS = ("%Y/%m/%d", "%Y.%m.%d", "%Y-%m-%d", "%d.%m.%Y", "%d %b %Y", "%d %B %Y", "%d-%b-%Y",
+_DAY_FORMATS = ("%Y/%m/%d", "%Y.%m.%d", "%Y-%m-%d", "%d.%m.%Y", "%d %b %Y", "%d %B %Y", "%d-%b-%Y",
          "%d/%b/%Y", "%b %d %Y", "%B %d %Y", "%a %d %b %Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y",
          "%m-%d-%Y")  # fmt: skip
 _DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])? ?(Z|[+-][\d:]+)?")
@@ -92,7 +92,7 @@ def _parse_date_ns(text: str) -> int | None:
     """
     # The fraction is parsed separately, because `datetime` keeps only microseconds.
     fraction = _FRACTION.search(text)
-    whole = _NAMED.sub("+00:00", _GO_SUFFIX.sub("", _FRACTION.sub(r"\1", text, count=1)))
+    whole = _UTC_SUFFIX.sub("+00:00", _GO_SUFFIX.sub("", _FRACTION.sub(r"\1", text, count=1)))
     try:
         date = datetime.fromisoformat(whole)
     except ValueError:
@@ -126,7 +126,7 @@ def _parse_day(text: str) -> str:
     For example, 17/05/2024 is unambiguous, but 02/05/2024 could be in February or May.
     """
     days = set()
-    for pattern in _DAYS:
+    for pattern in _DAY_FORMATS:
         with contextlib.suppress(ValueError):
             days.add(datetime.strptime(text, pattern).date().isoformat())
     (day,) = days

@@ -22,12 +22,12 @@ from harness.errors import HistoryError
 from harness.formats import edn, field_names, scalars
 from harness.formats.fields import is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, RecordSource
-from harness.formats.text import HEAD_BYTES, LINE_MAX, read_text
+from harness.formats.text import HEAD_BYTES, MAX_LINE_BYTES, read_text
 from harness.history.sentences import format_count
 from harness.history.strict_bool import Truth, with_strict_bools
 
 NIL: Final = ("", "null", "nil", "none", "\\n", "(nil)", "<nil>")
-_WORDS: Final = {**dict.fromkeys(NIL), "true": Truth.YES, "false": Truth.NO}
+_LITERALS: Final = {**dict.fromkeys(NIL), "true": Truth.YES, "false": Truth.NO}
 _NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?\Z")
 _BEFORE_FORMULA = re.compile(r';(?=[\s"\\]*[=+@-])')
 _json = msgspec.json.Decoder(float_hook=scalars.parse_decimal)
@@ -38,8 +38,8 @@ def parse_cell(cell: str) -> Any:
     """Return the value of a cell. Raises ValueError for a number that is too long."""
     text = cell.strip()
     word = text.lower()
-    if word in _WORDS:
-        return _WORDS[word]
+    if word in _LITERALS:
+        return _LITERALS[word]
     if _NUMBER.match(text):
         return (
             scalars.parse_decimal(text) if set(text) & set(".eE") else scalars.parse_integer(text)
@@ -109,7 +109,9 @@ class _Header(NamedTuple):
 def has_operations(text: str) -> bool:
     """Return whether a text begins with a header that names a column of operations."""
     roles = [
-        known.role for name in _find_header(text).names if (known := field_names.recognize(name))
+        known.role
+        for name in _find_header(text).names
+        if (known := field_names.recognize_role(name))
     ]
     return len(roles) > 1 and ("f" in roles or "type" in roles)
 
@@ -123,7 +125,7 @@ def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) ->
     """Return the records in the text of a table. Raises `HistoryError`."""
     header = _find_header(text, options)
     columns = _unique_column_names(header.names)
-    csv.field_size_limit(LINE_MAX)
+    csv.field_size_limit(MAX_LINE_BYTES)
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=header.delimiter)
     records, lines, end = [], [], 0
     try:
@@ -167,7 +169,7 @@ def _find_header(text: str, options: FieldOptions = NO_OPTIONS) -> _Header:
             continue  # `source_of_text` reports the error
         for number, row in enumerate(rows, 1):
             roles = {name.strip().lower() for name in row} & user_names
-            roles |= {known.role for name in row if (known := field_names.recognize(name))}
+            roles |= {known.role for name in row if (known := field_names.recognize_role(name))}
             score = (len(roles), 0) if len(roles) > 1 else (0, sum(map(bool, row)))
             if score > best_score:
                 best, best_score = _Header(row, delimiter, number), score

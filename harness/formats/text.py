@@ -12,7 +12,7 @@ from harness.errors import HistoryError
 from harness.history.compressed import open_decompressed, read_decompressed
 from harness.inputs import files
 
-LINE_MAX: Final = 1 << 25  # a file that is one list of operations is exempt
+MAX_LINE_BYTES: Final = 1 << 25  # a file that is one list of operations is exempt
 HEAD_BYTES: Final = 1 << 16  # The length of the prefix that is used to detect a file's format.
 
 
@@ -40,20 +40,20 @@ def check_line_lengths(path: Path, data: bytes | mmap.mmap) -> None:
     if re.match(rb"\s*[\[(]", data[:HEAD_BYTES]):
         return
     # Any oversized line covers at least one whole chunk of this size.
-    for begin in range(0, len(data), LINE_MAX // 2):
-        half = begin + LINE_MAX // 2
+    for begin in range(0, len(data), MAX_LINE_BYTES // 2):
+        half = begin + MAX_LINE_BYTES // 2
         if half <= len(data) and data.find(b"\n", begin, half) < 0:
             start = data.rfind(b"\n", 0, begin) + 1
             end = data.find(b"\n", half)
-            if (len(data) if end < 0 else end) - start > LINE_MAX:
+            if (len(data) if end < 0 else end) - start > MAX_LINE_BYTES:
                 number = 1 + data[:start].count(b"\n")
                 raise HistoryError(
-                    f"{path}:{number}: the line is longer than the limit of {LINE_MAX >> 20} MB; "
-                    "put each operation on its own line"
+                    f"{path}:{number}: the line is longer than the limit of "
+                    f"{MAX_LINE_BYTES >> 20} MB; put each operation on its own line"
                 )
 
 
-def head(path: Path) -> str:
+def read_head(path: Path) -> str:
     """Return the start of a file, for format detection; "" for pipes and unreadable files."""
     if not path.is_file():
         return ""
@@ -69,7 +69,7 @@ def normalize_newlines(text: str) -> str:
     return text if "\n" in text else text.replace("\r", "\n")
 
 
-def lines(path: Path) -> Iterator[tuple[int, str]]:
+def nonempty_lines(path: Path) -> Iterator[tuple[int, str]]:
     """Yield (line number, stripped text) for each non-empty line. Raises `HistoryError`."""
     for number, line in enumerate(read_text(path).split("\n"), 1):
         if line.strip():

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.errors import HistoryError
-from harness.formats.text import lines
+from harness.formats.text import nonempty_lines
 from harness.history import History, Op
 from harness.history.operations import OpType, Pair
 
@@ -31,7 +31,7 @@ def read_awdit(path: Path) -> History:
     session, found = 0, False
     steps: list[Step] = []
     done: list[tuple[int, list[Step]]] = []
-    for number, line in lines(path):
+    for number, line in nonempty_lines(path):
         if set(line) == {"-"} or set(line) == {"="}:
             done.append((session, steps))
             steps = []
@@ -44,7 +44,7 @@ def read_awdit(path: Path) -> History:
         steps.append(list(match.groups()))
     if not found:
         raise HistoryError(f"{path}: the file contains no transactions")
-    return _history([(session, "ok", steps) for session, steps in [*done, (session, steps)]])
+    return _build_history([(session, "ok", steps) for session, steps in [*done, (session, steps)]])
 
 
 def read_plume(path: Path) -> History:
@@ -53,7 +53,7 @@ def read_plume(path: Path) -> History:
     Each line is `w(KEY,VALUE,SESSION,TRANSACTION)` or `r(…)`.
     """
     done: dict[tuple[str, str], list[Step]] = {}
-    for number, line in lines(path):
+    for number, line in nonempty_lines(path):
         match = _PLUME.match(line)
         if match is None:
             raise HistoryError(
@@ -65,7 +65,7 @@ def read_plume(path: Path) -> History:
     if not done:
         raise HistoryError(f"{path}: the file contains no transactions")
     sessions: dict[str, int] = {}
-    return _history(
+    return _build_history(
         [
             (sessions.setdefault(session, len(sessions)), "fail" if t == ABORTED else "ok", steps)
             for (session, t), steps in done.items()
@@ -95,7 +95,7 @@ def parse_plume_transaction(
     return Pair(invoke, Op(index + 1, index + 1, outcome, session, "txn", steps))  # type: ignore[arg-type]
 
 
-def _history(transactions: list[tuple[int, OpType, list[Step]]]) -> History:
+def _build_history(transactions: list[tuple[int, OpType, list[Step]]]) -> History:
     """Build a history from (session, outcome, steps) tuples."""
     written = {key for _, _, steps in transactions for what, key, value in steps
                if what == "w" and value == "0"}  # fmt: skip

@@ -20,8 +20,8 @@ from harness.history.strict_bool import Truth
 
 OPEN: Final = (1 << 63) - 1  # `Columns.ret` of an operation whose outcome is unknown
 WHOLE: Final = 0  # `Columns.shape` of a value that is stored in column `a` alone
-_PARTS: Final = (2, 3)  # the lengths of lists that are split over `a`, `b`, `c`
-_SCALAR: Final = (int, str, type(None), bool, float, Truth)
+_SPLIT_LENGTHS: Final = (2, 3)  # the lengths of lists that are split over `a`, `b`, `c`
+_SCALAR_TYPES: Final = (int, str, type(None), bool, float, Truth)
 
 
 class Marker:
@@ -98,7 +98,7 @@ class _InternTable:
         for value in values:
             self._numbers[value] = len(self._numbers)
 
-    def number(self, value: Any) -> int:
+    def index_of(self, value: Any) -> int:
         known = self._numbers.get(value)
         if known is None:
             known = self._numbers[value] = len(self.values)
@@ -146,7 +146,9 @@ class _ColumnBuilder:
         columns = self._columns
         if self._independent:
             key, value = split_key_value(invoke, value)
-            columns.key.append(self._keys.number(key if type(key) in _SCALAR else freeze(key)))
+            columns.key.append(
+                self._keys.index_of(key if type(key) in _SCALAR_TYPES else freeze(key))
+            )
         f = self._names.get(invoke.f)
         if f is None:
             f = self._names[invoke.f] = len(columns.names)
@@ -154,16 +156,20 @@ class _ColumnBuilder:
         columns.call.append(invoke.index)
         columns.ret.append(ret)
         columns.f.append(f)
-        number = self._values.number
+        number = self._values.index_of
         a = b = c = 0
-        if type(value) is list and len(value) in _PARTS and all(type(v) in _SCALAR for v in value):
+        if (
+            type(value) is list
+            and len(value) in _SPLIT_LENGTHS
+            and all(type(v) in _SCALAR_TYPES for v in value)
+        ):
             shape = len(value)
             a, b = number(value[0]), number(value[1])
             if shape == 3:
                 c = number(value[2])
         else:
             shape = WHOLE
-            a = number(value if type(value) in _SCALAR else freeze(value))
+            a = number(value if type(value) in _SCALAR_TYPES else freeze(value))
         columns.shape.append(shape)
         columns.a.append(a)
         columns.b.append(b)
@@ -175,7 +181,7 @@ class _ColumnBuilder:
         columns = self._columns
         if columns.shape[-1] != 2:
             raise ValueError(f"operation {invoke.index} (cas): {invoke.value!r} is not [old, new]")
-        columns.shape[-1], columns.c[-1] = 3, self._values.number(DIFFERED)
+        columns.shape[-1], columns.c[-1] = 3, self._values.index_of(DIFFERED)
 
 
 def split_key_value(op: Op, value: Any) -> tuple[Any, Any]:

@@ -49,13 +49,13 @@ def _detect_compression(path: Path) -> str | None:
 
 def _decompress_zstd(path: Path) -> bytes:
     """Decompress frame by frame, because zstandard's stream reader does not detect truncation."""
-    parts, left = [], path.read_bytes()
-    while left:
+    parts, remaining = [], path.read_bytes()
+    while remaining:
         frame = zstandard.ZstdDecompressor().decompressobj()
-        parts.append(frame.decompress(left))
+        parts.append(frame.decompress(remaining))
         if not frame.eof:
             raise EOFError("the file is truncated")
-        left = frame.unused_data
+        remaining = frame.unused_data
     return b"".join(parts)
 
 

@@ -19,22 +19,30 @@ MAX_LINE_CHARS: Final = 2000  # a crash report may dump whole values
 # Maximum number of distinct crash causes reported for one start of a process.
 MAX_CRASHES: Final = 5
 # For a server with unknown log messages, only this many final lines can explain its exit.
-LAST_LINES: Final = 3
+LOG_TAIL_LINES: Final = 3
 # Signals that indicate a crash, by their Linux numbers. SIGBUS is also listed under its number on
 # this machine, because that number differs between platforms.
 FATAL_SIGNALS: Final = {
     4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE", 11: "SIGSEGV", signal.SIGBUS: "SIGBUS",
 }  # fmt: skip
 # Signals that stop a process from outside, and therefore do not indicate a crash.
-_TERMINATING: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM)
-_SHELL_NAMES: Final = {
+_STOP_SIGNALS: Final = (
+    signal.SIGHUP,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGKILL,
+    signal.SIGTERM,
+)
+_SIGNALS_BY_SHELL_MESSAGE: Final = {
     "Illegal instruction": 4, "Aborted": 6, "Bus error": 7, "Floating point exception": 8,
     "Segmentation fault": 11,
 }  # fmt: skip
 
 # The log line prefix of Redis and Valkey (pid, role, time, level), or of the simulator (time,
 # process).
-_PREFIX: Final = re.compile(r"^(?:\d+:(?P<role>[A-Z]) [^#*]{10,40}? [-.*#] |\d+\.\d{9} \S+#\d+ )")
+_LOG_PREFIX: Final = re.compile(
+    r"^(?:\d+:(?P<role>[A-Z]) [^#*]{10,40}? [-.*#] |\d+\.\d{9} \S+#\d+ )"
+)
 _ASSERTION: Final = re.compile(
     r"^==> (?P<redis>\S+:\d+ '.*' is not true)"
     r"|^Guru Meditation: .* #(?P<panic>\S+:\d+)$"
@@ -46,11 +54,11 @@ _ASSERTION: Final = re.compile(
 )
 _PYTHON_FRAME: Final = re.compile(r'File "(.+)", line (\d+)')
 _SIGNAL: Final = re.compile(r"^\S+ \S+ crashed by signal: (\d+)(?:, si_code: (-?\d+))?")
-_FUNCTION: Final = re.compile(r"\(([\w.]+)\+0x[0-9a-f]+\) ?\[")
+_STACK_FRAME_FUNCTION: Final = re.compile(r"\(([\w.]+)\+0x[0-9a-f]+\) ?\[")
 # A parent reports the signal that killed its child: Redis, PostgreSQL, or a shell.
 _CHILD_SIGNAL: Final = re.compile(
     r"(?:^Background .*|process \(PID \d+\) was) terminated by signal (\d+)"
-    rf"|^(?:\S+: line \d+: +\d+ )?({'|'.join(_SHELL_NAMES)})(?:$| +\(core dumped\)|  )"
+    rf"|^(?:\S+: line \d+: +\d+ )?({'|'.join(_SIGNALS_BY_SHELL_MESSAGE)})(?:$| +\(core dumped\)|  )"
 )
 # A program can log a panic message and survive, so these patterns count only before an exit.
 _PANIC: Final = re.compile(
@@ -59,31 +67,33 @@ _PANIC: Final = re.compile(
     # Match whole words only: a setting's name may contain "assert" and "failure".
     r"|(?i:(?<![\w-])assert(?:ion)?(?![\w=-]).*(?<![\w-])fail(?:ed|ure)(?![\w=-]))"
 )
-_REFUSAL: Final = re.compile(
+_REDIS_LOAD_FAILURE: Final = re.compile(
     r"Fatal error: the truncated file is not the last file|Fatal error loading the DB"
     r"|(?:Bad file format|Unknown command '.*'|Error) reading the append only file"
     r"|FATAL AOF MANIFEST FILE ERROR|AOF loading aborted|The append log file .* doesn't exist"
     r"|Wrong RDB checksum|Short read or OOM loading DB|Internal error in RDB reading"
     r"|corrupted cluster config file"
 )
-_ANY_REFUSAL: Final = re.compile(
+_GENERIC_LOAD_FAILURE: Final = re.compile(
     r"(?i)\bcorrupt|\b(?:bad|wrong|invalid) checksum|\b(?:checksum|crc) (?:mismatch|error)"
     r"|\b(?:can't|cannot|could not|failed to|unable to) (?:load|recover|replay|restore)\b"
     r".*\b(?:data|database|db|log|wal|journal|snapshot|checkpoint|state)\b"
 )
 _REPORT_END: Final = "BUG REPORT END"
-_READY: Final = "ready to accept connections"
+_READY_MESSAGE: Final = "ready to accept connections"
 # Startup failures caused by the machine or the user's settings; the data may be intact.
-_NOT_THE_DATA: Final = re.compile(
+_ENVIRONMENT_FAILURE: Final = re.compile(
     r"(?i)address already in use|no space left|too many open files|permission denied"
     r"|cannot allocate memory|input/output error|can't handle RDB format version"
     r"|'aof-load-truncated' configuration option to yes"
 )
 # A server that aborts because the machine lacks memory, or its port is taken, has no bug.
-_RESOURCES: Final = re.compile(r"(?i)out of memory|std::bad_alloc|address (?:already )?in use")
+_RESOURCE_SHORTAGE: Final = re.compile(
+    r"(?i)out of memory|std::bad_alloc|address (?:already )?in use"
+)
 # How many log lines to search for a resource shortage, before a crash or at the end of the log.
-_RESOURCE_LINES: Final = 5
-_VARIABLE: Final = re.compile(
+_RESOURCE_SEARCH_LINES: Final = 5
+_VARYING_NUMBER: Final = re.compile(
     r"(?P<keep>\b[\w-]+\.(?:c|cc|cpp|h|hpp|go|rs|py|java|zig):\d+|(?<=[Ll]ine)[: ]+\d+)"
     r"|0x[0-9a-fA-F]+|\b(?=[a-f]*\d)[0-9a-f]{8,}\b|\d+"
 )
@@ -107,7 +117,7 @@ def normalize_log_line(line: str) -> str:
     These are times, directories, pids, addresses and other numbers. Source file positions are kept.
     """
     line = _DIRECTORY.sub("", _TIMESTAMP.sub("", line))
-    line = _VARIABLE.sub(lambda found: found["keep"] or "N", line)
+    line = _VARYING_NUMBER.sub(lambda found: found["keep"] or "N", line)
     return " ".join(line.split())[:MAX_QUOTE_CHARS]
 
 
@@ -129,62 +139,64 @@ def find_crashes(
         restarted: This is not the first start, so the process loads data that it wrote itself.
         damage: The log messages with which the target reports corrupt data.
     """
-    heads = [_PREFIX.match(line) for line in log]
+    prefixes = [_LOG_PREFIX.match(line) for line in log]
     lines = [
-        line[head.end() if head else 0 :][:MAX_LINE_CHARS].rstrip()
-        for line, head in zip(log, heads, strict=True)
+        line[prefix.end() if prefix else 0 :][:MAX_LINE_CHARS].rstrip()
+        for line, prefix in zip(log, prefixes, strict=True)
     ]
     reports = list(_logged_crashes(lines)) or list(_child_signals(lines))
     # Redis marks the lines of a forked child with the role C. A child's crash does not end the
     # server.
-    own = [r for r in reports if (head := heads[r[0]]) is None or head["role"] != "C"]
-    name = fatal_signal(code)
-    failed = exited and (code is None or signal_of(code) not in _TERMINATING)
-    last = own[-1] if own and (failed or name) else None
-    if last is not None and not _explains_exit(last, lines, name):
-        last = None
-    aborted = name == "SIGABRT" or (failed and code != 0 and name is None)
+    server_reports = [
+        r for r in reports if (prefix := prefixes[r[0]]) is None or prefix["role"] != "C"
+    ]
+    signal_name = fatal_signal(code)
+    failed = exited and (code is None or signal_of(code) not in _STOP_SIGNALS)
+    fatal_report = server_reports[-1] if server_reports and (failed or signal_name) else None
+    if fatal_report is not None and not _explains_exit(fatal_report, lines, signal_name):
+        fatal_report = None
+    aborted = signal_name == "SIGABRT" or (failed and code != 0 and signal_name is None)
     # A logged panic is a more specific cause than the SIGABRT that follows it.
-    if aborted and (last is None or last[2] == "SIGABRT"):
-        panic = _find_panic(lines[: None if last is None else last[0]], heads)
-        reports = [r for r in reports if panic is None or r is not last]
-        last = panic or last
-    if last is None and name is not None:
-        last = len(lines), "signal", name
-    if last is None and failed and code != 0 and restarted:
-        last = _find_load_failure(lines, damage)
-    others = {r[2]: r for r in reports if last is None or r[2] != last[2]}
+    if aborted and (fatal_report is None or fatal_report[2] == "SIGABRT"):
+        panic = _find_panic(lines[: None if fatal_report is None else fatal_report[0]], prefixes)
+        reports = [r for r in reports if panic is None or r is not fatal_report]
+        fatal_report = panic or fatal_report
+    if fatal_report is None and signal_name is not None:
+        fatal_report = len(lines), "signal", signal_name
+    if fatal_report is None and failed and code != 0 and restarted:
+        fatal_report = _find_load_failure(lines, damage)
+    others = {r[2]: r for r in reports if fatal_report is None or r[2] != fatal_report[2]}
     return [
         Crashed(
-            process=process, kind=kind, cause=cause, fatal=report is last,
+            process=process, kind=kind, cause=cause, fatal=report is fatal_report,
             quote=" ".join(" ".join(lines[at : at + 1]).split())[:MAX_QUOTE_CHARS],
         )
-        for report in [*others.values(), *([last] if last else [])][-MAX_CRASHES:]
+        for report in [*others.values(), *([fatal_report] if fatal_report else [])][-MAX_CRASHES:]
         for at, kind, cause in [report]
-        if not _lacks_resources(lines, at, cause)
+        if not _is_resource_shortage(lines, at, cause)
     ]  # fmt: skip
 
 
-_Report = tuple[int, CrashKind, str]  # (index of the log line, kind of crash, cause)
+_LoggedCrash = tuple[int, CrashKind, str]  # (index of the log line, kind of crash, cause)
 
 
-def _explains_exit(report: _Report, lines: Sequence[str], exit_signal: str | None) -> bool:
+def _explains_exit(report: _LoggedCrash, lines: Sequence[str], exit_signal: str | None) -> bool:
     """Return whether a logged crash is the crash that ended the process.
 
     If the server wrote the crash report itself, the logged signal may differ from the exit signal,
     because the crash handler can fault too.
     """
     at, kind, cause = report
-    if any(_READY in line.lower() for line in lines[at:]):  # a wrapper restarted the server
+    if any(_READY_MESSAGE in line.lower() for line in lines[at:]):  # a wrapper restarted the server
         return False
     return kind != "signal" or bool(_SIGNAL.match(lines[at])) or cause == (exit_signal or cause)
 
 
-def _logged_crashes(lines: Sequence[str]) -> Iterator[_Report]:
+def _logged_crashes(lines: Sequence[str]) -> Iterator[_LoggedCrash]:
     """Yield the assertions and signals that processes have logged about themselves."""
     in_report = False  # an abort, or a second signal, within one report is the same crash
     for at, line in enumerate(lines):
-        if _REPORT_END in line or _READY in line.lower():
+        if _REPORT_END in line or _READY_MESSAGE in line.lower():
             in_report = False
         elif found := _ASSERTION.match(line):
             in_report = True
@@ -220,20 +232,22 @@ def _faulting_function(found: re.Match[str], report: Sequence[str]) -> str:
     if found[2] is not None and int(found[2]) <= 0:
         return ""
     after = next((report[i + 1] for i, line in enumerate(report[:-1]) if line == "EIP:"), "")
-    function = _FUNCTION.search(after)
+    function = _STACK_FRAME_FUNCTION.search(after)
     return f" in {function[1]}" if function else ""
 
 
-def _child_signals(lines: Sequence[str]) -> Iterator[_Report]:
+def _child_signals(lines: Sequence[str]) -> Iterator[_LoggedCrash]:
     """Yield the fatal signals that a parent process or a shell logged about a child."""
     for at, line in enumerate(lines):
         if found := _CHILD_SIGNAL.search(line):
-            number = int(found[1]) if found[1] else _SHELL_NAMES[found[2]]
+            number = int(found[1]) if found[1] else _SIGNALS_BY_SHELL_MESSAGE[found[2]]
             if number in FATAL_SIGNALS:
                 yield at, "signal", FATAL_SIGNALS[number]
 
 
-def _find_panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> _Report | None:
+def _find_panic(
+    lines: Sequence[str], prefixes: Sequence[re.Match[str] | None]
+) -> _LoggedCrash | None:
     """Return the panic at the end of a log, or None.
 
     A stack trace may follow the panic. A ready message or more than a few timestamped lines show
@@ -248,39 +262,43 @@ def _find_panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> 
             if any("[signal SIGSEGV" in line for line in lines[at : at + 2]):
                 return at, "signal", f"SIGSEGV: {normalize_log_line(lines[at])}"
             return at, "assertion", normalize_log_line(lines[at])
-        stamped += bool(heads[at] or _TIMESTAMP.match(lines[at]))
-        if stamped > LAST_LINES or _READY in lines[at].lower() or _REPORT_END in lines[at]:
+        stamped += bool(prefixes[at] or _TIMESTAMP.match(lines[at]))
+        if (
+            stamped > LOG_TAIL_LINES
+            or _READY_MESSAGE in lines[at].lower()
+            or _REPORT_END in lines[at]
+        ):
             break
     return None
 
 
-def _find_load_failure(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
+def _find_load_failure(lines: Sequence[str], damage: Sequence[str]) -> _LoggedCrash | None:
     """Return the logged failure to load data that stopped a server before it was ready, or None."""
-    if any(_READY in line.lower() or _NOT_THE_DATA.search(line) for line in lines):
+    if any(_READY_MESSAGE in line.lower() or _ENVIRONMENT_FAILURE.search(line) for line in lines):
         return None
-    written = [at for at, line in enumerate(lines) if line]
-    known = [at for at in written if _REFUSAL.search(lines[at])]
-    known += [
+    nonblank = [at for at, line in enumerate(lines) if line]
+    failures = [at for at in nonblank if _REDIS_LOAD_FAILURE.search(lines[at])]
+    failures += [
         at
-        for at in written[-LAST_LINES:]
-        if _ANY_REFUSAL.search(lines[at]) or any(text in lines[at] for text in damage)
+        for at in nonblank[-LOG_TAIL_LINES:]
+        if _GENERIC_LOAD_FAILURE.search(lines[at]) or any(text in lines[at] for text in damage)
     ]
-    if not known:
+    if not failures:
         return None
     return (
-        known[0],
+        failures[0],
         "data",
-        normalize_log_line(re.split(r"[:.]\s+make a backup", lines[known[0]])[0]),
+        normalize_log_line(re.split(r"[:.]\s+make a backup", lines[failures[0]])[0]),
     )
 
 
-def _lacks_resources(lines: Sequence[str], at: int, cause: str) -> bool:
+def _is_resource_shortage(lines: Sequence[str], at: int, cause: str) -> bool:
     """Return whether a lack of memory or a port in use explains the crash logged at line `at`."""
     # A resource shortage explains only a deliberate abort, never a CPU fault such as SIGSEGV.
     deliberate = not cause.startswith(("SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"))
-    around = list(lines[max(0, at - _RESOURCE_LINES) : at + 1])
+    around = list(lines[max(0, at - _RESOURCE_SEARCH_LINES) : at + 1])
     # Unless the line is a failed assertion, the process may have continued to log, so search the
     # end of the log too.
     if not any(map(_ASSERTION.match, lines[at : at + 1])):
-        around += lines[max(at, len(lines) - _RESOURCE_LINES) :]
-    return deliberate and any(map(_RESOURCES.search, around))
+        around += lines[max(at, len(lines) - _RESOURCE_SEARCH_LINES) :]
+    return deliberate and any(map(_RESOURCE_SHORTAGE.search, around))

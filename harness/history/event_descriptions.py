@@ -109,10 +109,10 @@ def _describe_data_event(what: RunEventPayload) -> str:
                 f"found {format_count(what.count, 'difference')} between replicas and the primary"
             )
         case Digests():
-            unlike = [name for name, digest in what.nodes.items() if digest != what.replay]
-            nodes = join_with_and(unlike or [*what.nodes])
-            has = "has" if len(unlike or what.nodes) == 1 else "have"
-            data = "data that differs from" if unlike else "the same data as"
+            differing = [name for name, digest in what.nodes.items() if digest != what.replay]
+            nodes = join_with_and(differing or [*what.nodes])
+            has = "has" if len(differing or what.nodes) == 1 else "have"
+            data = "data that differs from" if differing else "the same data as"
             return f"{nodes} {has} {data} a replay of the transaction log"
         case TrafficSeen():
             return (

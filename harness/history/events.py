@@ -616,7 +616,7 @@ def operations(what: EventPayload, error: str | None, index: int, time: int) -> 
 # --- reading
 
 
-class _Fault(msgspec.Struct):
+class _StoredFaultFields(msgspec.Struct):
     """The fields that a fault's invocations and completions may store. All are optional."""
 
     number: int = 0
@@ -675,26 +675,26 @@ def _decode_event(p: Pair) -> EventPayload | None:
     fields = value if isinstance(value, dict) else {}
     if fault is not None:
         kind, name = fault
-        asked = _to_struct(p, p.invoke.value, _Fault)
-        done = _to_struct(p, value, _Fault)
+        invoked = _to_struct(p, p.invoke.value, _StoredFaultFields)
+        done = _to_struct(p, value, _StoredFaultFields)
         if kind is FaultBegan:
             return FaultBegan(
                 fault=name,
-                number=asked.number,
-                arguments=asked.arguments,
+                number=invoked.number,
+                arguments=invoked.arguments,
                 did=done.did,
                 skipped=done.skipped,
                 waited=done.waited,
             )
         return FaultEnded(
-            fault=name, number=asked.number, effective=done.effective, effect=done.effect
+            fault=name, number=invoked.number, effective=done.effective, effect=done.effect
         )
-    noted = _EVENT_TYPES_BY_NAME.get(p.invoke.f)
-    if noted is None or p.done is None:  # a killed run may have written the invocation alone
+    event_type = _EVENT_TYPES_BY_NAME.get(p.invoke.f)
+    if event_type is None or p.done is None:  # a killed run may have written the invocation alone
         return None
-    if value is None and p.done.error is not None and noted is not Settled:
+    if value is None and p.done.error is not None and event_type is not Settled:
         return None
-    return _to_struct(p, fields, noted)
+    return _to_struct(p, fields, event_type)
 
 
 def _to_struct(p: Pair, value: Any, kind: type[T]) -> T:

@@ -66,14 +66,14 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
         pairs, node = get_pairs(), began.what.did.get("node")
         first = bisect_left(pairs, began.index, key=lambda p: p.invoke.index)
         last = bisect_left(pairs, ended.index, key=lambda p: p.invoke.index)
-        if any(_replied(p, node, began.ended, ended.time) for p in pairs[first:last]):
+        if any(_node_replied_between(p, node, began.ended, ended.time) for p in pairs[first:last]):
             effect = {**ended.what.effect, REPLIED: [node]}
             what = replace(ended.what, effective=False, effect=effect)
             refuted[ended.index] = replace(ended, what=what)
     return Events(refuted.get(event.index, event) for event in events) if refuted else events
 
 
-def _replied(pair: Pair, node: str | None, after: int, before: int) -> bool:
+def _node_replied_between(pair: Pair, node: str | None, after: int, before: int) -> bool:
     """Return whether `node` served an operation entirely between two times, in ns."""
     done = pair.done
     if done is None or done.type != "ok" or done.node is None or done.node != node:

@@ -86,12 +86,12 @@ class HistoryWriter:
 @contextlib.contextmanager
 def gc_disabled() -> Iterator[None]:
     """Suspend garbage collection, which would repeatedly scan all objects loaded so far."""
-    collects = gc.isenabled()
+    was_enabled = gc.isenabled()
     gc.disable()
     try:
         yield
     finally:
-        if collects:
+        if was_enabled:
             gc.enable()
 
 

@@ -118,12 +118,12 @@ def _upgrade_format_1(data: Data, history: Callable[[], History]) -> Data:
     spec = dict(data["spec"])
     spec["workload"] = WORKLOADS.get(spec["workload"], spec["workload"])
     spec["target"] = TARGETS.get(spec["target"], spec["target"])
-    drawn = spec.pop("swarm", None)
-    if drawn is not None:
-        named = ("client_hosts", "service_ns", "reads_percent", "drawn")
-        spec["world"] = {**{name: drawn[name] for name in named}, **drawn["delays"]}
-    place = data["environment"]
-    ports = {node: f"127.0.0.1:{port}" for node, port in place.get("ports", {}).items()}
+    swarm = spec.pop("swarm", None)
+    if swarm is not None:
+        world_fields = ("client_hosts", "service_ns", "reads_percent", "drawn")
+        spec["world"] = {**{name: swarm[name] for name in world_fields}, **swarm["delays"]}
+    environment = data["environment"]
+    ports = {node: f"127.0.0.1:{port}" for node, port in environment.get("ports", {}).items()}
     return {
         **data,
         "spec": spec,
@@ -132,9 +132,9 @@ def _upgrade_format_1(data: Data, history: Callable[[], History]) -> Data:
         if data.get("faults")
         else [],
         "environment": {
-            "environment": place["environment"],
-            "simulated": place["environment"] == "simulated",
-            "addresses": place.get("addresses", ports),
+            "environment": environment["environment"],
+            "simulated": environment["environment"] == "simulated",
+            "addresses": environment.get("addresses", ports),
         },
     }
 
@@ -162,7 +162,7 @@ def _replay_arguments(fault: str, did: Data) -> Data:
     Arguments without a current equivalent are omitted, and so are chosen at random.
     """
     if fault.startswith("partition"):
-        return {"kind": did["kind"], "grudge": _grudge(did)}
+        return {"kind": did["kind"], "grudge": _grudge_between_hosts(did)}
     if fault == "failover":
         return {"to": did["new"]}
     if fault == "pause-lease":
@@ -178,7 +178,7 @@ def _replay_arguments(fault: str, did: Data) -> Data:
     return {"victim": did["node"], **measures}
 
 
-def _grudge(did: Data) -> dict[str, list[str]]:
+def _grudge_between_hosts(did: Data) -> dict[str, list[str]]:
     """Return the grudge of a format 1 partition: for each host, the hosts whose packets it drops.
 
     Individual processes are omitted, because a host was partitioned with all its processes. The
@@ -245,9 +245,9 @@ def _upgrade_log_commands(effects: list[list[str]]) -> Iterator[list[str]]:
     Those workloads store a list's last value in a separate key with each append, so a SET of that
     key is added after each RPUSH.
     """
-    for command, *words in effects:
+    for command, *arguments in effects:
         for form, name in KEYS.items():
-            words[:1] = [form.sub(name, word) for word in words[:1]]
-        yield [command, *words]
-        if command == "RPUSH" and words[0].startswith("h:{l"):
-            yield ["SET", f"{words[0]}last", *words[1:]]
+            arguments[:1] = [form.sub(name, key) for key in arguments[:1]]
+        yield [command, *arguments]
+        if command == "RPUSH" and arguments[0].startswith("h:{l"):
+            yield ["SET", f"{arguments[0]}last", *arguments[1:]]

@@ -22,12 +22,12 @@ def key_names(op: Op) -> list[str]:
     if not isinstance(op.value, list) or len(op.value) != 2 or isinstance(op.value[0], list | dict):
         return []
     key, steps = op.value
-    if isinstance(steps, list) and steps and all(map(_is_step, steps)):
+    if isinstance(steps, list) and steps and all(map(_is_transaction_step, steps)):
         return list(dict.fromkeys(f"{key}/{step[1]}" for step in steps))
     return [str(key)]
 
 
-def _is_step(step: object) -> bool:
+def _is_transaction_step(step: object) -> bool:
     return (
         isinstance(step, list | tuple)
         and len(step) == 3

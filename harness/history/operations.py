@@ -113,29 +113,29 @@ class History(list[Op]):
 
     def pairs(self) -> list[Pair]:
         """Return client invocations with their completions, in order of invocation."""
-        return self._pair(op for op in self if op.process != NEMESIS)
+        return self._pair_with_completions(op for op in self if op.process != NEMESIS)
 
     def nemesis_pairs(self) -> list[Pair]:
         """Return the invocations of the nemesis with their completions, in order."""
-        return self._pair(op for op in self if op.process == NEMESIS)
+        return self._pair_with_completions(op for op in self if op.process == NEMESIS)
 
     @staticmethod
-    def _pair(ops: Iterable[Op]) -> list[Pair]:
+    def _pair_with_completions(ops: Iterable[Op]) -> list[Pair]:
         pairs: list[Pair] = []
-        open_by_process: dict[int | str, Pair] = {}
+        in_flight: dict[int | str, Pair] = {}
         for op in ops:
             if op.type == "invoke":
-                if op.process in open_by_process:
+                if op.process in in_flight:
                     raise HistoryError(
                         f"operation {op.index}: process {op.process} invokes a new operation "
-                        f"while its operation {open_by_process[op.process].invoke.index} is still "
+                        f"while its operation {in_flight[op.process].invoke.index} is still "
                         "in flight"
                     )
                 pair = Pair(op)
                 pairs.append(pair)
-                open_by_process[op.process] = pair
-            elif op.process in open_by_process:
-                open_by_process.pop(op.process).done = op
+                in_flight[op.process] = pair
+            elif op.process in in_flight:
+                in_flight.pop(op.process).done = op
             else:
                 raise HistoryError(
                     f"operation {op.index}: process {op.process} completes an operation that it "

@@ -133,13 +133,15 @@ class Recorded:
         The latter are included only if no other node ever replied as a primary, because an old
         primary may return stale data after a failover.
         """
-        answered = [
+        served_by_primary = [
             p
             for p in self.pairs
             if self.on_primary(p) or (p.done is not None and p.done.role == "primary")
         ]
-        nodes = {p.done.node for p in answered if p.done is not None and p.done.node is not None}
-        return answered if len(nodes) == 1 else self.primary_pairs
+        nodes = {
+            p.done.node for p in served_by_primary if p.done is not None and p.done.node is not None
+        }
+        return served_by_primary if len(nodes) == 1 else self.primary_pairs
 
     @cached_property
     def final_values(self) -> dict[Hashable, Any] | None:
@@ -159,12 +161,12 @@ class Recorded:
     def node_reads(self) -> list[Read]:
         """The successful list reads that were addressed to a specific node, in order of
         completion."""
-        return _list_reads(self.pairs, of_node=True)
+        return _successful_list_reads(self.pairs, to_specific_node=True)
 
     @cached_property
     def primary_reads(self) -> list[Read]:
         """The successful list reads that were routed to the primary, in order of completion."""
-        return _list_reads(self.pairs, of_node=False)
+        return _successful_list_reads(self.pairs, to_specific_node=False)
 
     def columns(
         self,
@@ -180,21 +182,21 @@ class Recorded:
         Args:
             primary: Include only the operations in `primary_pairs`.
         """
-        how = independent, primary, observe_differed
-        if how not in self._columns:
-            self._columns[how] = columns_of(
+        cache_key = independent, primary, observe_differed
+        if cache_key not in self._columns:
+            self._columns[cache_key] = columns_of(
                 self.primary_pairs if primary else self.pairs,
                 independent=independent,
                 observe_differed=observe_differed,
             )
-        return self._columns[how]
+        return self._columns[cache_key]
 
 
-def _list_reads(pairs: Sequence[Pair], *, of_node: bool) -> list[Read]:
+def _successful_list_reads(pairs: Sequence[Pair], *, to_specific_node: bool) -> list[Read]:
     found = []
     for p in pairs:
         invoke, done = p.invoke, p.done
-        if invoke.f != "read" or (invoke.node is not None) != of_node:
+        if invoke.f != "read" or (invoke.node is not None) != to_specific_node:
             continue
         if done is None or done.type != "ok":
             continue

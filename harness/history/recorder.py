@@ -66,7 +66,7 @@ class Recorder:
         self._error: HistoryError | None = None
         # operations buffered between `hold` and `release`
         self._held: list[Op] | None = None
-        self._open: Op | None = None  # the nemesis operation in flight
+        self._nemesis_in_flight: Op | None = None  # the nemesis operation in flight
         self.index = 0  # the index that the next operation gets
 
     def __call__(self, op: Op) -> None:
@@ -74,15 +74,15 @@ class Recorder:
         if self._error is not None:
             raise self._error
         if op.process == NEMESIS:
-            self._open = op if op.type == "invoke" else None
+            self._nemesis_in_flight = op if op.type == "invoke" else None
         if self._held is not None:
             self._held.append(op)
             self.index += 1
             return
         self._write(op, LINE_BYTES_MAX)
 
-    def _write(self, op: Op, longest: int) -> None:
-        self._writer.append(op, longest)
+    def _write(self, op: Op, max_line_bytes: int) -> None:
+        self._writer.append(op, max_line_bytes)
         self.index = op.index + 1
         self._emit(op)
         if self._timer is None:
@@ -115,8 +115,8 @@ class Recorder:
         Later events are also operations of the nemesis, and a process may have only one operation
         in flight.
         """
-        if self._open is not None:
-            done = self._open.completed("info", error="the run ended meanwhile")
+        if self._nemesis_in_flight is not None:
+            done = self._nemesis_in_flight.completed("info", error="the run ended meanwhile")
             done.index, done.time = self.index, time
             self(done)
 
@@ -125,7 +125,7 @@ class Recorder:
 
         The entries are split over several events, so that each line stays below `LINE_BYTES_MAX`.
         """
-        part: list[Any] = []
+        batch: list[Any] = []
         size = 0
         for entry in log:
             length = len(msgspec.json.encode(entry)) + 1
@@ -133,11 +133,11 @@ class Recorder:
                 entry = _abbreviate_entry(entry)
                 length = len(msgspec.json.encode(entry)) + 1
             if size + length > LINE_BYTES_MAX // 2:
-                self.note(LogRead(entries=part), time)
-                part, size = [], 0
-            part.append(entry)
+                self.note(LogRead(entries=batch), time)
+                batch, size = [], 0
+            batch.append(entry)
             size += length
-        self.note(LogRead(entries=part), time)
+        self.note(LogRead(entries=batch), time)
         for each in digests:
             self.note(each, time)
 
@@ -161,12 +161,14 @@ class Recorder:
 
 def _abbreviate_entry(entry: LogEntry) -> LogEntry:
     """Replace each long argument of a log entry with its prefix and hash."""
-    number, effects = entry
-    return number, [[_abbreviate_argument(word) for word in effect] for effect in effects]
+    number, commands = entry
+    return number, [
+        [_abbreviate_argument(argument) for argument in command] for command in commands
+    ]
 
 
-def _abbreviate_argument(word: str) -> str:
-    if len(word) <= MAX_LOGGED_ARG_CHARS:
-        return word
-    digest = hashlib.sha256(word.encode("utf-8", "surrogatepass")).hexdigest()[:12]
-    return f"{word[:8]}… ({len(word)} bytes, sha256 {digest})"
+def _abbreviate_argument(argument: str) -> str:
+    if len(argument) <= MAX_LOGGED_ARG_CHARS:
+        return argument
+    digest = hashlib.sha256(argument.encode("utf-8", "surrogatepass")).hexdigest()[:12]
+    return f"{argument[:8]}… ({len(argument)} bytes, sha256 {digest})"

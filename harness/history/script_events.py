@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-CALLING: Final = frozenset({"EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO"})
+SCRIPT_CALL_COMMANDS: Final = frozenset({"EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO"})
 # Pseudo database number for function libraries, which belong to no database and survive FLUSHALL.
 LIBRARIES_DATABASE: Final = -1
 LIBRARIES_KEY: Final = b"(functions)"  # the pseudo key that holds the function libraries
@@ -49,7 +49,7 @@ def decoded_call(text: str) -> ScriptCall:
 
 def call_number(command: Sequence[Any]) -> int | None:
     """Return the `n` of a script call marked `#<n>`; None for unmarked calls and other commands."""
-    if command[0] not in CALLING or len(command) < 2 or type(command[1]) is not str:
+    if command[0] not in SCRIPT_CALL_COMMANDS or len(command) < 2 or type(command[1]) is not str:
         return None
     _, mark, number = command[1].rpartition("#")
     return int(number) if mark and number.isdecimal() else None
@@ -58,9 +58,9 @@ def call_number(command: Sequence[Any]) -> int | None:
 def may_raise(code: bytes, sources: Iterable[bytes], arguments: Iterable[bytes]) -> bool:
     """Return whether one of a script's strings or arguments begins with an error code, so that an
     error with that code may be the script's own."""
-    word = rb"-?%b\b" % re.escape(code)
-    return any(re.search(rb"""["'\[]""" + word, source) for source in sources) or any(
-        re.match(word, argument) for argument in arguments
+    code_pattern = rb"-?%b\b" % re.escape(code)
+    return any(re.search(rb"""["'\[]""" + code_pattern, source) for source in sources) or any(
+        re.match(code_pattern, argument) for argument in arguments
     )
 
 

@@ -31,12 +31,12 @@ def describe_fault_action(fault: str, details: Mapping[str, Any]) -> FaultSenten
     The definition of a built-in fault supplies the sentence. For any other fault, the details are
     listed.
     """
-    if (known := definition(fault)) is not None:
+    if (fault_class := definition(fault)) is not None:
         # The details may not fit the definition if the run is old, or if a user's fault has the
         # name of a built-in fault.
         with contextlib.suppress(AttributeError, LookupError, TypeError, ValueError):
-            told: FaultSentence = known.describe(details)
-            return told
+            sentence: FaultSentence = fault_class.describe(details)
+            return sentence
     elif isinstance(command := details.get("command"), str):  # from --fault-command
         output = details.get("said")
         return FaultSentence(

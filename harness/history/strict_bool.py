@@ -32,14 +32,14 @@ class Truth(enum.Enum):
     __str__ = __repr__
 
 
-_OF = (Truth.NO, Truth.YES)
+_TRUTH_BY_BOOL = (Truth.NO, Truth.YES)
 
 
 def with_strict_bools(value: Any) -> Any:
     """Return JSON data with a `Truth` for each bool."""
     kind = type(value)
     if kind is bool:
-        return _OF[value]
+        return _TRUTH_BY_BOOL[value]
     if kind is list:
         return [with_strict_bools(v) for v in value]
     if kind is dict:

@@ -16,19 +16,25 @@ def timestamp_decimals(times: Iterable[int]) -> int:
     """
     distinct = set(times)
     span = max(distinct, default=0) - min(distinct, default=0)
-    most = min(9, max(3, 13 - len(str(span))))
-    apart = (
-        d for d in range(3, most) if len({t // 10 ** (9 - d) for t in distinct}) == len(distinct)
+    max_decimals = min(9, max(3, 13 - len(str(span))))
+    sufficient = (
+        d
+        for d in range(3, max_decimals)
+        if len({t // 10 ** (9 - d) for t in distinct}) == len(distinct)
     )
-    return next(apart, most if span else 3)
+    return next(sufficient, max_decimals if span else 3)
 
 
 def label_faults(faults: str, tested: Scope | None) -> str:
     """Append `(clients only)` to the name of each fault that affected only client links."""
-    acted = {} if tested is None else tested.faults
-    weaker = {name for name, its in acted.items() if its.only_clients and "client" not in name}
+    coverage_by_fault = {} if tested is None else tested.faults
+    clients_only = {
+        name
+        for name, coverage in coverage_by_fault.items()
+        if coverage.only_clients and "client" not in name
+    }
     return ",".join(
-        f"{name} (clients only)" if name in weaker else name for name in faults.split(",")
+        f"{name} (clients only)" if name in clients_only else name for name in faults.split(",")
     )
 
 

@@ -28,14 +28,16 @@ PORT = 6379
 # The supported URL schemes, and whether each one uses TLS.
 SCHEMES = {"redis": False, "valkey": False, "rediss": True, "valkeys": True, "unix": False}
 # Matches one address in a list. A password in a URL may contain unescaped separators.
-_PIECE = re.compile(r"[a-z]+://[^/\s]*@[^\s,;]*|[^\s,;]+", re.IGNORECASE)
+_ADDRESS_TOKEN = re.compile(r"[a-z]+://[^/\s]*@[^\s,;]*|[^\s,;]+", re.IGNORECASE)
 # A socket path may contain an @, and a password may contain a slash. The login therefore extends to
 # the last @, except in a unix:// URL, where it cannot contain a slash.
 _LOGIN = r"(?:(?P<login>{})@)?(?P<rest>.*)"
 _URL = re.compile(rf"(?P<scheme>[a-z]+)://{_LOGIN.format('.*')}", re.IGNORECASE)
 _UNIX = re.compile(rf"(?P<scheme>unix)://{_LOGIN.format('[^/]*')}", re.IGNORECASE)
 _HOST = re.compile(r"\w(?:[\w.-]*\w)?\.?")
-_QUOTED = re.compile(r"[\s,;%?@]")  # A socket path with these characters must be written as a URL.
+_NEEDS_URL_QUOTING = re.compile(
+    r"[\s,;%?@]"
+)  # A socket path with these characters must be written as a URL.
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,7 +63,7 @@ def format_server_address(address: Address) -> str:
     """Format an address, such as `db1:6379`, `[::1]:6379` or `/run/redis.sock`."""
     host, port = address
     if is_socket(address):
-        return f"unix://{quote(host)}" if _QUOTED.search(host) else host
+        return f"unix://{quote(host)}" if _NEEDS_URL_QUOTING.search(host) else host
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -73,7 +75,7 @@ def parse_server_addresses(
     text: str, what: str = "--nodes", *, port: int = PORT
 ) -> ParsedAddresses:
     """Parse a list of addresses. `port` is the default port. Raises `UsageError`."""
-    pieces = _PIECE.findall(text)
+    pieces = _ADDRESS_TOKEN.findall(text)
     if not pieces:
         raise UsageError(f"{what}: expected at least one address, such as 10.0.0.1:6379")
     try:

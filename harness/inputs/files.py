@@ -19,8 +19,8 @@ def decode_utf8(data: bytes) -> str:
         return data.decode()
     except UnicodeDecodeError as e:
         line = 1 + data.count(b"\n", 0, e.start)
-        word = data[max(e.start - 12, 0) : e.start].decode("ascii", "ignore").split("\n")[-1]
-        after = f" after {word!r}" if word.strip() else ""
+        preceding = data[max(e.start - 12, 0) : e.start].decode("ascii", "ignore").split("\n")[-1]
+        after = f" after {preceding!r}" if preceding.strip() else ""
         raise ValueError(
             f"line {line} is not valid UTF-8{after}; save the file with UTF-8 encoding"
         ) from None

@@ -37,28 +37,36 @@ def load_declared_options(group: str) -> Iterator[Option]:
     for name in names(group):
         try:
             options: list[Option] = list(load(group, name))
-            words = [word for each in options for word in (each.name, each.flag)]
-            if both := sorted(word for word in words if word in taken or words.count(word) > 1):
-                owner = taken.get(both[0], "another option")
-                raise UsageError(f"{both[0]} is already used by {owner}")
+            identifiers = [identifier for each in options for identifier in (each.name, each.flag)]
+            if duplicates := sorted(
+                identifier
+                for identifier in identifiers
+                if identifier in taken or identifiers.count(identifier) > 1
+            ):
+                owner = taken.get(duplicates[0], "another option")
+                raise UsageError(f"{duplicates[0]} is already used by {owner}")
         except Exception as e:  # importing a module may raise anything
             why = e if isinstance(e, UsageError) else describe_exception(e)
             echo(f"warning: ignoring the options of {name}: {why}", err=True)
         else:
-            taken |= dict.fromkeys(words, name)
+            taken |= dict.fromkeys(identifiers, name)
             yield from options
 
 
 DECLARED_OPTIONS: Final = tuple(load_declared_options(GROUP))
 
 
-def _field(option: Option) -> tuple[str, Any, Any]:
-    kind, none = (tuple[str, ...], ()) if option.several else TYPES[option.kind]
-    return option.name, kind, none
+def _struct_field_for(option: Option) -> tuple[str, Any, Any]:
+    kind, default = (tuple[str, ...], ()) if option.several else TYPES[option.kind]
+    return option.name, kind, default
 
 
 _Declared: Any = msgspec.defstruct(
-    "_Declared", map(_field, DECLARED_OPTIONS), frozen=True, kw_only=True, omit_defaults=True
+    "_Declared",
+    map(_struct_field_for, DECLARED_OPTIONS),
+    frozen=True,
+    kw_only=True,
+    omit_defaults=True,
 )
 
 

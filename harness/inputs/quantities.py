@@ -22,9 +22,9 @@ UNITS = {
 THOUSANDS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
 SIZES = {"": 1, "k": 10**3, "ki": 2**10, "m": 10**6, "mi": 2**20}
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:e[+-]?\d{1,3})?)"
-_BARE = re.compile(_NUMBER, re.ASCII)
-_TIMES = re.compile(rf"(?:{_NUMBER}\s*([a-zµμ]+)\s*)+", re.ASCII)
-_TIME = re.compile(rf"{_NUMBER}\s*([a-zµμ]+)", re.ASCII)
+_PLAIN_NUMBER = re.compile(_NUMBER, re.ASCII)
+_DURATION = re.compile(rf"(?:{_NUMBER}\s*([a-zµμ]+)\s*)+", re.ASCII)
+_DURATION_TERM = re.compile(rf"{_NUMBER}\s*([a-zµμ]+)", re.ASCII)
 _COUNT = re.compile(rf"{_NUMBER}\s*([kmg]?)(?:/s)?", re.ASCII)
 _SIZE = re.compile(rf"{_NUMBER}\s*((?:[km]i?)?)b?", re.ASCII)
 
@@ -38,10 +38,10 @@ def parse_duration_s(text: str | float, what: str, *, bare: str = "s") -> float:
     """
     if isinstance(text, int | float):
         return float(Decimal(text) * UNITS[bare])
-    typed = text.strip().lower()
-    if _BARE.fullmatch(typed):
-        return float(Decimal(typed) * UNITS[bare])
-    parts = _TIME.findall(typed) if _TIMES.fullmatch(typed) else []
+    normalized = text.strip().lower()
+    if _PLAIN_NUMBER.fullmatch(normalized):
+        return float(Decimal(normalized) * UNITS[bare])
+    parts = _DURATION_TERM.findall(normalized) if _DURATION.fullmatch(normalized) else []
     if not parts or any(unit not in UNITS for _, unit in parts):
         raise UsageError(f"{what} {text}: expected a duration such as 30s, 500ms, 2m or 1.5h")
     return float(sum(Decimal(number) * UNITS[unit] for number, unit in parts))
@@ -51,10 +51,10 @@ def parse_quantity(text: str | float, what: str) -> float:
     """Return a number, which may be written as `20k` or `1.5M`. Raises `UsageError`."""
     if isinstance(text, int | float):
         return text
-    typed = text.strip().lower().replace("_", "")
-    if _BARE.fullmatch(typed):
-        return float(typed)
-    found = _COUNT.fullmatch(typed)
+    normalized = text.strip().lower().replace("_", "")
+    if _PLAIN_NUMBER.fullmatch(normalized):
+        return float(normalized)
+    found = _COUNT.fullmatch(normalized)
     if found is None:
         raise UsageError(f"{what} {text}: expected a number such as 500 or 20k")
     return float(Decimal(found[1]) * THOUSANDS[found[2]])
@@ -72,10 +72,10 @@ def parse_byte_size(text: str | int, what: str) -> int:
     """Return the bytes in a size such as `100`, `10kB` or `64KiB`. Raises `UsageError`."""
     found = _SIZE.fullmatch(str(text).strip().lower())
     # Unparsable text becomes a fraction, so that the next check rejects it with the same message.
-    many = Decimal(found[1]) * SIZES[found[2]] if found is not None else Decimal("0.5")
-    if many != int(many):
+    size = Decimal(found[1]) * SIZES[found[2]] if found is not None else Decimal("0.5")
+    if size != int(size):
         raise UsageError(f"{what} {text}: expected a size such as 100, 10kB or 1MB")
-    return int(many)
+    return int(size)
 
 
 def split_list(text: str) -> list[str]:

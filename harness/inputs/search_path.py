@@ -24,29 +24,29 @@ from typing import Final
 # Python code that moves the user's folders to the end of `sys.path`. It is a string because it runs
 # before the harness can be imported, and a single line because it is passed to remote shells. The
 # folder that contains the harness keeps its position, so dependencies installed there do too.
-_USERS_LAST: Final = (
+_MOVE_USER_PATHS_CODE: Final = (
     "import os, sys; "
     "users = [os.path.abspath(d) for d in (':' + os.getenv('PYTHONPATH', '')).split(':')]; "
     "sys.path.sort(key=lambda d: "
     "os.path.abspath(d) in users and not os.path.exists(d + '/harness/inputs/search_path.py'))"
 )
-_RUN: Final = (
+_RUN_MODULE_CODE: Final = (
     "; import runpy; del sys.argv[0]; runpy.run_module(sys.argv[0], None, '__main__', True)"
 )
-OWN: Final = ("harness", "targets")
+HARNESS_PACKAGES: Final = ("harness", "targets")
 _ROOT: Final = Path(__file__).resolve().parents[2]
 
 
 def move_user_paths_last() -> None:
     """Move the current folder and the folders in PYTHONPATH to the end of `sys.path`."""
-    exec(_USERS_LAST, {})
+    exec(_MOVE_USER_PATHS_CODE, {})
 
 
 def python_command(module: str, *arguments: str, python: str = sys.executable) -> list[str]:
     """Return the command that runs a harness module, like `python -m`. `python` is the
     interpreter's path, possibly on a remote host.
     """
-    return [python, "-P", "-c", _USERS_LAST + _RUN, module, *arguments]
+    return [python, "-P", "-c", _MOVE_USER_PATHS_CODE + _RUN_MODULE_CODE, module, *arguments]
 
 
 def with_users_path() -> dict[str, str]:
@@ -63,7 +63,7 @@ def make_user_modules_importable() -> None:
     """
     if "" not in sys.path and os.getcwd() not in sys.path:
         sys.path.append(os.getcwd())
-    for name in OWN:
+    for name in HARNESS_PACKAGES:
         package = importlib.import_module(name)
         package.__path__ = pkgutil.extend_path(package.__path__, name)
 
@@ -72,7 +72,7 @@ def is_installed(file: str) -> bool:
     """Return whether a file belongs to the harness, to Python or to an installed package."""
     paths = sysconfig.get_paths()
     folders = [paths[kind] for kind in ("stdlib", "platstdlib", "purelib", "platlib")]
-    folders += [site.getusersitepackages(), *(str(_ROOT / name) for name in OWN)]
+    folders += [site.getusersitepackages(), *(str(_ROOT / name) for name in HARNESS_PACKAGES)]
     parts = Path(file).parts
     return (
         file.startswith("<")
@@ -82,7 +82,7 @@ def is_installed(file: str) -> bool:
     )
 
 
-def namesake(module: str) -> str | None:
+def name_conflict_advice(module: str) -> str | None:
     """Return advice to rename a user's file that has the same name as an installed module.
 
     Only one of the two can be imported. Returns None if there is no such conflict.

@@ -16,7 +16,7 @@ import traceback
 from pathlib import Path
 from types import ModuleType
 
-from harness.inputs.search_path import is_installed, namesake
+from harness.inputs.search_path import is_installed, name_conflict_advice
 
 
 def locate_user_error(error: BaseException) -> str | None:
@@ -50,10 +50,10 @@ def _blame_user_class(error: BaseException) -> str | None:
             kind = value if isinstance(value, type) else type(value)
             file = getattr(sys.modules.get(kind.__module__), "__file__", None)
             if file is not None and not is_installed(file):
-                ours = f"{Path(frame.f_code.co_filename).name}:{line}"
+                harness_line = f"{Path(frame.f_code.co_filename).name}:{line}"
                 return (
                     f"{_relative_to_import_root(file)}, {kind.__name__}: "
-                    f"{describe_exception(error)} (used by {ours})"
+                    f"{describe_exception(error)} (used by {harness_line})"
                 )
     return None
 
@@ -65,7 +65,7 @@ def describe_exception(error: BaseException) -> str:
     module = error.name if isinstance(error, ImportError) else None
     if isinstance(error, AttributeError) and isinstance(error.obj, ModuleType):
         module = error.obj.__name__
-    advice = namesake(module) if module else None
+    advice = name_conflict_advice(module) if module else None
     return f"{text}; {advice}" if advice else text
 
 

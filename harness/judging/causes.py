@@ -95,14 +95,14 @@ def _explaining_promotion(
     """Return the promotion of another node that falls within a counterexample, if any."""
     promotions = Promotions(recorded)
 
-    def replaced(old: str | None) -> tuple[int, str] | None:
+    def promotion_replacing(old: str | None) -> tuple[int, str] | None:
         """Return the promotion that had replaced the primary `old` by `begin`, if any."""
         if old is None or not promotions.term_count_at(old, begin):
             return None
         found = promotions.other_primary(old, begin)
         return found if found is not None and found[0] >= span[0] else None
 
-    found = replaced(acked_by)
+    found = promotion_replacing(acked_by)
     if found is None:
         new_terms = [
             (since, new)
@@ -118,7 +118,7 @@ def _explaining_promotion(
         # The same node restarted. The fault that restarted it is the more informative cause.
         if new_terms and new_terms[0][1] == acked_by:
             return None
-        found = new_terms[0] if new_terms else replaced(exposed_by)
+        found = new_terms[0] if new_terms else promotion_replacing(exposed_by)
     return None if found is None else Cause(f"after {found[1]} was promoted", found[0])
 
 

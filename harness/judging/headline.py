@@ -45,9 +45,9 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
         if violation.claim not in headlines:
             headlines[violation.claim] = violation_headline(violation, recorded)
     for name, headline in headlines.items():
-        of_check = [each for each in found if each.claim == name]
-        claim = with_diagnoses(claims[name], of_check)
-        cited = _citing_worst(claim.why, of_check)
+        check_violations = [each for each in found if each.claim == name]
+        claim = with_diagnoses(claims[name], check_violations)
+        cited = _cite_worst_violation(claim.why, check_violations)
         why = why.replace(f"{name}: {claim.why}", f"{name}: {cited}")
         claims[name] = replace(claim, headline=headline, why=cited)
     for name, claim in claims.items():
@@ -63,7 +63,7 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
     return replace(results, claims=claims, why=why, headline=headline, violations=records)
 
 
-def _citing_worst(why: str, found: Sequence[Violation]) -> str:
+def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
     """Return a check's reason, changed to cite the same counterexample as its headline.
 
     A checker cites the first violation that it found, whereas `found` begins with the most severe.
@@ -90,11 +90,15 @@ def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str
     )
 
 
-def _run_headline(results: Results, first: str, claims: dict[str, Verdict]) -> str:
+def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdict]) -> str:
     """Return a run's headline. `worst_headline` describes its most severe violation, if any."""
     if results.valid is False:
-        allowed = f"{first}; the persistence settings may explain this"
-        return allowed if results.by_settings and len(allowed) < MAX_HEADLINE_CHARS else first
+        with_caveat = f"{worst_headline}; the persistence settings may explain this"
+        return (
+            with_caveat
+            if results.by_settings and len(with_caveat) < MAX_HEADLINE_CHARS
+            else worst_headline
+        )
     if results.valid == UNKNOWN:
         inconclusive = (each.headline for each in claims.values() if each.headline)
         return next(inconclusive, INCONCLUSIVE)
@@ -128,14 +132,14 @@ def _is_partition(fault: str) -> bool:
 
 def violation_headline(violation: Violation, recorded: Recorded) -> str:
     """Return a violation as a headline."""
-    after = _cause_clause(violation, recorded)
+    cause = _cause_clause(violation, recorded)
     if not violation.heading:
-        return _from_sentence(violation, after)
+        return _headline_from_sentence(violation, cause)
     heading, summary = violation.heading, violation.summary or violation.sentence
     if violation.id == "availability":
         summary = summary.partition("; ")[0]  # the longest outage
     return _first_that_fits(
-        [f"{heading}{after}: {summary}", f"{heading}: {summary}", f"{heading}{after}"]
+        [f"{heading}{cause}: {summary}", f"{heading}: {summary}", f"{heading}{cause}"]
     )
 
 
@@ -150,20 +154,32 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
             violation.start_ns + OUTAGE_CAUSE_WINDOW_NS,
         )
     elif pairs := endpoints(violation, recorded):
-        first, then = pairs
-        begin, end = min(first.invoke.time, then.invoke.time), (then.done or then.invoke).time
-        node = None if first is then else node_of(first)
-        begin, end, node = loss_window_of(violation, first, then, recorded) or (begin, end, node)
+        first, exposing = pairs
+        begin, end = (
+            min(first.invoke.time, exposing.invoke.time),
+            (exposing.done or exposing.invoke).time,
+        )
+        node = None if first is exposing else node_of(first)
+        begin, end, node = loss_window_of(violation, first, exposing, recorded) or (
+            begin,
+            end,
+            node,
+        )
         found = likely_cause(
-            recorded, begin, end, node, node_of(then) if recorded.on_primary(then) else None,
-            timed=violation.rank == "time", span=(violation.start_ns, violation.end_ns),
-        )  # fmt: skip
+            recorded,
+            begin,
+            end,
+            node,
+            node_of(exposing) if recorded.on_primary(exposing) else None,
+            timed=violation.rank == "time",
+            span=(violation.start_ns, violation.end_ns),
+        )
     else:
         return ""
     return "" if found is None else f" {found.clause}"
 
 
-def _from_sentence(violation: Violation, after: str) -> str:
+def _headline_from_sentence(violation: Violation, cause: str) -> str:
     """Return the headline for a violation type that has no heading template.
 
     Example: `On key 4, an element was read that was never added: …`.
@@ -181,7 +197,7 @@ def _from_sentence(violation: Violation, after: str) -> str:
         where, starts = subject(type.noun, violation.keys), type.one.startswith(type.noun)
         anomaly = type.one.replace(type.noun, where, 1) if starts else f"on {where}, {anomaly}"
     # The cause goes first: at the end, it would seem to belong to the last clause.
-    whole = f"{after.strip()}, {anomaly}" if after else anomaly
+    whole = f"{cause.strip()}, {anomaly}" if cause else anomaly
     whole, anomaly = (each[0].upper() + each[1:] for each in (whole, anomaly))
     return _first_that_fits([f"{whole}: {rest}", whole, anomaly])
 

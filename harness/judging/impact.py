@@ -14,7 +14,7 @@ DRIVER_CHECKS: Final = frozenset({"driver", "callers"})  # checks of the client 
 MAX_TYPES_PER_CHECK: Final = 2  # violation types summarized per check
 
 
-class _Count(NamedTuple):
+class _ImpactSentence(NamedTuple):
     """One sentence of the impact summary.
 
     Attributes:
@@ -32,12 +32,12 @@ def summarize_impact(results: Results) -> list[str]:
         return []
     counts, outages = (
         [*dict.fromkeys(_violation_counts(results))],
-        [*map(_Count, _longest_outage(results))],
+        [*map(_ImpactSentence, _longest_outage(results))],
     )
     if not counts and (
         not outages or any(type_of(name).rank != "time" for name in _failed_checks(results))
     ):
-        counts = [_Count(UNCOUNTED)]
+        counts = [_ImpactSentence(UNCOUNTED)]
     first, *others = [*counts, *outages]
     distinct = [
         first,
@@ -59,15 +59,15 @@ def _failed_checks(results: Results) -> dict[str, Verdict]:
     return {n: each for n, each in results.claims.items() if each.judged and each.valid is False}
 
 
-def _violation_counts(results: Results) -> Iterator[_Count]:
+def _violation_counts(results: Results) -> Iterator[_ImpactSentence]:
     """Yield sentences that count the violations of the failed checks, starting with data loss."""
     loss = results.claims.get("loss")
     lost = loss is not None and loss.valid is False
     if loss is not None and lost:
-        yield _Count(_capitalize(loss.why), counts_losses=True)
+        yield _ImpactSentence(_capitalize(loss.why), counts_losses=True)
     failed = _failed_checks(results)
     if failed.keys() <= DRIVER_CHECKS:
-        yield _Count(
+        yield _ImpactSentence(
             "The client library violated a guarantee; no violation was found in the database"
         )
     for claim in sorted(failed.values(), key=_severity):
@@ -76,7 +76,7 @@ def _violation_counts(results: Results) -> Iterator[_Count]:
             yield from _counts_from_evidence(claim)
     waited = results.claims.get("waited")
     if waited is not None and waited.valid is True:
-        yield _Count(f"The guarantee of WAIT held: {waited.why}")
+        yield _ImpactSentence(f"The guarantee of WAIT held: {waited.why}")
 
 
 def _severity(claim: Verdict) -> int:
@@ -101,33 +101,37 @@ def _longest_outage(results: Results) -> Iterator[str]:
         yield f"The longest outage, in which no operation succeeded, lasted {longest:.1f} s"
 
 
-def _counts_from_evidence(claim: Verdict) -> Iterator[_Count]:
+def _counts_from_evidence(claim: Verdict) -> Iterator[_ImpactSentence]:
     """Yield sentences for the counts in a failed check's evidence."""
     evidence = claim.evidence
     if evidence.get("lost") and evidence.get("acknowledged"):
         lost, total = evidence["lost"], evidence["acknowledged"]
-        yield _Count(f"{lost:,} of {total:,} acknowledged writes are lost", counts_losses=True)
+        yield _ImpactSentence(
+            f"{lost:,} of {total:,} acknowledged writes are lost", counts_losses=True
+        )
         return
     if evidence.get("terms"):
         lost = sum(term["writes"] for term in evidence["terms"])
-        yield _Count(TYPES["application-write-lost"].counted(lost), counts_losses=True)
+        yield _ImpactSentence(TYPES["application-write-lost"].counted(lost), counts_losses=True)
         return
     if evidence.get("missing"):  # reported by the check `counter`
         shortfall, total = evidence["missing"], evidence["acknowledged"]
-        yield _Count(
+        yield _ImpactSentence(
             f"Acknowledged increments total {total:,}, but the final counter values are at least "
             f"{shortfall:,} too low"
         )
     found = sorted(_counts_by_type(claim), key=lambda item: (RANKS.index(item[0].rank), -item[1]))
     for type, count in found[:MAX_TYPES_PER_CHECK]:
-        yield _Count(type.counted(count), counts_losses=type.rank == "lost")
+        yield _ImpactSentence(type.counted(count), counts_losses=type.rank == "lost")
     # The check `routes` lists only a sample of the incorrect replies, hence "at least".
     if isinstance(evidence.get("wrong"), list) and evidence["wrong"]:
         count = len(evidence["wrong"])
-        yield _Count(f"At least {count} {'reply was' if count == 1 else 'replies were'} wrong")
+        yield _ImpactSentence(
+            f"At least {count} {'reply was' if count == 1 else 'replies were'} wrong"
+        )
     if evidence.get("invalid_keys") and evidence.get("keys", 0) > 1:
         wrong, keys = evidence["invalid_keys"], evidence["keys"]
-        yield _Count(f"Replies contradict each other on {wrong:,} of {keys:,} keys")
+        yield _ImpactSentence(f"Replies contradict each other on {wrong:,} of {keys:,} keys")
 
 
 def _capitalize(sentence: str) -> str:

@@ -17,7 +17,7 @@ from harness.checkers.durability.acknowledged import (
     ReportsDependencies,
 )
 from harness.checkers.durability.interference import UnrecordedTraffic, excuse_interference
-from harness.checkers.durability.wait import WaitDurability
+from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.guarantees import apply_guarantees
 from harness.checkers.health.availability import Availability, Recovers, low_availability_warning
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
@@ -25,9 +25,9 @@ from harness.checkers.health.exit_code import ExitCode
 from harness.checkers.health.performance import Performance, rate_warning
 from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary
 from harness.checkers.replication.replies import AnsweredByReplica, WellFormedReplies
-from harness.checkers.replication.routes import CorrectTopology
 from harness.checkers.replication.slots import SlotOwnership
 from harness.checkers.replication.split_brain import NoSplitBrain
+from harness.checkers.replication.topology import CorrectTopology
 from harness.checkers.scope import (
     barely_tested,
     bypassed_disks,
@@ -167,11 +167,11 @@ def _generic_checkers(
     wait_checker = WaitDurability(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
-    settles = record.faults or recorded.events.of(Settled)
-    asked = record.asked or ResolvedSpec()
-    broken = recorded.events.of(InvariantBroken)
+    expects_recovery = record.faults or recorded.events.of(Settled)
+    resolved = record.asked or ResolvedSpec()
+    broken_invariants = recorded.events.of(InvariantBroken)
     return {
-        **({"invariants": Invariants()} if asked.invariants or broken else {}),
+        **({"invariants": Invariants()} if resolved.invariants or broken_invariants else {}),
         "replies": WellFormedReplies(),
         # A recorded application may read from replicas on purpose.
         **({} if spec.is_recorded else {"demoted": AnsweredByReplica()}),
@@ -184,9 +184,9 @@ def _generic_checkers(
         **({"waited": wait_checker} if waited else {}),
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
-        **({"recovers": Recovers(spec.max_recovery_s)} if settles else {}),
+        **({"recovers": Recovers(spec.max_recovery_s)} if expects_recovery else {}),
         "coverage": Coverage(
-            minimum=workload.minimum if asked.minimum is None else asked.minimum,
+            minimum=workload.minimum if resolved.minimum is None else resolved.minimum,
             faults=_required_faults(record),
             random_faults=spec.nemesis == ALL,
             final=workload.final() is not None,
@@ -301,5 +301,5 @@ def _required_faults(record: RunRecord) -> list[str]:
     These are the planned kinds, and the requested kinds that did not fit into the time limit. With
     `--nemesis all`, kinds that did not fit are not required.
     """
-    named = record.no_room if record.spec.nemesis != ALL else []
-    return [*record.faults, *named]
+    unscheduled = record.no_room if record.spec.nemesis != ALL else []
+    return [*record.faults, *unscheduled]

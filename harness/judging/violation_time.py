@@ -83,7 +83,7 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
     loss = None if first is exposing else loss_window_of(worst, first, exposing, recorded)
     if loss is None:
         return ViolationInterval(begin, end, annotations)
-    before, after = _before_and_after(worst)
+    before, after = _describe_before_and_after_loss(worst)
     if begin < loss.since:
         begin = loss.since
         annotations.append((begin, f"another client saw that {before}"))
@@ -111,11 +111,13 @@ def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | N
     # another node, then the last one before the most recent fault.
     before = [pair for pair in others if pair.invoke.index < violation.wrong] or others[:1]
     faults = [began.index for began, _ in recorded.events.faults() if began.happened]
-    disturbed = max((index for index in faults if index < violation.wrong), default=violation.wrong)
+    last_fault_index = max(
+        (index for index in faults if index < violation.wrong), default=violation.wrong
+    )
     elsewhere = [
         pair for pair in before if pair.type == "ok" and node_of(pair) != node_of(exposing)
     ]
-    earlier = [pair for pair in before if pair.invoke.index < disturbed]
+    earlier = [pair for pair in before if pair.invoke.index < last_fault_index]
     return (elsewhere or earlier or before)[-1], exposing
 
 
@@ -134,7 +136,7 @@ def loss_window_of(
     return loss_window(presence, first, None if first is exposing else exposing, recorded)
 
 
-def _before_and_after(violation: Violation) -> tuple[str, str]:
+def _describe_before_and_after_loss(violation: Violation) -> tuple[str, str]:
     """Return descriptions of the state before and after a value was lost."""
     value = "the value" if violation.value is None else brief(violation.value)
     if violation.id in _REMOVAL_TYPES:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from harness.checkers.accesses import is_transaction
 from harness.checkers.durability.promotions import Promotions
 from harness.checkers.findings import Finding, keys_of, nodes_of
-from harness.checkers.linearizability.diagnosis import stored_diagnosis
+from harness.checkers.linearizability.diagnosis import diagnose_stored_witness
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import action_text
 from harness.checkers.witness import Diagnosis, Witness, diagnosis_of_anomaly, witnesses
@@ -30,14 +30,14 @@ from harness.violations import RANKS, TYPES, Rank, ViolationType, type_of
 from harness.violations.wording import node_of, render, subject
 
 # The type that replaces a stale read's type if the run shows that the value is permanently lost.
-_LOST: Final = {
+_LOSS_TYPE_BY_STALE_TYPE: Final = {
     "stale-read": "lost-write",
     "non-monotonic-read": "lost-write",
     "stale-removal": "lost-removal",
 }
 # This text is stored as `ViolationRecord.kind`, and earlier releases used it, so it must not
 # change.
-_AFTER_FAILOVER: Final = "a new or restarted primary lacks what was there before"
+_AFTER_FAILOVER_KIND: Final = "a new or restarted primary lacks what was there before"
 
 
 class DescribedOp(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,7 +102,7 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
         _with_location(each, recorded)
         for name, claim in results.claims.items()
         if claim.valid is False and (claim.judged or _explains_failed_check(name, results.claims))
-        for each in _from_verdict(name, claim, recorded)
+        for each in _violations_from_verdict(name, claim, recorded)
     ]
     return sorted(found, key=_sort_key)
 
@@ -166,17 +166,17 @@ def _explains_failed_check(name: str, claims: Mapping[str, Verdict]) -> bool:
     )
 
 
-def _from_verdict(name: str, claim: Verdict, recorded: Recorded) -> Iterator[Violation]:
+def _violations_from_verdict(name: str, claim: Verdict, recorded: Recorded) -> Iterator[Violation]:
     evidence = claim.evidence
     findings = msgspec.convert(evidence.get("findings", ()), list[Finding])
     shown = [witness for witness in witnesses(evidence) if witness.operations]
     for finding in findings:
-        yield _from_finding(name, finding, has_losses="lost_writes" in evidence)
+        yield _violation_from_finding(name, finding, has_losses="lost_writes" in evidence)
     for witness in shown:
-        yield _from_witness(name, witness, witness.sentence or claim.why, recorded)
+        yield _violation_from_witness(name, witness, witness.sentence or claim.why, recorded)
     if not claim.judged:
         for anomaly in evidence.get("anomalies", ()):
-            yield _from_anomaly(name, anomaly, recorded)
+            yield _violation_from_anomaly(name, anomaly, recorded)
     elif not findings and not shown:
         type = type_of(name)
         start, end = _longest_outage(evidence) if type.id == "availability" else (None, None)
@@ -194,7 +194,7 @@ def _longest_outage(evidence: Mapping[str, Any]) -> tuple[int | None, int | None
     return max(windows, key=lambda window: window[1] - window[0])
 
 
-def _from_finding(claim: str, finding: Finding, *, has_losses: bool) -> Violation:
+def _violation_from_finding(claim: str, finding: Finding, *, has_losses: bool) -> Violation:
     """Convert a checker's finding to a violation.
 
     Args:
@@ -224,9 +224,11 @@ def _from_finding(claim: str, finding: Finding, *, has_losses: bool) -> Violatio
     )
 
 
-def _from_witness(claim: str, witness: Witness, sentence: str, recorded: Recorded) -> Violation:
+def _violation_from_witness(
+    claim: str, witness: Witness, sentence: str, recorded: Recorded
+) -> Violation:
     descriptions = {
-        each["index"]: each.get("did") or _describe_stored(each) for each in witness.shown
+        each["index"]: each.get("did") or _describe_stored_operation(each) for each in witness.shown
     }
     operations = [
         DescribedOp(
@@ -236,7 +238,7 @@ def _from_witness(claim: str, witness: Witness, sentence: str, recorded: Recorde
     ]
     diagnosis = (
         witness.diagnosis
-        or stored_diagnosis(witness, recorded)
+        or diagnose_stored_witness(witness, recorded)
         or Diagnosis(
             id="not-linearizable",
             keys=[] if witness.key is None else [witness.key],
@@ -245,7 +247,9 @@ def _from_witness(claim: str, witness: Witness, sentence: str, recorded: Recorde
     )
     diagnosis, kind = _refine_diagnosis(diagnosis, recorded)
     witness = replace(witness, diagnosis=diagnosis)
-    return replace(_from_diagnosis(claim, diagnosis, kind, sentence, operations), witness=witness)
+    return replace(
+        _violation_from_diagnosis(claim, diagnosis, kind, sentence, operations), witness=witness
+    )
 
 
 def _refine_diagnosis(diagnosis: Diagnosis, recorded: Recorded) -> tuple[Diagnosis, str]:
@@ -261,14 +265,18 @@ def _refine_diagnosis(diagnosis: Diagnosis, recorded: Recorded) -> tuple[Diagnos
     first, wrong = recorded.by_index[diagnosis.first], recorded.by_index[diagnosis.wrong]
     is_final = recorded.final_index is not None and diagnosis.wrong >= recorded.final_index
     after_failover = _is_after_failover(first, wrong, recorded)
-    if diagnosis.id in _LOST and diagnosis.may_be_lost and (is_final or after_failover):
-        type = TYPES[_LOST[diagnosis.id]]
+    if (
+        diagnosis.id in _LOSS_TYPE_BY_STALE_TYPE
+        and diagnosis.may_be_lost
+        and (is_final or after_failover)
+    ):
+        type = TYPES[_LOSS_TYPE_BY_STALE_TYPE[diagnosis.id]]
         heading = render(type.heading, {"on": subject("key", diagnosis.keys)})
         diagnosis = replace(diagnosis, id=type.id, heading=heading)
     if type.id in ("lost-removal", "stale-removal") or (is_final and type.id == "lost-write"):
         return diagnosis, type.kind
     stale = TYPES["non-monotonic-read" if diagnosis.was_read else "stale-read"]
-    return diagnosis, _AFTER_FAILOVER if after_failover else stale.kind
+    return diagnosis, _AFTER_FAILOVER_KIND if after_failover else stale.kind
 
 
 def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
@@ -282,16 +290,18 @@ def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
     return any(node == after for _, node in terms)
 
 
-def _from_anomaly(claim: str, anomaly: Mapping[str, Any], recorded: Recorded) -> Violation:
+def _violation_from_anomaly(
+    claim: str, anomaly: Mapping[str, Any], recorded: Recorded
+) -> Violation:
     """Convert a stored isolation anomaly. Earlier releases stored no operations for it."""
     pairs = [recorded.by_index[index] for index in anomaly.get("operations", ())]
     operations = [DescribedOp(index=pair.invoke.index, what=_describe_pair(pair)) for pair in pairs]
     keys = [] if anomaly.get("key") is None else [anomaly["key"]]
     diagnosis = diagnosis_of_anomaly(anomaly["name"], keys)
-    return _from_diagnosis(claim, diagnosis, anomaly["name"], anomaly["why"], operations)
+    return _violation_from_diagnosis(claim, diagnosis, anomaly["name"], anomaly["why"], operations)
 
 
-def _from_diagnosis(
+def _violation_from_diagnosis(
     claim: str, diagnosis: Diagnosis, kind: str, sentence: str, operations: Sequence[DescribedOp]
 ) -> Violation:
     return Violation(
@@ -315,12 +325,12 @@ def _describe_pair(pair: Pair) -> str:
     value = pair.value
     if isinstance(value, list) and len(value) == 2 and not is_transaction(value):
         value = in_group(*value)
-    return _describe_stored(
+    return _describe_stored_operation(
         {"f": pair.invoke.f, "value": value, "outcome": pair.type, "index": pair.invoke.index}
     )
 
 
-def _describe_stored(shown: Mapping[str, Any]) -> str:
+def _describe_stored_operation(shown: Mapping[str, Any]) -> str:
     """Describe an operation that is stored in a counterexample: `wrote 3`."""
     known = shown["outcome"] == "ok"
     value = freeze(shown["value"])

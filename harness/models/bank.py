@@ -26,7 +26,7 @@ class Bank:
     recurs = True
 
     def __init__(self, initial: Any = None) -> None:
-        self._initial = None if initial is None else _balances(initial)
+        self._initial = None if initial is None else _parse_balances(initial)
 
     def init(self) -> tuple[bool, frozenset[Any]]:
         return self._initial is not None, self._initial or frozenset()
@@ -35,12 +35,12 @@ class Bank:
         # Until a read reveals the balances, track each account's net change and the lowest value of
         # that change. The first read then gives the initial balances, and shows whether an account
         # was overdrawn.
-        was_read, accounts = state
+        balances_known, accounts = state
         if f == "read":
             if not known or value is None:
                 return state
-            snapshot = _balances(value)
-            if was_read:
+            snapshot = _parse_balances(value)
+            if balances_known:
                 return state if snapshot == accounts else INCONSISTENT
             seen = dict(snapshot)
             first = {account: seen.get(account, 0) - change for account, change, _, _ in accounts}
@@ -53,13 +53,13 @@ class Bank:
             return INCONSISTENT if min((seen | least).values(), default=0) < 0 else (True, snapshot)
         if f not in TRANSFERS:
             raise unknown_operation("bank", f, "transfer and read")
-        transfer = _mapping(value)
+        transfer = _as_dict(value)
         changes = (
             (str(transfer["from"]), -transfer["amount"]),
             (str(transfer["to"]), transfer["amount"]),
         )
         balances = (transfer.get("balances") if known else None) or (None, None)
-        if not was_read:
+        if not balances_known:
             known_so_far = {account: fields for account, *fields in accounts}
             for (account, delta), balance in zip(changes, balances, strict=True):
                 change, low, first = known_so_far.get(account, (0, 0, None))
@@ -84,10 +84,10 @@ class Bank:
         return True, frozenset(after.items())
 
     def told(self, state: tuple[bool, frozenset[Any]]) -> str:
-        was_read, accounts = state
+        balances_known, accounts = state
         known = {
             fields[0]: fields[1]
-            if was_read
+            if balances_known
             else "unknown"
             if fields[3] is None
             else fields[3] + fields[1]
@@ -103,11 +103,11 @@ class Bank:
         return (ANY, KEEP) if f == "read" and (not known or value is None) else None
 
 
-def _balances(value: Any) -> frozenset[Any]:
+def _parse_balances(value: Any) -> frozenset[Any]:
     listed = isinstance(value, tuple | list) and not all(isinstance(v, tuple | list) for v in value)
-    accounts = enumerate(value) if listed else _mapping(value).items()
+    accounts = enumerate(value) if listed else _as_dict(value).items()
     return frozenset((str(account), balance) for account, balance in accounts)
 
 
-def _mapping(value: Any) -> dict[Any, Any]:
+def _as_dict(value: Any) -> dict[Any, Any]:
     return dict(value.items() if isinstance(value, Mapping) else value)

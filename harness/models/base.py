@@ -160,16 +160,16 @@ def only_reads(model: Model, f: str, value: Any, known: bool) -> bool:
     return found is not None and found[1] is KEEP
 
 
-_OFFERED: dict[tuple[type, Any], bool] = {}
+_PROTOCOL_CHECK_CACHE: dict[tuple[type, Any], bool] = {}
 
 
 def implements_protocol(model: object, protocol: Any) -> bool:
     """Return `isinstance(model, protocol)`, cached by class because protocol checks are slow."""
     key = type(model), protocol
-    known = _OFFERED.get(key)
-    if known is None:
-        known = _OFFERED[key] = isinstance(model, protocol)
-    return known
+    implements = _PROTOCOL_CHECK_CACHE.get(key)
+    if implements is None:
+        implements = _PROTOCOL_CHECK_CACHE[key] = isinstance(model, protocol)
+    return implements
 
 
 @runtime_checkable

@@ -17,7 +17,7 @@ from harness.models.base import (
 )
 
 
-class _Fields:
+class _FieldMapModel:
     """The base of `Hash` and `SortedSet`. A state is the set of (field, value) pairs.
 
     Attributes:
@@ -30,20 +30,20 @@ class _Fields:
     model: str
 
     def __init__(self) -> None:
-        self.part_model: Model = _Field(self.names)
+        self.part_model: Model = _SingleFieldModel(self.names)
 
     def init(self) -> frozenset[Any]:
         return frozenset()
 
     def step(self, state: frozenset[Any], f: str, value: Any, known: bool) -> Any:
         if f == "read":
-            return state if not known or _pairs(value) == state else INCONSISTENT
+            return state if not known or _field_value_pairs(value) == state else INCONSISTENT
         part = self.part(f, value, known)
         if part is None:
             raise unknown_operation(self.model, f, f"{', '.join(self.names)} and read")
-        field, of_field = part
+        field, field_value = part
         before = dict(state).get(field)
-        after = self.part_model.step(before, f, of_field, known)
+        after = self.part_model.step(before, f, field_value, known)
         if after is INCONSISTENT or after == before:
             return after if after is INCONSISTENT else state
         others = frozenset(pair for pair in state if pair[0] != field)
@@ -51,7 +51,7 @@ class _Fields:
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
         if f == "read" or (f == self.names[1] and not known):
-            return (_pairs(value) if known else ANY), KEEP
+            return (_field_value_pairs(value) if known else ANY), KEEP
         return None
 
     def validate(self, f: str, value: Any, known: bool) -> None:
@@ -86,7 +86,9 @@ class _Fields:
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
         if f == "read":
-            return frozenset(field for field, _ in _pairs(value)) if known else frozenset()
+            return (
+                frozenset(field for field, _ in _field_value_pairs(value)) if known else frozenset()
+            )
         part = self.part(f, value, known)
         return frozenset({part[0]}) if part is not None else frozenset()
 
@@ -102,11 +104,15 @@ class _Fields:
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         if f == "read":
-            return tuple(p for p in _pairs(value) if p[0] not in dropped) if known else value
+            return (
+                tuple(p for p in _field_value_pairs(value) if p[0] not in dropped)
+                if known
+                else value
+            )
         return REMOVED if not dropped.isdisjoint(self.mentions(f, value, known)) else value
 
 
-class Hash(_Fields):
+class Hash(_FieldMapModel):
     """A hash that maps fields to values, like a Redis hash. `set` [field, value] completes with the
     same value, or with [field, value, whether the field is new]. `get` completes with [field, value
     seen or null]. `delete` field completes with the field, or with [field, whether it existed].
@@ -116,7 +122,7 @@ class Hash(_Fields):
     model = "hash"
 
 
-class SortedSet(_Fields):
+class SortedSet(_FieldMapModel):
     """A set of members ordered by score, like a Redis sorted set. `add` [member, score] completes
     with the same value, or with [member, score, whether the member is new]. `score` completes with
     [member, score seen or null]. `remove` member completes with the member, or with [member,
@@ -150,7 +156,7 @@ class SortedSet(_Fields):
         return super().mentions(f, value, known)
 
 
-class _Field:
+class _SingleFieldModel:
     """The model of one field of a hash or sorted set. The state is the field's value, or None.
 
     Operation values have the form that `_FieldMapModel.part` returns.
@@ -169,8 +175,8 @@ class _Field:
             return state if not known or value == state else INCONSISTENT
         installs, result = (value[0], value[1:]) if f == self._put else (None, (value,))
         # A put reports whether the field is new, and a delete reports whether the field existed.
-        changes = state is None if f == self._put else state is not None
-        if known and result and result[0] is not None and result[0] != changes:
+        expected_result = state is None if f == self._put else state is not None
+        if known and result and result[0] is not None and result[0] != expected_result:
             return INCONSISTENT
         return installs
 
@@ -187,7 +193,7 @@ class _Field:
         return None if result else (None, KEEP)
 
 
-def _pairs(value: Any) -> frozenset[Any]:
+def _field_value_pairs(value: Any) -> frozenset[Any]:
     if isinstance(value, Mapping):
         return frozenset(value.items())
     return frozenset(value or ())

@@ -23,7 +23,7 @@ class ListAppend:
 
     def step(self, state: tuple[Any, ...], f: str, value: Any, known: bool) -> Any:
         if f == "append":
-            element, length = _appended(value, known)
+            element, length = _parse_append(value, known)
             if length is not None and length != len(state) + 1:
                 return INCONSISTENT
             return (*state, element)
@@ -41,24 +41,24 @@ class ListAppend:
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
         if f == "append":
-            return frozenset({_appended(value, known)[0]})
+            return frozenset({_parse_append(value, known)[0]})
         return frozenset(value or ()) if known else frozenset()
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
-        return (_appended(value, known)[0], None) if f == "append" and known else value
+        return (_parse_append(value, known)[0], None) if f == "append" and known else value
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         """Remove the dropped values. Also remove the reported lengths, which counted those
         values."""
         if f == "append":
-            element = _appended(value, known)[0]
+            element = _parse_append(value, known)[0]
             if element in dropped:
                 return REMOVED
             return (element, None) if known else element
         return tuple(v for v in value or () if v not in dropped) if known else value
 
 
-def _appended(value: Any, known: bool) -> tuple[Any, int | None]:
+def _parse_append(value: Any, known: bool) -> tuple[Any, int | None]:
     """Return (element, list length after the append or None) from an append's value."""
     paired = (
         known and isinstance(value, tuple) and len(value) == 2 and isinstance(value[1], int | None)

@@ -112,17 +112,17 @@ def tighten_bounds(stays: Sequence[ElementBounds]) -> None:
         if s.sure:
             s.at_hi = min(s.at_hi, len(stays))
     for _ in range(MAX_ROUNDS):
-        known = [s.bounds() for s in stays]
-        _by_counting(stays)
+        previous = [s.bounds() for s in stays]
+        _tighten_by_counting(stays)
         for hi, lo in ORDERS:
-            _by_order(stays, hi, lo)
-        _by_lengths(stays)
-        _by_ranks(stays)
-        if known == [s.bounds() for s in stays]:
+            _tighten_by_fifo_order(stays, hi, lo)
+        _tighten_by_lengths(stays)
+        _tighten_by_ranks(stays)
+        if previous == [s.bounds() for s in stays]:
             return
 
 
-def _by_counting(stays: Sequence[ElementBounds]) -> None:
+def _tighten_by_counting(stays: Sequence[ElementBounds]) -> None:
     """Bound each rank by counting the elements that must, or may, precede it.
 
     For a push that returned a length, rank = length + the number of elements that had left.
@@ -142,7 +142,7 @@ def _by_counting(stays: Sequence[ElementBounds]) -> None:
             s.at_hi = min(s.at_hi, s.length + may_have_left)
 
 
-def _by_order(stays: Sequence[ElementBounds], hi: Bound, lo: Bound) -> None:
+def _tighten_by_fifo_order(stays: Sequence[ElementBounds], hi: Bound, lo: Bound) -> None:
     """Apply FIFO order: an element that entered before another also left before it."""
     in_before = _PrefixMax((hi(s), s.in_lo) for s in stays)
     out_before = _PrefixMax((hi(s), s.out_lo) for s in stays)
@@ -156,7 +156,7 @@ def _by_order(stays: Sequence[ElementBounds], hi: Bound, lo: Bound) -> None:
             s.out_hi = min(s.out_hi, out_after.above(hi(s)))
 
 
-def _by_lengths(stays: Sequence[ElementBounds]) -> None:
+def _tighten_by_lengths(stays: Sequence[ElementBounds]) -> None:
     """Order pushes against pops, using the queue lengths that pushes returned.
 
     When an element was pushed, exactly the elements with ranks up to (its rank - length) had left.
@@ -167,15 +167,15 @@ def _by_lengths(stays: Sequence[ElementBounds]) -> None:
     ]
     gone = _PrefixMax((s.at_hi, s.out_lo) for s in stays)
     there = _SuffixMin((s.at_lo, s.out_hi) for s in stays)
-    after = _SuffixMin((least, s.in_hi) for s, least, _ in with_length)
-    before = _PrefixMax((most, s.in_lo) for s, _, most in with_length)
-    late = _PrefixMax((s.in_hi, least) for s, least, _ in with_length)
-    early = _SuffixMin((s.in_lo, most) for s, _, most in with_length)
+    after = _SuffixMin((min_popped, s.in_hi) for s, min_popped, _ in with_length)
+    before = _PrefixMax((max_popped, s.in_lo) for s, _, max_popped in with_length)
+    late = _PrefixMax((s.in_hi, min_popped) for s, min_popped, _ in with_length)
+    early = _SuffixMin((s.in_lo, max_popped) for s, _, max_popped in with_length)
     # A push happened after the ranks up to `min_popped` left, and before any rank above
     # `max_popped` left.
-    for s, least, most in with_length:
-        s.in_lo = max(s.in_lo, gone.below(least + 1))
-        s.in_hi = min(s.in_hi, there.above(most))
+    for s, min_popped, max_popped in with_length:
+        s.in_lo = max(s.in_lo, gone.below(min_popped + 1))
+        s.in_hi = min(s.in_hi, there.above(max_popped))
     # Conversely, an element left after every push that still counted it, and before every push that
     # no longer did.
     for s in stays:
@@ -186,7 +186,7 @@ def _by_lengths(stays: Sequence[ElementBounds]) -> None:
             s.at_hi = min(s.at_hi, early.above(s.out_hi))
 
 
-def _by_ranks(stays: Sequence[ElementBounds]) -> None:
+def _tighten_by_ranks(stays: Sequence[ElementBounds]) -> None:
     """Apply the pigeonhole principle to the ranks.
 
     If n elements must have ranks up to n, no other element has such a rank. If only n elements can
@@ -305,11 +305,11 @@ class _PushConstraints:
         self.bits = {v: 1 << i for i, v in enumerate(self.stays)}
         self.returned = {e.value for e in certain if e.f == "pop"}
         self.returned.update(last.value if last is not None else ())
-        self.before = self._before(certain)
+        self.before = self._compute_predecessors(certain)
         self.ahead = dict.fromkeys(self.stays, 0)
-        self._order_unseen(operations, last)
+        self._order_unobserved_pushes(operations, last)
 
-    def _before(self, certain: Sequence[Operation]) -> dict[Any, int]:
+    def _compute_predecessors(self, certain: Sequence[Operation]) -> dict[Any, int]:
         """Return, for each element, the bit set of the elements that must have entered before
         it."""
         before = dict.fromkeys(self.stays, 0)
@@ -330,7 +330,9 @@ class _PushConstraints:
                     entered |= self.bits[v]
         return {v: earlier & ~self.bits[v] for v, earlier in before.items()}
 
-    def _order_unseen(self, operations: Sequence[Operation], last: Operation | None) -> None:
+    def _order_unobserved_pushes(
+        self, operations: Sequence[Operation], last: Operation | None
+    ) -> None:
         """Break the symmetry between unobserved pushes of unknown outcome.
 
         They are interchangeable, so they enter in order of invocation. If a final read lacks them,
@@ -395,40 +397,42 @@ class _PruningQueue:
 
     recurs = True
 
-    def __init__(self, known: _PushConstraints) -> None:
-        self._known = known
+    def __init__(self, constraints: _PushConstraints) -> None:
+        self._constraints = constraints
         self._sequences: list[tuple[Any, ...]] = [()]
         self._entered = [0]  # the elements of each sequence, as bits
-        self._numbers: dict[tuple[int, Any], int] = {}
+        self._sequence_ids: dict[tuple[int, Any], int] = {}
         self.bytes_kept = 0
 
     def init(self) -> tuple[int, int]:
         return 0, 0
 
     def step(self, state: tuple[int, int], f: str, value: Any, known: bool) -> Any:
-        number, popped = state
-        sequence = self._sequences[number]
+        sequence_id, popped = state
+        sequence = self._sequences[sequence_id]
         if f == "push":
             element, length = parse_push(value)
             if known and length is not None and length != len(sequence) - popped + 1:
                 return INCONSISTENT
-            entered, constraints, stay = (
-                self._entered[number],
-                self._known,
-                self._known.stays[element],
+            entered, constraints, bounds = (
+                self._entered[sequence_id],
+                self._constraints,
+                self._constraints.stays[element],
             )
             if constraints.before[element] & ~entered or constraints.ahead[element] & entered:
                 return INCONSISTENT
-            if not stay.at_lo <= len(sequence) + 1 <= stay.at_hi:
+            if not bounds.at_lo <= len(sequence) + 1 <= bounds.at_hi:
                 return INCONSISTENT
-            return self._extended(number, element, constraints.bits[element]), popped
+            return self._intern_extended_sequence(
+                sequence_id, element, constraints.bits[element]
+            ), popped
         if f == "pop":
             empty = popped == len(sequence)
             if known and (None if empty else sequence[popped]) != value:
                 return INCONSISTENT
-            if not known and not empty and sequence[popped] in self._known.returned:
+            if not known and not empty and sequence[popped] in self._constraints.returned:
                 return INCONSISTENT
-            return state if empty else (number, popped + 1)
+            return state if empty else (sequence_id, popped + 1)
         if f == "read":
             return state if not known or tuple(value) == sequence[popped:] else INCONSISTENT
         raise unknown_operation("list-queue", f, "push, pop and read")
@@ -436,12 +440,12 @@ class _PruningQueue:
     def reads(self, f: str, value: Any) -> bool:
         return f == "read"
 
-    def _extended(self, number: int, element: Any, bit: int) -> int:
+    def _intern_extended_sequence(self, sequence_id: int, element: Any, bit: int) -> int:
         """Return the id of a sequence with one element appended, storing it on first use."""
-        known = self._numbers.get((number, element))
-        if known is None:
-            known = self._numbers[number, element] = len(self._sequences)
-            self._sequences.append((*self._sequences[number], element))
+        extended_id = self._sequence_ids.get((sequence_id, element))
+        if extended_id is None:
+            extended_id = self._sequence_ids[sequence_id, element] = len(self._sequences)
+            self._sequences.append((*self._sequences[sequence_id], element))
             self.bytes_kept += sys.getsizeof(self._sequences[-1]) + 200
-            self._entered.append(self._entered[number] | bit)
-        return known
+            self._entered.append(self._entered[sequence_id] | bit)
+        return extended_id

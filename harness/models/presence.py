@@ -29,7 +29,7 @@ def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, in
     by_kind: dict[str, dict[Hashable, int]] = {"add": {}, "remove": {}}
     for i, op in enumerate(operations):
         if op.f in by_kind:
-            element = split(op.value)[0]
+            element = split_element_and_result(op.value)[0]
             if element in by_kind[op.f]:
                 return None
             by_kind[op.f][element] = i
@@ -40,7 +40,7 @@ def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, in
         call, ret = spans[i]
         if ret != OPEN:
             continue
-        present, absent = seen.of(element)
+        present, absent = seen.of_element(element)
         if present:
             last = max(o.call for o in present)
             spans[i] = _effect_interval(call, (o.call for o in absent if o.ret < last), present)
@@ -50,14 +50,14 @@ def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, in
         call, ret = spans[i]
         if ret != OPEN:
             continue
-        present, absent = seen.of(element)
+        present, absent = seen.of_element(element)
         added = adds.get(element)
-        begun = spans[added][1] if added in spans else OPEN
-        after = [o for o in absent if o.call > begun]
+        added_by = spans[added][1] if added in spans else OPEN
+        after = [o for o in absent if o.call > added_by]
         if after:
             spans[i] = _effect_interval(call, (o.call for o in present), after)
         elif added not in spans or not (
-            begun == OPEN
+            added_by == OPEN
             or seen.size_may_have_counted(call, present)
             or any(o.ret > call for o in absent)
         ):
@@ -65,7 +65,7 @@ def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, in
     return sorted(((i, *span) for i, span in spans.items()), key=lambda each: each[1])
 
 
-def split(value: Any) -> tuple[Any, Any]:
+def split_element_and_result(value: Any) -> tuple[Any, Any]:
     """Return (element, result or None) of an operation on one element."""
     if isinstance(value, tuple) and len(value) == 2 and value[1] in (None, False, True):
         return value
@@ -102,11 +102,13 @@ class _Observations:
             elif op.f == "any" and op.value is None:
                 self._snapshots.append((op, frozenset()))
             else:
-                element, result = (op.value, True) if op.f == "any" else split(op.value)
+                element, result = (
+                    (op.value, True) if op.f == "any" else split_element_and_result(op.value)
+                )
                 if result is not None:
                     self._single.setdefault(element, []).append((op, result))
 
-    def of(self, element: Hashable) -> tuple[list[Operation], list[Operation]]:
+    def of_element(self, element: Hashable) -> tuple[list[Operation], list[Operation]]:
         """Return the operations that found the element present, and those that found it absent."""
         present: list[Operation] = []
         absent: list[Operation] = []

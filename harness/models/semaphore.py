@@ -29,7 +29,7 @@ class Semaphore:
     def step(self, state: int, f: str, value: Any, known: bool) -> Any:
         if f not in ("acquire", "release"):
             raise unknown_operation("semaphore", f, "acquire and release")
-        permits = _permits(value)
+        permits = _parse_permit_count(value)
         if f == "release":
             return state + permits
         return state - permits if state >= permits else INCONSISTENT
@@ -37,12 +37,12 @@ class Semaphore:
     def decided(self, operations: Sequence[Operation]) -> bool | None:
         return never_negative(
             self._initial,
-            ((op.call, _permits(op.value)) for op in operations if op.f == "release"),
-            ((op.ret, _permits(op.value)) for op in operations if op.f == "acquire"),
+            ((op.call, _parse_permit_count(op.value)) for op in operations if op.f == "release"),
+            ((op.ret, _parse_permit_count(op.value)) for op in operations if op.f == "acquire"),
         )
 
 
-def _permits(value: Any) -> int:
+def _parse_permit_count(value: Any) -> int:
     if value is None:
         return 1
     if type(value) is not int or value < 0:

@@ -18,7 +18,7 @@ from harness.models.base import (
     require_number,
     unknown_operation,
 )
-from harness.models.presence import search_intervals, split
+from harness.models.presence import search_intervals, split_element_and_result
 
 # A grow-only set to which each element is added at most once needs no search. Its reads show when
 # each element was added: after the reads that lack it, and before those that contain it. So the
@@ -35,7 +35,7 @@ def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
     adds: dict[Hashable, Operation] = {}
     reads: list[tuple[frozenset[Any], Operation]] = []
     queries: dict[Hashable, list[tuple[bool, Operation]]] = {}
-    unchanged = False
+    found_existing = False
     for op in operations:
         returned = op.ret != OPEN
         if op.f not in ("add", "contains", "read"):
@@ -44,7 +44,7 @@ def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
             if returned:
                 reads.append((frozenset(op.value), op))
             continue
-        element, result = split(op.value)
+        element, result = split_element_and_result(op.value)
         if op.f == "contains":
             if returned and result is not None:
                 queries.setdefault(element, []).append((result, op))
@@ -52,10 +52,10 @@ def decide_grow_only_set(operations: Sequence[Operation]) -> bool | None:
             return None
         else:
             adds[element] = op
-            unchanged = unchanged or (returned and result is False)
+            found_existing = found_existing or (returned and result is False)
     # Each element is added only once, so no add can find it present. Nor can a read return an
     # element twice.
-    if unchanged or any(len(members) != len(op.value) for members, op in reads):
+    if found_existing or any(len(members) != len(op.value) for members, op in reads):
         return False
     order = _GreedyOrder(adds, queries)
     before: frozenset[Any] = frozenset()
@@ -118,7 +118,7 @@ class _GreedyOrder:
 NEVER = Marker("NEVER")
 
 
-class _Elements:
+class _SetModelBase:
     """The base of the set models. A state is the set of its elements."""
 
     def init(self) -> frozenset[Any]:
@@ -135,7 +135,7 @@ class _Elements:
             return state if fits else INCONSISTENT
         if f not in ("add", "remove", "contains"):
             raise unknown_operation("set", f, "add, remove, contains, size, any and read")
-        element, result = split(value)
+        element, result = split_element_and_result(value)
         inside = element in state
         if f == "contains":
             return state if not known or result is None or result == inside else INCONSISTENT
@@ -166,27 +166,27 @@ class _Elements:
             return frozenset(value) if known else frozenset()
         if f == "size" or value is None:
             return frozenset()
-        return frozenset({split(value)[0]})
+        return frozenset({split_element_and_result(value)[0]})
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
         if f not in ("add", "remove"):
             return value
-        element = split(value)[0]
+        element = split_element_and_result(value)[0]
         # An element that looks like [element, result] must stay wrapped, or it would be misread.
-        return element if split(element)[0] is element else (element, None)
+        return element if split_element_and_result(element)[0] is element else (element, None)
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         if f == "read":
             return tuple(v for v in value if v not in dropped) if known else value
         if f == "size" or (f == "any" and value is None):
             return REMOVED  # the result may depend on the dropped values
-        return REMOVED if split(value)[0] in dropped else value
+        return REMOVED if split_element_and_result(value)[0] in dropped else value
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
         return decide_grow_only_set(operations)
 
 
-class GrowSet(_Elements):
+class GrowSet(_SetModelBase):
     """A set with `add e` and `read` of all members, in any order. Initially empty."""
 
     recurs = False
@@ -195,7 +195,7 @@ class GrowSet(_Elements):
         return later is not NEVER and state <= later
 
 
-class Set(_Elements):
+class Set(_SetModelBase):
     """A set that supports adding, removing and querying elements. `add e` and `remove e` complete
     with e or [e, whether the set changed]. `contains` completes with [e, whether it is a member].
     `size` returns the number of members. `any` returns one member, or None if the set is empty.
@@ -204,7 +204,7 @@ class Set(_Elements):
     recurs = True
 
     def __init__(self) -> None:
-        self.part_model: Model = _Member()
+        self.part_model: Model = _SingleElementModel()
 
     def suited(self, names: Collection[str]) -> Model:
         return GrowSet() if {"add", "read"}.issuperset(names) else self
@@ -213,10 +213,10 @@ class Set(_Elements):
         return search_intervals(operations)
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
-        return None if f in ("read", "size", "any") else split(value)
+        return None if f in ("read", "size", "any") else split_element_and_result(value)
 
 
-class _Member:
+class _SingleElementModel:
     """The model of one element of a set. The state is whether the element is a member.
 
     An operation's value is its boolean result, or None if the result is unknown.

@@ -15,33 +15,33 @@ class Text:
     recurs = True
 
     def __init__(self, initial: str = "") -> None:
-        self._initial = _text(initial)
+        self._initial = _as_text(initial)
 
     def init(self) -> str:
         return self._initial
 
     def step(self, state: str, f: str, value: Any, known: bool) -> Any:
         if f == "put":
-            return _text(value)
+            return _as_text(value)
         if f == "append":
-            return state + _text(value)
+            return state + _as_text(value)
         if f == "get":
-            return state if not known or _text(value) == state else INCONSISTENT
+            return state if not known or _as_text(value) == state else INCONSISTENT
         raise unknown_operation("text", f, "get, put and append")
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
         if f == "get":
-            return (_text(value) if known else ANY), KEEP
-        return (ANY, _text(value)) if f == "put" else None
+            return (_as_text(value) if known else ANY), KEEP
+        return (ANY, _as_text(value)) if f == "put" else None
 
     def appended(self, f: str, value: Any) -> Any:
-        return _text(value) if f == "append" else ""
+        return _as_text(value) if f == "append" else ""
 
     def reaches(self, state: str, later: str) -> bool:
         return later.startswith(state)
 
 
-def _text(value: Any) -> str:
+def _as_text(value: Any) -> str:
     if isinstance(value, str):
         return value
     if isinstance(value, tuple):

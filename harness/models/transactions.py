@@ -54,17 +54,19 @@ class Transactions:
         contents = dict(state)
         for kind, key, each in value or ():
             if kind == "append":
-                now = contents.get(key, self._explicit_initial_value(key))
-                if not isinstance(now, tuple | NoneType):
-                    raise ValueError(f"cannot append to {key!r}: its value {now!r} is not a list")
-                contents[key] = (*(now or ()), each)
+                current = contents.get(key, self._explicit_initial_value(key))
+                if not isinstance(current, tuple | NoneType):
+                    raise ValueError(
+                        f"cannot append to {key!r}: its value {current!r} is not a list"
+                    )
+                contents[key] = (*(current or ()), each)
             elif kind in WRITES:
                 contents[key] = each
             elif kind not in READS:
                 raise ValueError(f"unknown transaction step {kind!r}; expected append, w or r")
             elif known and each not in self._readable_values(contents, key):
                 return INCONSISTENT
-        return self._state(contents)
+        return self._canonical_state(contents)
 
     def told(self, state: frozenset[Any]) -> str:
         return rows_text(state)
@@ -78,16 +80,16 @@ class Transactions:
 
     def _readable_values(self, contents: dict[Any, Any], key: Hashable) -> Collection[Any]:
         """Return the values that a read may return. An empty list equals an absent one."""
-        now = contents[key] if key in contents else initial_of(self.initial, key)
-        if now in (None, ()):
+        current = contents[key] if key in contents else initial_of(self.initial, key)
+        if current in (None, ()):
             return None, ()
         return (
-            (now,)
+            (current,)
             if key in contents or self._explicit_initial_value(key) is not None
-            else (now, ())
+            else (current, ())
         )
 
-    def _state(self, contents: dict[Any, Any]) -> frozenset[Any]:
+    def _canonical_state(self, contents: dict[Any, Any]) -> frozenset[Any]:
         """Return a hashable state without the keys that have their initial value.
 
         Equal contents thus give equal states, whether or not a key was ever written.
@@ -110,8 +112,10 @@ class Transactions:
         if not contents or len(value) != len(contents) or contents.keys() != self._registers:
             return None
         if reads:
-            return self._state(contents), KEEP
-        return (ANY, self._state(contents)) if all(s[0] in WRITES for s in value) else None
+            return self._canonical_state(contents), KEEP
+        return (
+            (ANY, self._canonical_state(contents)) if all(s[0] in WRITES for s in value) else None
+        )
 
 
 def rows_text(state: Collection[tuple[Hashable, Any]]) -> str:

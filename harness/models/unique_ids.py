@@ -15,7 +15,7 @@ class UniqueIds:
     recurs = False
 
     def __init__(self) -> None:
-        self.part_model: Model = _Once()
+        self.part_model: Model = _SingleIdModel()
 
     def init(self) -> frozenset[Any]:
         return frozenset()
@@ -43,7 +43,7 @@ class UniqueIds:
         return REMOVED if known and value in dropped else value
 
 
-class _Once:
+class _SingleIdModel:
     """The model of one identifier. The state is whether it has already been returned."""
 
     recurs = False

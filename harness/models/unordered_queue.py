@@ -33,7 +33,7 @@ class UnorderedQueue:
     removals = frozenset({"dequeue"})
 
     def __init__(self) -> None:
-        self.part_model: Model = _Copies()
+        self.part_model: Model = _SingleValueModel()
 
     def init(self) -> State:
         return frozenset(), 0
@@ -98,7 +98,7 @@ class UnorderedQueue:
         return REMOVED if value in dropped else value
 
 
-class _Copies:
+class _SingleValueModel:
     """The model of one value of an unordered queue. The state is its number of copies."""
 
     recurs = True

@@ -6,7 +6,7 @@ from typing import Any
 
 from typing_extensions import Buffer
 
-from harness.checkers.isolation.observed import Transaction
+from harness.checkers.isolation.analysis import Transaction
 from harness.history.operations import Pair
 from harness.simulation.link import Delays
 

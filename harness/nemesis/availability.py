@@ -39,9 +39,9 @@ def unavailable_reason(
     """
     if environment is not None and not isinstance(env, environment[0]):
         kind, what = environment
-        others = _hint_for_capability("harness.environments", kind)
-        own = "" if env.simulated or isinstance(env, CanStart) else CUSTOM_FAULT_HINT
-        return f"the {env.name} environment {what}{others}{own}"
+        alternatives = _hint_for_capability("harness.environments", kind)
+        custom_hint = "" if env.simulated or isinstance(env, CanStart) else CUSTOM_FAULT_HINT
+        return f"the {env.name} environment {what}{alternatives}{custom_hint}"
     if capability is not None and not isinstance(target, capability[0]):
         kind, what = capability
         return f"target {target.name} {what}{_hint_for_capability('harness.targets', kind)}"
@@ -54,20 +54,20 @@ def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:
     """Return a hint that names the registered classes with a capability."""
     kinds = kind if isinstance(kind, tuple) else (kind,)
     members = [_own_members(each) for each in kinds]
-    return _supported_by(
+    return _format_supported_by_hint(
         group, lambda found: any(all(hasattr(found, name) for name in each) for each in members)
     )
 
 
-def _supported_by(group: str, supports: Callable[[Any], object]) -> str:
+def _format_supported_by_hint(group: str, supports: Callable[[Any], object]) -> str:
     """Return ` (supported by: a, b)` for the entry points in `group` that pass `supports`, or
     ""."""
-    able = []
+    supporting = []
     for name in names(group):
         with contextlib.suppress(ImportError, AttributeError, UsageError):
             if supports(load(group, name)):
-                able.append(name)
-    return f" (supported by: {', '.join(able)})" if able else ""
+                supporting.append(name)
+    return f" (supported by: {', '.join(supporting)})" if supporting else ""
 
 
 def _own_members(kind: type[Any]) -> list[str]:
@@ -121,7 +121,9 @@ def target_feature(field: str, feature: str, otherwise: str) -> Requirement:
     def check(target: Database, env: Environment) -> str | None:
         if getattr(target.features, field):
             return None
-        hint = _supported_by("harness.targets", lambda kind: getattr(features_of(kind), field))
+        hint = _format_supported_by_hint(
+            "harness.targets", lambda kind: getattr(features_of(kind), field)
+        )
         return f"target {target.name} {otherwise}{hint}"
 
     return Requirement(feature, check)
@@ -149,9 +151,9 @@ KILLS = environment_can(CanKill, "kill processes")
 PAUSES = environment_can(CanPause, "pause processes")
 NODE_LINKS = environment_can(CanPartition, "block or delay traffic between nodes")
 ANY_LINKS = environment_can((CanPartition, CanCutClients), "block or delay network traffic")
-_ATTACHES = CanStart, "only attaches to running nodes, and cannot start new processes"
+_CAN_START_CHECK = CanStart, "only attaches to running nodes, and cannot start new processes"
 STARTS = Requirement(
     "an environment that can start processes",
-    lambda target, env: unavailable_reason(target, env, environment=_ATTACHES),
+    lambda target, env: unavailable_reason(target, env, environment=_CAN_START_CHECK),
 )
 LOG = target_has(HasLog, "a separate transaction log", "has no separate transaction log")

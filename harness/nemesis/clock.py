@@ -27,7 +27,7 @@ from harness.nemesis.system import System
 
 CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
 # the smallest clock change that counts as an effect
-NOTICEABLE_NS = 1_000_000
+MIN_EFFECTIVE_OFFSET_NS = 1_000_000
 # the largest clock drift, in parts per million
 MAX_PPM = 900_000
 FROZEN_PPM = -999_999  # not -1,000,000, because a simulated clock must keep advancing
@@ -252,7 +252,7 @@ class FrozenHost:
         await self._correct_wall_clock()
         self._system.borrowed.discard(_clock_rate_resource(self._system, self._node))
         measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
-        effect = self._probe.effect(self._lost_ns >= NOTICEABLE_NS, measured)
+        effect = self._probe.effect(self._lost_ns >= MIN_EFFECTIVE_OFFSET_NS, measured)
         return await note_unaffected_clock(effect, self._system, self._node, self._clock)
 
 
@@ -307,4 +307,4 @@ def _reserve_clock_rate(system: System[Any, Any], node: str) -> None:
 def _offset_effect(node: str, ahead_ns: int) -> Effect:
     """Return the effect of a wall clock that was ahead, or behind if `ahead_ns` is negative."""
     measured = {"node": node, "ahead_ms": round(ahead_ns / 1e6, 3)}
-    return Effect(abs(ahead_ns) >= NOTICEABLE_NS, measured)
+    return Effect(abs(ahead_ns) >= MIN_EFFECTIVE_OFFSET_NS, measured)

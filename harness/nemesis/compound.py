@@ -39,7 +39,7 @@ from harness.nemesis.disk import (
 )
 from harness.nemesis.move_slots import MoveSlots, resolve_migration
 from harness.nemesis.partition import ActivePartition, Partition, prepare_partition
-from harness.nemesis.process import KILLING, Kill, KilledProcess, PauseProbe
+from harness.nemesis.process import KILL_TRAITS, Kill, KilledProcess, PauseProbe
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, NoPrimary, Skipped, roll_back
 from harness.nemesis.system import System
 
@@ -207,17 +207,17 @@ def block_next(links: Links, *, beyond_tolerance: bool = False) -> Step:
         system, grudge = run.system, links(run)
         if beyond_tolerance:
             counters = await system.network.stats()
-            cut = ActivePartition(system, system.hold(grudge), grudge, counters, {})
+            partition = ActivePartition(system, system.hold(grudge), grudge, counters, {})
         else:
-            cut = await prepare_partition(system, grudge, {})
-        _add_partition(run, cut)
+            partition = await prepare_partition(system, grudge, {})
+        _add_partition(run, partition)
 
     return step
 
 
-def _add_partition(run: CompoundFaultState, cut: ActivePartition) -> None:
-    run.parts.append(cut.heal)
-    run.values |= cut.did
+def _add_partition(run: CompoundFaultState, partition: ActivePartition) -> None:
+    run.parts.append(partition.heal)
+    run.values |= partition.did
 
 
 async def switch_partition(run: CompoundFaultState) -> None:
@@ -329,7 +329,12 @@ async def restart_log_replica(run: CompoundFaultState) -> None:
 # --- the faults
 
 # Steps that block traffic to the victim, and after `deaf_ms` block traffic from it instead.
-TURN = (block(links_to_victim), wait("deaf_ms"), block_next(links_from_victim), switch_partition)
+REVERSE_PARTITION_STEPS = (
+    block(links_to_victim),
+    wait("deaf_ms"),
+    block_next(links_from_victim),
+    switch_partition,
+)
 
 
 class PartitionTurn(Compound):
@@ -342,7 +347,7 @@ class PartitionTurn(Compound):
     """
 
     name = "partition-turn"
-    steps = (select_victim, *TURN)
+    steps = (select_victim, *REVERSE_PARTITION_STEPS)
     traits = replace(Partition.traits, in_all=False)
     tags = frozenset({"lasting"})
     requires = (NODE_LINKS, min_nodes(2))
@@ -366,7 +371,7 @@ class CutAndKill(Compound):
 
     name = "cut-and-kill"
     steps = (select_victim, block(links_around_victim, victim_dies=True), kill_on_heal)
-    traits = replace(KILLING, disturbs=frozenset({"links", "processes"}), often=True)
+    traits = replace(KILL_TRAITS, disturbs=frozenset({"links", "processes"}), often=True)
     tags = frozenset({"kills"})
     requires = (KILLS, min_nodes(2), NODE_LINKS)
     parameters = {"victim": PRIMARY}
@@ -422,7 +427,7 @@ class PauseAndKill(Compound):
     steps = (
         select_victim, pause_replicas, wait("behind_ms"), kill, wait("silent_ms"), resume_replicas,
     )  # fmt: skip
-    traits = KILLING
+    traits = KILL_TRAITS
     tags = frozenset({"kills"})
     requires = (KILLS, min_nodes(2), PAUSES)
     parameters = {
@@ -452,7 +457,7 @@ class MoveAndKill(Compound):
     name = "move-and-kill"
     steps = (start_migration, wait("after_ms"), select_migrating_primary, kill)
     traits = replace(
-        KILLING, disturbs=frozenset({"processes", "roles"}), moves_slots=True, often=True
+        KILL_TRAITS, disturbs=frozenset({"processes", "roles"}), moves_slots=True, often=True
     )
     tags = frozenset({"kills", "hands-over"})
     requires = (KILLS, *MoveSlots.requires)
@@ -499,7 +504,7 @@ class WipeBehind(Compound):
     name = "wipe-behind"
     steps = _stale_majority_steps(wipe_log_replica)
     traits = replace(
-        KILLING, disturbs=frozenset({"links", "processes", "disks"}), in_all=False,
+        KILL_TRAITS, disturbs=frozenset({"links", "processes", "disks"}), in_all=False,
         stops_everything=True, partitions=True,
     )  # fmt: skip
     tags = frozenset({"kills"})

@@ -149,7 +149,7 @@ class Definition:
         return FaultSentence(fill_template(cls.sentence, did), detail)
 
 
-class _Formatter(string.Formatter):
+class _SentenceFormatter(string.Formatter):
     SPECS: ClassVar[Mapping[str, Callable[[Any], str]]] = {
         "duration": format_duration_ms,
         "list": join_with_and,
@@ -172,7 +172,7 @@ def fill_template(template: str, did: Mapping[str, Any]) -> str:
         direction = {"in": "to", "out": "from"}.get(fields.get("way", "both"), "of")
         fields["victim"] = f"{node}, the primary," if fields.get("was_primary") else node
         fields["links"] = f"the links {direction} {node}"
-    return _Formatter().vformat(template, (), fields)
+    return _SentenceFormatter().vformat(template, (), fields)
 
 
 @dataclass

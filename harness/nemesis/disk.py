@@ -13,7 +13,7 @@ from msgspec import Meta
 
 from harness.db import Database, HasLog
 from harness.environments.protocol import (
-    CanDamage,
+    CanCorruptFiles,
     CanFailDisks,
     CanKill,
     CanSlowDisks,
@@ -40,22 +40,24 @@ from harness.nemesis.system import System
 SLOWS = environment_can(CanSlowDisks, "slow down disks")
 FAILS = environment_can(CanFailDisks, "inject disk errors")
 WIPES = environment_can(CanWipe, "erase disks")
-DAMAGES = environment_can(CanDamage, "corrupt files")
-DESTROYING = Traits(
+DAMAGES = environment_can(CanCorruptFiles, "corrupt files")
+DATA_DESTROYING_TRAITS = Traits(
     layer=Layer.PROCESSES, disturbs=frozenset({"processes", "disks"}), ends_processes=True
 )
 
 # Resource name in `System.borrowed`, so that only one fault at a time changes the fsync latency.
-SYNC_TIME = "the time of syncs"
+SYNC_LATENCY_RESOURCE = "the time of syncs"
 EXIT_WAIT_S = 0.2  # how long a process gets to exit after a disk error
 FIRST_READ_TIMEOUT_NS = 2 * 10**9
 READMISSION_TIMEOUT_NS = 20 * 10**9
 DETECTION_TIMEOUT_NS = 5 * 10**9
 BIT_POSITIONS = 1 << 20  # the resolution of a bit's position in a file
 # Patterns in process logs; each captures a file name.
-DETECTED = re.compile(r"(\S+) is damaged at byte")
+CORRUPTION_DETECTED_PATTERN = re.compile(r"(\S+) is damaged at byte")
 # The file was removed unread, or its end was torn, so the flipped bit may be in no record.
-UNREAD = re.compile(r"(\S+)(?: is obsolete|: truncated at a torn write|: rewrote the trailer)")
+FILE_NOT_READ_PATTERN = re.compile(
+    r"(\S+)(?: is obsolete|: truncated at a torn write|: rewrote the trailer)"
+)
 UNUSABLE_SNAPSHOT = re.compile(r"(\S+) can't be used")
 
 
@@ -63,7 +65,9 @@ def _choose_disk_victim(chance: DrawContext, system: System[Any, Any]) -> str:
     return chance.rng.choice(system.azs) if system.azs else victims.draw_node(chance, system)
 
 
-WRITER = Parameter(victims.Name, "a log replica, or a node if there is no log", _choose_disk_victim)
+DISK_VICTIM = Parameter(
+    victims.Name, "a log replica, or a node if there is no log", _choose_disk_victim
+)
 LOG_REPLICA = Parameter(
     integer(1),
     "the log replica, counted from 1 among those whose loss is tolerated",
@@ -101,7 +105,7 @@ def _resolve_disk_victim(victim: str, system: System[Any, Any]) -> str:
 
 
 def _check_syncs_unchanged(system: System[Any, Any]) -> None:
-    if SYNC_TIME in system.borrowed:
+    if SYNC_LATENCY_RESOURCE in system.borrowed:
         raise Skipped("another fault has slowed down syncs and not healed yet")
 
 
@@ -140,12 +144,12 @@ class SlowDisk(Definition):
 
         async def heal() -> Effect:
             syncs = await set_sync_time(0) - before
-            system.borrowed.discard(SYNC_TIME)
+            system.borrowed.discard(SYNC_LATENCY_RESOURCE)
             return Effect(syncs > 0, {"syncs": syncs})
 
         _check_syncs_unchanged(system)
         before = await set_sync_time(arguments["fsync_ms"])
-        system.borrowed.add(SYNC_TIME)
+        system.borrowed.add(SYNC_LATENCY_RESOURCE)
         return Injection({"fsync_ms": arguments["fsync_ms"]}, heal)
 
 
@@ -157,7 +161,7 @@ class StalledDisk(Definition):
     tags = frozenset({"lasting"})
     requires = (SLOWS,)
     parameters = {
-        "victim": WRITER,
+        "victim": DISK_VICTIM,
         "sync_ms": Parameter(
             integer(1, 60_000),
             "a sync takes between this time and twice this time; 1 to 5 s",
@@ -177,12 +181,12 @@ class StalledDisk(Definition):
 
         async def heal() -> Effect:
             syncs = await system.env.slow_disk(process, 0) - before
-            system.borrowed.discard(SYNC_TIME)
+            system.borrowed.discard(SYNC_LATENCY_RESOURCE)
             system.failing.discard(process)
             return Effect(syncs > 0, {"node": process, "syncs": syncs})
 
         stalled = Injection({"node": process, "sync_ms": arguments["sync_ms"]}, heal)
-        system.borrowed.add(SYNC_TIME)
+        system.borrowed.add(SYNC_LATENCY_RESOURCE)
         system.failing.add(process)
         async with rolled_back_on_failure(stalled):
             before = await system.env.slow_disk(process, arguments["sync_ms"])
@@ -201,10 +205,10 @@ class DiskError(Definition):
 
     # This fault is scheduled with the network faults, so that a power failure can follow in the
     # same cycle and expose the unsynced data.
-    traits = replace(DESTROYING, layer=Layer.LINKS, in_all=False, preloads=True)
+    traits = replace(DATA_DESTROYING_TRAITS, layer=Layer.LINKS, in_all=False, preloads=True)
     tags = frozenset({"lasting"})
     requires: ClassVar[Sequence[Requirement]] = (FAILS,)
-    parameters = {"victim": WRITER}
+    parameters = {"victim": DISK_VICTIM}
     records: ClassVar[Sequence[str]] = ("node", "fails")
     measures = ("node", "failed_calls", "gave_up")
     effective_if = "a system call failed"
@@ -245,7 +249,7 @@ class UnreadableDisk(DiskError):
     tags = frozenset({"kills"})
     requires = (FAILS, KILLS)
     parameters = {
-        "victim": WRITER,
+        "victim": DISK_VICTIM,
         "percent": Parameter(integer(0, 99), "the readable part of a file", uniform(0, 99)),
     }
     records = ("node", "fails", "percent")
@@ -279,8 +283,8 @@ class FailingDisk:
         self._process = process
         self._call = call
         self._began = system.env.now()
-        self._before = 0
-        self._part = 0.0
+        self._failed_calls_before = 0
+        self._readable_fraction = 0.0
         self._exited = False
 
     async def begin(self, part: float) -> None:
@@ -288,25 +292,30 @@ class FailingDisk:
 
         For read errors, `part` is the fraction of a file that stays readable.
         """
-        self._part = part
+        self._readable_fraction = part
         self._system.failing.add(self._process)
         # The environment's count of failed calls is cumulative, so take a baseline first.
-        self._before = await self._system.env.fail_disk(self._process, self._call, None)
+        self._failed_calls_before = await self._system.env.fail_disk(
+            self._process, self._call, None
+        )
         await self._system.env.fail_disk(self._process, self._call, part)
 
     async def wait_for_error(self) -> None:
         """Wait briefly for a disk call to fail, because the process may still be starting."""
         env, deadline = self._system.env, self._system.env.now() + FIRST_READ_TIMEOUT_NS
         while env.now() < deadline:
-            if await env.fail_disk(self._process, self._call, self._part) > self._before:
+            if (
+                await env.fail_disk(self._process, self._call, self._readable_fraction)
+                > self._failed_calls_before
+            ):
                 return
             await asyncio.sleep(EXIT_WAIT_S)
 
     async def heal(self) -> Effect:
         system, process = self._system, self._process
-        failed = await system.env.fail_disk(process, self._call, None) - self._before
+        failed = await system.env.fail_disk(process, self._call, None) - self._failed_calls_before
         if failed:
-            await self._accept_exit()
+            await self._mark_exit_expected()
         if process not in system.down and await system.env.state(process) == "dead":
             await system.target.restart(process)
         system.failing.discard(process)
@@ -314,7 +323,7 @@ class FailingDisk:
             failed > 0, {"node": process, "failed_calls": failed, "gave_up": self._exited}
         )
 
-    async def _accept_exit(self) -> None:
+    async def _mark_exit_expected(self) -> None:
         """Mark an exit of the process as expected. Death by a signal remains a crash."""
         env = self._system.env
         await asyncio.sleep(EXIT_WAIT_S)
@@ -334,7 +343,7 @@ class Wipe(Definition):
     waits until it is readmitted as a voting member."""
 
     name = "wipe"
-    traits = DESTROYING
+    traits = DATA_DESTROYING_TRAITS
     tags = frozenset({"kills"})
     requires = (WIPES, LOG)
     parameters = {"number": LOG_REPLICA}
@@ -357,7 +366,7 @@ class Damage(Definition):
     intact data."""
 
     name = "damage"
-    traits = DESTROYING
+    traits = DATA_DESTROYING_TRAITS
     tags = frozenset({"kills"})
     requires = (DAMAGES, LOG)
     parameters = {
@@ -379,7 +388,9 @@ class Damage(Definition):
         sampled = super().draw(chance, system)
         return {**sampled, "last": sampled["place"] % 2 == 1}
 
-    async def inject(self, system: System[CanDamage, HasLog], arguments: Arguments) -> LostReplica:
+    async def inject(
+        self, system: System[CanCorruptFiles, HasLog], arguments: Arguments
+    ) -> LostReplica:
         replica = LostReplica(system, expendable_log_replica(system, arguments["number"]))
         async with rolled_back_on_failure(replica):
             await replica.kill()
@@ -429,7 +440,7 @@ class LostReplica:
             last: The bit is in the last records of the log.
         """
         env = self._system.env
-        assert isinstance(env, CanDamage)
+        assert isinstance(env, CanCorruptFiles)
         logs = await LogTail.of(env)
         file = await env.damage(self.process, place / BIT_POSITIONS - last)
         if file is None:
@@ -453,9 +464,11 @@ class LostReplica:
             await asyncio.sleep(0.05)
         system.wiped.discard(process)
         effect = Effect(self._died, {"process": process, "readmitted_ms": system.ms_since(began)})
-        return effect if self._logs is None else await self._with_detection(effect, self._logs)
+        return (
+            effect if self._logs is None else await self._add_detection_result(effect, self._logs)
+        )
 
-    async def _with_detection(self, effect: Effect, logs: LogTail) -> Effect:
+    async def _add_detection_result(self, effect: Effect, logs: LogTail) -> Effect:
         """Add to an effect whether the replica reported the corruption.
 
         An unreported corruption counts as no effect if the bit was in a file that was about to be
@@ -463,8 +476,10 @@ class LostReplica:
         """
         log, file = (await logs.read()).get(self.process, ""), self.did["file"]
         noticed = any(text in log for text in self._system.target.features.damage)
-        noticed = noticed or file.endswith(tuple(DETECTED.findall(log)))
-        if not noticed and (self._may_be_unsynced or file.endswith(tuple(UNREAD.findall(log)))):
+        noticed = noticed or file.endswith(tuple(CORRUPTION_DETECTED_PATTERN.findall(log)))
+        if not noticed and (
+            self._may_be_unsynced or file.endswith(tuple(FILE_NOT_READ_PATTERN.findall(log)))
+        ):
             return Effect(effective=False, measured=effect.measured)
         return Effect(effect.effective, {**effect.measured, "noticed": noticed})
 
@@ -474,7 +489,7 @@ class DamageSnapshot(Definition):
     snapshot."""
 
     name = "damage-snapshot"
-    traits = replace(DESTROYING, in_all=False)  # a short run may store no snapshot
+    traits = replace(DATA_DESTROYING_TRAITS, in_all=False)  # a short run may store no snapshot
     requires = (
         DAMAGES,
         target_is(
@@ -497,7 +512,9 @@ class DamageSnapshot(Definition):
     effective_if = "a process reported that the snapshot is unusable"
     sentence, detail = "a bit was flipped in a snapshot", "{file}, and {node} was restarted"
 
-    async def inject(self, system: System[CanDamage, Database], arguments: Arguments) -> Injection:
+    async def inject(
+        self, system: System[CanCorruptFiles, Database], arguments: Arguments
+    ) -> Injection:
         store, topology = system.target.features.store, system.target.topology()
         assert store is not None
         replicas = [n for s in topology.shards for n in s.replicas if n in system.up]

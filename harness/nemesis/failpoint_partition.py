@@ -20,12 +20,12 @@ from collections.abc import Mapping
 from typing import Any, Literal
 
 from harness.db import Database
-from harness.environments.protocol import CanWatchPoints
+from harness.environments.protocol import CanWatchFailpoints
 from harness.history.sentences import FaultSentence
 from harness.nemesis.availability import environment_can, target_feature
 from harness.nemesis.compound import (
     MIN_DEAF_MS,
-    TURN,
+    REVERSE_PARTITION_STEPS,
     CompoundFaultState,
     links_around_victim,
     links_from_victim,
@@ -47,7 +47,7 @@ class Ambush(Definition):
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
     tags = frozenset({"lasting", "deferred"})
     requires = (
-        environment_can(CanWatchPoints, "observe failpoints in servers"),
+        environment_can(CanWatchFailpoints, "observe failpoints in servers"),
         target_feature("marks_points", "failpoints", "has no failpoints in its code"),
     )
     parameters = {
@@ -80,7 +80,7 @@ class Ambush(Definition):
         return super().describe(did)
 
     async def inject(
-        self, system: System[CanWatchPoints, Database], arguments: Arguments
+        self, system: System[CanWatchFailpoints, Database], arguments: Arguments
     ) -> ArmedPartition:
         return ArmedPartition(system, arguments)
 
@@ -88,14 +88,14 @@ class Ambush(Definition):
 class ArmedPartition:
     """A partition that waits for a failpoint, and is triggered at most once."""
 
-    def __init__(self, system: System[CanWatchPoints, Database], arguments: Arguments) -> None:
+    def __init__(self, system: System[CanWatchFailpoints, Database], arguments: Arguments) -> None:
         self.did: dict[str, Any] = {"way": arguments["way"]}
         self._system = system
         self._arguments = arguments
         self._rng = random.Random(arguments["seed"])
-        self._cut: Injected | None = None
-        self._is_turning = False
-        self._struck: dict[str, Any] = {}
+        self._partition: Injected | None = None
+        self._is_reversing = False
+        self._trigger_details: dict[str, Any] = {}
         self._task = asyncio.create_task(self._wait_for_failpoint())
 
     def _should_trigger(self, before: int) -> bool:
@@ -106,12 +106,14 @@ class ArmedPartition:
     async def _wait_for_failpoint(self) -> None:
         system = self._system
         began = system.env.now()
-        while self._cut is None:
+        while self._partition is None:
             process, point = await system.env.next_point(self._should_trigger)
             if self._arguments["after_ms"]:
                 await asyncio.sleep(self._arguments["after_ms"] / 1000)
             after_ms = (system.env.now() - began) // 10**6
-            self._struck = {"struck": {"node": process, "point": point, "after_ms": after_ms}}
+            self._trigger_details = {
+                "struck": {"node": process, "point": point, "after_ms": after_ms}
+            }
             # If the partition would exceed the target's fault tolerance, wait for another
             # failpoint.
             with contextlib.suppress(Skipped):
@@ -122,23 +124,23 @@ class ArmedPartition:
         peers = [each for each in system.env.processes if each != process]
         run = CompoundFaultState(system, {"node": process, "peers": peers, "deaf_ms": MIN_DEAF_MS})
         if way == "turn":
-            self._is_turning = True
+            self._is_reversing = True
             try:
-                self._cut = await run.run(TURN)
+                self._partition = await run.run(REVERSE_PARTITION_STEPS)
             finally:
-                self._is_turning = False
+                self._is_reversing = False
             return
         # Store the partition before applying it, so that `heal` can cancel this task at any time.
-        self._cut = await prepare_partition(system, LINKS[way](run), {})
+        self._partition = await prepare_partition(system, LINKS[way](run), {})
         await system.network.apply(system.grudge())
 
     async def heal(self) -> Effect:
         # Links are already blocked, but the partition is not stored yet. Let the task finish, so
         # that the partition can be healed.
-        if self._is_turning:
+        if self._is_reversing:
             await asyncio.wait([self._task], timeout=2 * MIN_DEAF_MS / 1000)
         self._task.cancel()
-        if self._cut is None:
+        if self._partition is None:
             return Effect(False, {"struck": None})
-        held = await self._cut.heal()
-        return Effect(held.effective, {**self._struck, **held.measured})
+        held = await self._partition.heal()
+        return Effect(held.effective, {**self._trigger_details, **held.measured})

@@ -79,13 +79,13 @@ def expand(grudge: Grudge, processes: Mapping[str, str]) -> Grudge:
     Args:
         processes: The host of each process.
     """
-    on: dict[str, list[str]] = {}
+    processes_by_host: dict[str, list[str]] = {}
     for process, host in processes.items():
-        on.setdefault(host, []).append(process)
+        processes_by_host.setdefault(host, []).append(process)
     return {
-        process: frozenset(p for h in dropped for p in on.get(h, [h]))
+        process: frozenset(p for h in dropped for p in processes_by_host.get(h, [h]))
         for host, dropped in grudge.items()
-        for process in on.get(host, [host])
+        for process in processes_by_host.get(host, [host])
     }
 
 

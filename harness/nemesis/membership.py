@@ -7,7 +7,7 @@ import contextlib
 from typing import Any
 
 from harness.db import ChangesMembers, Database, MovesReplicas
-from harness.environments.nodes import on_port
+from harness.environments.nodes import link_end_name
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -63,31 +63,45 @@ class MoveReplica(Definition):
 
     def draw(self, chance: DrawContext, system: System[Environment, MovesReplicas]) -> Arguments:
         shards = system.target.topology().shards
-        home = chance.rng.choice([each for each in shards if each.nodes[1:]])
-        other = chance.rng.choice([each for each in shards if each is not home])
-        return {"replica": f"replica 1 of {home.name}", "to": f"primary of {other.name}"}
+        source_shard = chance.rng.choice([each for each in shards if each.nodes[1:]])
+        destination_shard = chance.rng.choice([each for each in shards if each is not source_shard])
+        return {
+            "replica": f"replica 1 of {source_shard.name}",
+            "to": f"primary of {destination_shard.name}",
+        }
 
     async def inject(
         self, system: System[Environment, MovesReplicas], arguments: Arguments
     ) -> Injection:
         topology, to = system.target.topology(), arguments["to"]
         node = victims.resolve(arguments["replica"], system)
-        home, other = topology.of_node(node), topology.of_node(to) or victims.shard_of(to, system)
-        if home is None or home.primary == node or home.name == other.name:
-            raise Skipped(f"{node} is not a replica, or already belongs to shard {other.name}")
+        source_shard, destination_shard = (
+            topology.of_node(node),
+            topology.of_node(to) or victims.shard_of(to, system),
+        )
+        if (
+            source_shard is None
+            or source_shard.primary == node
+            or source_shard.name == destination_shard.name
+        ):
+            raise Skipped(
+                f"{node} is not a replica, or already belongs to shard {destination_shard.name}"
+            )
 
         async def heal() -> Effect:
             shard = system.target.topology().of_node(node)
-            if shard is None or shard.name == home.name:
+            if shard is None or shard.name == source_shard.name:
                 return Effect(False, {"node": node})
             if shard.primary == node or node not in system.up:
                 return Effect(True, {"node": node})
-            await system.target.move_replica(node, home.name)
-            return Effect(True, {"node": node, "joined": home.name})
+            await system.target.move_replica(node, source_shard.name)
+            return Effect(True, {"node": node, "joined": source_shard.name})
 
-        moved = Injection({"node": node, "left": home.name, "for": other.name}, heal)
+        moved = Injection(
+            {"node": node, "left": source_shard.name, "for": destination_shard.name}, heal
+        )
         async with rolled_back_on_failure(moved):
-            await system.target.move_replica(node, other.name)
+            await system.target.move_replica(node, destination_shard.name)
         return moved
 
 
@@ -132,12 +146,12 @@ class Membership(Definition):
         self, system: System[CanKill, ChangesMembers], arguments: Arguments
     ) -> DepartedNode:
         node, home = _removable_replica(system, arguments["replica"])
-        left = DepartedNode(system, node, home.name, arguments)
-        async with rolled_back_on_failure(left):
-            await left.leave()
+        departed = DepartedNode(system, node, home.name, arguments)
+        async with rolled_back_on_failure(departed):
+            await departed.leave()
             if arguments["founds"] and _can_form_shard(system, node):
-                await left.create_shard()
-        return left
+                await departed.create_shard()
+        return departed
 
 
 def _removable_replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
@@ -169,10 +183,10 @@ def _can_form_shard(system: System[Any, Any], node: str) -> bool:
     """
     if system.target.features.store in system.down:
         return False
-    cut = blocked_links(system.grudge())
+    blocked = blocked_links(system.grudge())
     if not system.azs:
-        return not any(node in link or on_port(node, "bus") in link for link in cut)
-    reached = [az for az in system.azs if not {(node, az), (az, node)} & cut]
+        return not any(node in link or link_end_name(node, "bus") in link for link in blocked)
+    reached = [az for az in system.azs if not {(node, az), (az, node)} & blocked]
     return 2 * len(reached) > len(system.azs)
 
 
@@ -230,26 +244,26 @@ class DepartedNode:
         """Move all slots away from a shard. Raises `EnvironmentFailed` if that takes too long."""
         system, shard = self._system, founded.name
         deadline = system.env.now() + DRAIN_TIMEOUT_NS
-        empty = 0  # consecutive polls that found the shard empty
-        while empty < 2:
+        empty_polls = 0  # consecutive polls that found the shard empty
+        while empty_polls < 2:
             if system.env.now() > deadline:
                 raise EnvironmentFailed(f"timed out migrating all slots away from shard {shard}")
             await asyncio.sleep(POLL_S)
             if await system.target.moves_under_way():
-                empty = 0
+                empty_polls = 0
                 continue
             topology = system.target.topology()
             current = topology.shard_named(shard)
             others = [s.primary for s in topology.shards if s.name != shard and s.primary]
             if current is not None and current.slots:
-                empty = 0
+                empty_polls = 0
                 to = [s.name for s in topology.shards if s.name not in system.borrowed]
                 for first, last in current.slots:
                     target = to[self._arguments["to"] % len(to)]
                     with contextlib.suppress(Skipped):  # retried in the next round
                         await SlotMigration(first, last, shard, target).begin(system)
             elif others and await self._all_slots_owned_elsewhere(others[0], shard):
-                empty += 1
+                empty_polls += 1
 
     async def _all_slots_owned_elsewhere(self, node: str, excluded: str) -> bool:
         """Return whether, according to `node`, every slot is owned by a shard other than

@@ -153,7 +153,7 @@ class RepeatingMigration:
         while True:
             # A primary that does not reply also counts as a pending migration.
             if not await self._system.target.moves_under_way():
-                await self._await_arrival()
+                await self._await_migration_result()
                 # The migration is skipped if another fault is migrating these slots, or a primary
                 # is down.
                 with contextlib.suppress(Skipped):
@@ -161,20 +161,20 @@ class RepeatingMigration:
                     self._in_flight = True
             await asyncio.sleep(POLL_S)  # let clients use the slots on their current shard
 
-    async def _await_arrival(self) -> None:
+    async def _await_migration_result(self) -> None:
         """Wait until the topology shows the result of the last migration."""
         deadline = self._system.env.now() + PROPAGATION_TIMEOUT_NS
-        self._check_arrival()
+        self._update_if_migration_finished()
         while self._in_flight and self._system.env.now() < deadline:
             await asyncio.sleep(POLL_S)
-            self._check_arrival()
+            self._update_if_migration_finished()
         if self._in_flight:
             sometimes("slots that moved were taken back")
         # a migration that did not finish in time counts as rolled back
         self._rolled_back += self._in_flight
         self._in_flight = False
 
-    def _check_arrival(self) -> None:
+    def _update_if_migration_finished(self) -> None:
         """If the slots have arrived, count the migration and reverse the direction of the next."""
         shard = self._system.target.topology().shard_named(self._next.target)
         if shard is not None and shard.serves(self._next.first) and shard.serves(self._next.last):
@@ -194,7 +194,7 @@ class RepeatingMigration:
         deadline = self._system.env.now() + FINISH_TIMEOUT_NS
         while self._in_flight and not self._moves and self._system.env.now() < deadline:
             await asyncio.sleep(POLL_S)
-            self._check_arrival()
+            self._update_if_migration_finished()
         shard = self._system.target.topology().shard_named(self._next.target)
         # When slots migrate one by one, the first slot changes its owner long before the last.
         begun = self._in_flight and shard is not None and shard.serves(self._next.first)

@@ -17,7 +17,7 @@ from harness.points import sometimes
 # Long enough for a node to start and load its data; a fault that takes longer has failed.
 FAULT_TIMEOUT_S = 30.0
 # How long a fault on a primary waits for an election, and the interval between its attempts.
-ELECTION_S, RETRY_S = 3.0, 0.05
+ELECTION_WAIT_S, INJECT_RETRY_INTERVAL_S = 3.0, 0.05
 
 
 class Nemesis:
@@ -28,7 +28,7 @@ class Nemesis:
     """
 
     def __init__(
-        self, faults: Sequence[Fault], system: System[Any, Any], election_s: float = ELECTION_S
+        self, faults: Sequence[Fault], system: System[Any, Any], election_s: float = ELECTION_WAIT_S
     ) -> None:
         """`election_s` limits how long a fault waits for a primary, which delays all later
         faults."""
@@ -49,17 +49,17 @@ class Nemesis:
         try:
             async with asyncio.timeout(FAULT_TIMEOUT_S):
                 what = await (
-                    self._begin(name, number, arguments)
+                    self._start_fault(name, number, arguments)
                     if kind is FaultBegan
-                    else self._end(name, number)
+                    else self._heal_fault(name, number)
                 )
         except (EnvironmentFailed, OSError, TimeoutError) as e:
             return op.completed("info", error=error_reason(e)[:300])
         return op.completed("info", value=events.encode_completion(what))
 
-    async def _begin(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
+    async def _start_fault(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
         try:
-            injected, waited = await self._inject(name, arguments)
+            injected, waited = await self._inject_after_election(name, arguments)
         except Skipped as e:
             sometimes("a fault did not fit the state of the system")
             return FaultBegan(fault=name, number=number, skipped=str(e))
@@ -68,7 +68,9 @@ class Nemesis:
         self._injected[number] = name, injected
         return FaultBegan(fault=name, number=number, did=injected.did, waited=waited)
 
-    async def _inject(self, name: str, arguments: dict[str, Any]) -> tuple[Injected, int]:
+    async def _inject_after_election(
+        self, name: str, arguments: dict[str, Any]
+    ) -> tuple[Injected, int]:
         """Inject a fault, first waiting for an election if it needs a primary and none is known.
 
         Returns the injection and the time waited, in ns.
@@ -82,10 +84,10 @@ class Nemesis:
                 if loop.time() >= began + self._election_s:
                     raise
             sometimes("a fault waited for an election")
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(INJECT_RETRY_INTERVAL_S)
             waited = loop.time() - began
 
-    async def _end(self, name: str, number: int) -> FaultEnded:
+    async def _heal_fault(self, name: str, number: int) -> FaultEnded:
         if number not in self._injected:
             return FaultEnded(fault=name, number=number)
         effect = await self._injected[number][1].heal()

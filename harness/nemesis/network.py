@@ -7,13 +7,13 @@ from typing import Any, ClassVar, Literal, get_args
 
 from harness.db import Database
 from harness.environments.protocol import (
+    CanBlackholeConnections,
     CanCutClients,
     CanDisconnect,
-    CanGarble,
-    CanLose,
+    CanDropPackets,
     CanPartition,
+    CanReorderPackets,
     Environment,
-    Silences,
     SlowsClientsOnly,
 )
 from harness.nemesis import victims
@@ -43,7 +43,7 @@ from harness.nemesis.system import System
 
 Way = Literal["both", "in", "out"]
 Links = list[tuple[str, str]]  # directed pairs (from, to)
-ON_LINKS = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
+LINK_FAULT_TRAITS = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
 WAY = Parameter(
     Way, "`in` for the links to the victim, `out` for those from it, or `both`", optional=True
 )
@@ -68,7 +68,7 @@ class LinkFault(Definition):
         default_way: The direction to record in the history if the arguments have no `way`.
     """
 
-    traits = replace(ON_LINKS, in_all=False)
+    traits = replace(LINK_FAULT_TRAITS, in_all=False)
     tags = frozenset({"lasting"})
     measures = ("node", "delayed_bytes")
     effective_if = "bytes were delayed"
@@ -136,7 +136,7 @@ class SlowLinks(LinkFault):
     traffic between nodes, only client links are delayed, and the history records that."""
 
     name = "slow"
-    traits = replace(ON_LINKS, widens=True)
+    traits = replace(LINK_FAULT_TRAITS, widens=True)
     requires = (ANY_LINKS,)
     parameters = {
         "delay_ms": Parameter(
@@ -190,8 +190,8 @@ class LossyLinks(LinkFault):
     """Drop some TCP segments on every link of one process, which causes retransmission delays."""
 
     name = "lossy"
-    traits = ON_LINKS
-    requires = (environment_can(CanLose, "inject packet loss"),)
+    traits = LINK_FAULT_TRAITS
+    requires = (environment_can(CanDropPackets, "inject packet loss"),)
     parameters = {
         "percent": Parameter(
             integer(1, 90),
@@ -208,7 +208,9 @@ class LossyLinks(LinkFault):
     effective_if = "segments were lost"
     sentence = "{links} lost {percent:g} % of their TCP segments"
 
-    async def apply(self, system: System[CanLose, Database], links: Links, level: int) -> None:
+    async def apply(
+        self, system: System[CanDropPackets, Database], links: Links, level: int
+    ) -> None:
         for source, sink in links:
             await system.env.lose(source, sink, level / 100)
 
@@ -218,7 +220,7 @@ class Garble(LinkFault):
     repairs the stream, and treats the disorder as congestion."""
 
     name = "garble"
-    requires = (environment_can(CanGarble, "duplicate or reorder packets"), min_nodes(2))
+    requires = (environment_can(CanReorderPackets, "duplicate or reorder packets"), min_nodes(2))
     parameters = {
         "percent": Parameter(integer(1, 90), "5 to 50 % of the packets", uniform(5, 50)),
         "victim": ANY_PROCESS,
@@ -230,7 +232,9 @@ class Garble(LinkFault):
     effective_if = "packets were duplicated or delayed"
     sentence = "{links} duplicated or reordered {percent:g} % of their packets"
 
-    async def apply(self, system: System[CanGarble, Database], links: Links, level: int) -> None:
+    async def apply(
+        self, system: System[CanReorderPackets, Database], links: Links, level: int
+    ) -> None:
         for source, sink in links:
             await system.env.garble(source, sink, level / 100)
 
@@ -241,7 +245,7 @@ def _check_can_block_connections(target: Database, env: Environment) -> str | No
         network = env.network
     elif isinstance(env, CanCutClients):
         network = env.client_network
-    if isinstance(network, Silences):
+    if isinstance(network, CanBlackholeConnections):
         return None
     return f"the {env.name} environment cannot block individual connections"
 
@@ -269,7 +273,7 @@ class HalfOpen(LinkFault):
 
     async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
         network = system.network
-        assert isinstance(network, Silences)
+        assert isinstance(network, CanBlackholeConnections)
         await network.silence(links, silent=level > 0)
 
 
@@ -278,7 +282,7 @@ class Reset(Definition):
     connections and, if the environment supports it, connections to other processes."""
 
     name = "reset"
-    traits = ON_LINKS
+    traits = LINK_FAULT_TRAITS
     requires = (ANY_LINKS,)
     parameters = {"victim": ANY_NODE}
     records = ("node", "only")
@@ -302,7 +306,7 @@ class Disconnect(Definition):
     connection."""
 
     name = "disconnect"
-    traits = replace(ON_LINKS, layer=Layer.PROCESSES, in_all=False)
+    traits = replace(LINK_FAULT_TRAITS, layer=Layer.PROCESSES, in_all=False)
     tags = frozenset({"lasting"})
     requires = (environment_can(CanDisconnect, "disconnect a node from its network"),)
     parameters = {"victim": ANY_PROCESS}

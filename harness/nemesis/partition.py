@@ -20,7 +20,7 @@ from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 from msgspec import Meta
 
 from harness.db import Database, HasBus
-from harness.environments.nodes import on_port
+from harness.environments.nodes import link_end_name
 from harness.environments.protocol import CanAnnounce, Environment, Grudge
 from harness.errors import UsageError
 from harness.history.sentences import FaultSentence, format_count
@@ -76,7 +76,9 @@ def _isolate_primary(hosts: list[str], system: System[Any, Any], rng: random.Ran
     return grudges.isolate_host(hosts, hosts[0])
 
 
-def _one_way(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+def _block_primary_one_way(
+    hosts: list[str], system: System[Any, Any], rng: random.Random
+) -> Grudge:
     primary, *others = hosts
     if rng.random() < 0.5:
         return grudges.one_way([primary], others)
@@ -102,14 +104,16 @@ def _split_log_replicas(hosts: list[str], system: System[Any, Any], rng: random.
 def _split_primary_from_replicas(
     hosts: list[str], system: System[Any, Any], rng: random.Random
 ) -> Grudge:
-    followed = {
+    replicas_by_primary = {
         primary: [h for h in hosts if re.fullmatch(rf"replica \d+{primary[len('primary') :]}", h)]
         for primary in hosts
         if primary.startswith("primary")
     }
-    candidates = [primary for primary, replicas in followed.items() if replicas]
+    candidates = [primary for primary, replicas in replicas_by_primary.items() if replicas]
     return (
-        grudges.split([primary := rng.choice(candidates)], followed[primary]) if candidates else {}
+        grudges.split([primary := rng.choice(candidates)], replicas_by_primary[primary])
+        if candidates
+        else {}
     )
 
 
@@ -162,7 +166,8 @@ SHAPES: Mapping[str, PartitionShape] = {
         min_hosts=3,
     ),
     "one-way": PartitionShape(
-        "Block traffic between the primary and the other nodes in one direction only.", _one_way
+        "Block traffic between the primary and the other nodes in one direction only.",
+        _block_primary_one_way,
     ),
     "client": PartitionShape(
         "Partition some client hosts from the primary.", _isolate_clients, "clients", 1
@@ -288,15 +293,15 @@ class Partition(Definition):
         grudge = _resolve_grudge(system, kind, grudges.from_json(arguments["grudge"]), topology)
         if not grudges.blocked_links(grudge) & _links_in_use(system, topology):
             raise Skipped("the partition would not block any link that is in use")
-        cut = await prepare_partition(
+        partition = await prepare_partition(
             system, grudge, {"kind": kind, "primaries": topology.primaries}
         )
-        async with rolled_back_on_failure(cut):
+        async with rolled_back_on_failure(partition):
             await system.network.apply(system.grudge())
-        return cut
+        return partition
 
 
-def _preset(kind: str) -> type[Partition]:
+def _make_preset_class(kind: str) -> type[Partition]:
     """Return the fault `partition-KIND`, a partition with a fixed shape."""
     shape = SHAPES[kind]
     enough_nodes = [min_nodes(shape.min_hosts)] if shape.min_hosts > 1 else []
@@ -310,21 +315,21 @@ def _preset(kind: str) -> type[Partition]:
     return type("Partition" + kind.title().replace("-", ""), (Partition,), fields)
 
 
-PartitionOne = _preset("one")
-PartitionPrimary = _preset("primary")
-PartitionHalves = _preset("halves")
-PartitionMinority = _preset("minority")
-PartitionRing = _preset("ring")
-PartitionBridge = _preset("bridge")
-PartitionOneWay = _preset("one-way")
-PartitionClient = _preset("client")
-PartitionReplicas = _preset("replicas")
-PartitionPrimaries = _preset("primaries")
-PartitionBus = _preset("bus")
-PartitionLog = _preset("log")
-PartitionAcks = _preset("acks")
-PartitionAz = _preset("az")
-PartitionAzs = _preset("azs")
+PartitionOne = _make_preset_class("one")
+PartitionPrimary = _make_preset_class("primary")
+PartitionHalves = _make_preset_class("halves")
+PartitionMinority = _make_preset_class("minority")
+PartitionRing = _make_preset_class("ring")
+PartitionBridge = _make_preset_class("bridge")
+PartitionOneWay = _make_preset_class("one-way")
+PartitionClient = _make_preset_class("client")
+PartitionReplicas = _make_preset_class("replicas")
+PartitionPrimaries = _make_preset_class("primaries")
+PartitionBus = _make_preset_class("bus")
+PartitionLog = _make_preset_class("log")
+PartitionAcks = _make_preset_class("acks")
+PartitionAz = _make_preset_class("az")
+PartitionAzs = _make_preset_class("azs")
 
 
 async def prepare_partition(
@@ -368,8 +373,8 @@ class ActivePartition:
         self.did = did
         self._system = system
         self._number = number
-        self._flows = grudges.blocked_links(grudge)
-        self._before = before
+        self._blocked_links = grudges.blocked_links(grudge)
+        self._counters_before = before
         self._is_healed = False
 
     async def heal(self) -> Effect:
@@ -384,8 +389,9 @@ class ActivePartition:
             self._is_healed = True
             await network.apply(self._system.grudge())
         held = {
-            pair: after[pair]["held_total"] - self._before.get(pair, {}).get("held_total", 0)
-            for pair in sorted(self._flows)
+            pair: after[pair]["held_total"]
+            - self._counters_before.get(pair, {}).get("held_total", 0)
+            for pair in sorted(self._blocked_links)
             if pair in after
         }
         total = sum(held.values())
@@ -465,7 +471,9 @@ def _resolve_grudge(
     }
     if kind == "bus":
         return {
-            on_port(sink, "bus"): frozenset(on_port(source, "bus") for source in sources)
+            link_end_name(sink, "bus"): frozenset(
+                link_end_name(source, "bus") for source in sources
+            )
             for sink, sources in named.items()
         }
     return named if SHAPES[kind].group == "log" else grudges.expand(named, system.env.processes)
@@ -479,12 +487,12 @@ def _is_effective_and_tolerated(
     If another fault of the same cycle changes the primary, the grudge must block replication from a
     primary to one of its replicas.
     """
-    found = _resolve_grudge(system, kind, grudge, topology)
-    cut = grudges.blocked_links(found)
+    resolved = _resolve_grudge(system, kind, grudge, topology)
+    blocked = grudges.blocked_links(resolved)
     if chance.primary_moves and kind not in ("client", "bus") and not system.azs:
         streams = ((s.primary, replica) for s in topology.shards for replica in s.replicas)
-        if not any(stream in cut for stream in streams):
+        if not any(stream in blocked for stream in streams):
             return False
-    elif not cut & _links_in_use(system, topology):
+    elif not blocked & _links_in_use(system, topology):
         return False
-    return system.tolerated((), found)
+    return system.tolerated((), resolved)

@@ -54,11 +54,11 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 
-KILLING = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)
-STALLING = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))
+KILL_TRAITS = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)
+PAUSE_TRAITS = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))
 # With these limits, all pauses of `pause-lease` fit into the time limit of one injection.
 PAUSE_COUNT, MAX_PAUSE_MS, MAX_GAP_MS = 3, 7000, 2000
-HAND_OVER_TIMEOUT_NS = 8 * 10**9
+PLANNED_FAILOVER_TIMEOUT_NS = 8 * 10**9
 
 
 class Kill(Definition):
@@ -66,7 +66,7 @@ class Kill(Definition):
     healed."""
 
     name = "kill"
-    traits = KILLING
+    traits = KILL_TRAITS
     tags = frozenset({"kills", "restarts", "down"})
     requires = (KILLS,)
     parameters = {"victim": ANY_PROCESS}
@@ -116,7 +116,7 @@ class Restart(Definition):
     """Kill a node or another process of the target (SIGKILL), and restart it immediately."""
 
     name = "restart"
-    traits = KILLING
+    traits = KILL_TRAITS
     tags = frozenset({"kills", "restarts"})
     requires = (KILLS,)
     parameters = {"victim": ANY_PROCESS}
@@ -160,7 +160,7 @@ class PauseProbe:
         probed.
         """
         if self._ping and not self._env.simulated and node in self._env.nodes:
-            self._requests[node] = asyncio.create_task(self._request(node))
+            self._requests[node] = asyncio.create_task(self._ping_and_record_reply(node))
 
     def stop(self, node: str) -> None:
         """Cancel the request to a node.
@@ -170,7 +170,7 @@ class PauseProbe:
         if (request := self._requests.pop(node, None)) is not None:
             request.cancel()
 
-    async def _request(self, node: str) -> None:
+    async def _ping_and_record_reply(self, node: str) -> None:
         with contextlib.suppress(OSError):
             reader, writer = await asyncio.open_connection(*self._env.control_address(node))
             with contextlib.closing(writer):
@@ -190,7 +190,7 @@ class Pause(Definition):
     process then handles its queued requests."""
 
     name = "pause"
-    traits = STALLING
+    traits = PAUSE_TRAITS
     tags = frozenset({"lasting", "paused"})
     requires = (PAUSES,)
     parameters = {"victim": ANY_PROCESS}
@@ -231,7 +231,7 @@ class PauseAtLease(Definition):
     """
 
     name = "pause-lease"
-    traits = STALLING
+    traits = PAUSE_TRAITS
     requires = (PAUSES, target_feature("lease_ms", "leader leases", "does not use leader leases"))
     parameters = {
         "pauses_ms": Parameter(
@@ -259,7 +259,7 @@ class PauseAtLease(Definition):
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         pauses = arguments["pauses_ms"]
-        return sum(pauses) + len(pauses) * _gap_ms(target)
+        return sum(pauses) + len(pauses) * _ms_between_pauses(target)
 
     async def inject(
         self, system: System[CanPause, Database], arguments: Arguments
@@ -281,7 +281,7 @@ class PauseAtLease(Definition):
                 await system.env.resume(node)
                 system.paused.discard(node)
             pauses.append({"node": node, "ms": ms, "stopped": stopped})
-            await asyncio.sleep(_gap_ms(system.target) / 1000)
+            await asyncio.sleep(_ms_between_pauses(system.target) / 1000)
         if not pauses:
             raise NoPrimary
         return CompletedFault(
@@ -296,7 +296,7 @@ def _running_primary(system: System[CanPause, Database]) -> str | None:
     return next((node for node in primaries if node not in stopped), None)
 
 
-def _gap_ms(target: Database) -> int:
+def _ms_between_pauses(target: Database) -> int:
     """Return the time from the end of a pause to the next one."""
     return min((target.features.lease_ms or 0) // 2, MAX_GAP_MS)
 
@@ -307,7 +307,7 @@ class Upgrade(Definition):
     and Valkey need `--option upgrade-to=PATH`."""
 
     name = "upgrade"
-    traits = KILLING
+    traits = KILL_TRAITS
     tags = frozenset({"kills", "hands-over"})
     requires = (
         STARTS,
@@ -375,7 +375,7 @@ class Upgrade(Definition):
         if not isinstance(target, HandsOver) or shard is None or shard.primary != node:
             return
         candidates = [replica for replica in shard.replicas if replica in system.up]
-        deadline = system.env.now() + HAND_OVER_TIMEOUT_NS
+        deadline = system.env.now() + PLANNED_FAILOVER_TIMEOUT_NS
         while candidates:  # a replica that has just restarted must synchronize first
             try:
                 await target.hand_over(candidates[0])
@@ -398,7 +398,7 @@ class PowerLoss(Definition):
     """
 
     name = "power"
-    traits = replace(KILLING, disturbs=frozenset({"processes", "disks"}), preloads=True)
+    traits = replace(KILL_TRAITS, disturbs=frozenset({"processes", "disks"}), preloads=True)
     tags = frozenset({"kills", "restarts", "down"})
     requires = (environment_can(CanCutPower, "simulate power failures"),)
     parameters = {"victim": ANY_NODE}

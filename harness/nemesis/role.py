@@ -81,9 +81,9 @@ class PromoteReplica(Definition):
             raise Skipped(
                 "the shard owns no slots, so the cluster would not accept a new primary for it"
             )
-        cut = grudges.blocked_links(system.grudge())
+        blocked = grudges.blocked_links(system.grudge())
         running_replicas = [n for n in shard.replicas if n in system.up]
-        separated = [n for n in running_replicas if (shard.primary, n) in cut]
+        separated = [n for n in running_replicas if (shard.primary, n) in blocked]
         candidates = separated or running_replicas
         # a planned failover by the target itself needs no running replica
         if not candidates and target.features.hands_over:
@@ -93,16 +93,18 @@ class PromoteReplica(Definition):
         new = victims.choose(arguments["to"], candidates)
         if new in separated:
             sometimes("a replica was promoted that faults separated from its primary")
-        done = await self._promote(target, new)
+        promotion = await self._promote(target, new)
         reachable = [n for n in shard.nodes
-                if n in system.up and n != new and not {(new, n), (n, new)} & cut]  # fmt: skip
+                if n in system.up and n != new and not {(new, n), (n, new)} & blocked]  # fmt: skip
         repointed = await target.repoint(reachable)
 
         async def heal() -> Effect:
             running = [n for n in system.env.nodes if n not in system.down]
-            return Effect(True, {"new": done["new"], "repointed": await target.repoint(running)})
+            return Effect(
+                True, {"new": promotion["new"], "repointed": await target.repoint(running)}
+            )
 
-        return Injection({**done, "separated": new in separated, "repointed": repointed}, heal)
+        return Injection({**promotion, "separated": new in separated, "repointed": repointed}, heal)
 
     async def _promote(self, target: Any, node: str) -> dict[str, Any]:
         promoted: dict[str, Any] = await target.promote(node)

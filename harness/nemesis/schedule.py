@@ -58,12 +58,12 @@ class FaultSchedule(msgspec.Struct, frozen=True):
         if step.begins and self.limit is not None and ctx.time >= self.limit:
             return None
         fault = self.faults[step.number]
-        left = self.steps[1:]
+        remaining = self.steps[1:]
         if not step.begins:
             op = invocation(
                 ctx, *events.encode_invocation(FaultEnded(fault=fault.fault, number=step.number))
             )
-            return op, replace(self, steps=left)
+            return op, replace(self, steps=remaining)
         op = invocation(
             ctx,
             *events.encode_invocation(
@@ -71,7 +71,7 @@ class FaultSchedule(msgspec.Struct, frozen=True):
             ),
         )
         began = {**self.began, step.number: ctx.time}
-        return op, replace(self, steps=left, began=began, beginning=step.number)
+        return op, replace(self, steps=remaining, began=began, beginning=step.number)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if op.type == "invoke" or self.beginning is None:

@@ -94,9 +94,9 @@ class System(Generic[E_co, T_co]):
         """
         if self.beyond_tolerance:
             return True
-        out = self.down | self.paused | self.wiped | self.failing | set(more)
+        unavailable = self.down | self.paused | self.wiped | self.failing | set(more)
         return self.target.tolerates(
-            out, blocked_links(self.grudge() if grudge is None else grudge)
+            unavailable, blocked_links(self.grudge() if grudge is None else grudge)
         )
 
     def grudge(self) -> Grudge:

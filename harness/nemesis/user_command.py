@@ -32,13 +32,13 @@ from harness.nemesis.system import System
 COMMAND_TIMEOUT_S = 9.0
 HEAL_TIMEOUT_S = 2.0  # how long the probe command may keep succeeding after the heal command
 MAX_OUTPUT_CHARS = 200  # how much of a command's output the history stores
-_PART = re.compile(r"(?:^|;)\s*(begin|heal|probe)=")
+_COMMAND_LABEL = re.compile(r"(?:^|;)\s*(begin|heal|probe)=")
 PARTS = ("begin", "heal", "probe")
 
 
 def parse_command(name: str, text: str) -> dict[str, str]:
     """Return the commands in `begin=…;heal=…;probe=…`. Raises `UsageError`."""
-    pieces = _PART.split(text)
+    pieces = _COMMAND_LABEL.split(text)
     parts = dict(zip(pieces[1::2], (p.strip() for p in pieces[2::2]), strict=True))
     missing = [part for part in PARTS if not parts.get(part)]
     if missing or pieces[0].strip():
@@ -80,16 +80,16 @@ class UserCommand(Definition):
         self._commands = parse_command(name, text)
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> ActiveUserFault:
-        variables = _variables(system)
-        commanded = ActiveUserFault(self.name, self._commands, variables, system)
+        variables = _environment_variables(system)
+        active = ActiveUserFault(self.name, self._commands, variables, system)
         if self.name in system.borrowed:
             raise Skipped(
                 "this fault is already active, and a --fault-command fault cannot overlap itself"
             )
         system.borrowed.add(self.name)
-        async with rolled_back_on_failure(commanded):
-            await commanded.begin()
-        return commanded
+        async with rolled_back_on_failure(active):
+            await active.begin()
+        return active
 
 
 class ActiveUserFault:
@@ -118,7 +118,9 @@ class ActiveUserFault:
             assignments = [f"{name}={value}" for name, value in self._variables.items()]
             heal = ["env", *assignments, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
             await self._guard.register(self._name, heal)
-        self.did["said"] = await _run(self._commands["begin"], "begin", self._variables)
+        self.did["said"] = await _run_shell_command(
+            self._commands["begin"], "begin", self._variables
+        )
         self._begun = True
 
     async def heal(self) -> Effect:
@@ -126,7 +128,7 @@ class ActiveUserFault:
             self._effect = await self._probe()
         healed = True
         try:
-            await _run(self._commands["heal"], "heal", self._variables)
+            await _run_shell_command(self._commands["heal"], "heal", self._variables)
         except EnvironmentFailed:
             # If `begin` failed, there may be nothing to heal. The heal command stays registered
             # with the guard, which retries it at the end of the run.
@@ -155,25 +157,25 @@ class ActiveUserFault:
 
     async def _probe(self) -> Effect:
         try:
-            text = await _run(self._commands["probe"], "probe", self._variables)
+            text = await _run_shell_command(self._commands["probe"], "probe", self._variables)
         except EnvironmentFailed as e:
             return Effect(False, {"probe": str(e)[:MAX_OUTPUT_CHARS]})
         return Effect(True, {"probe": text})
 
 
-def _variables(system: System[Any, Any]) -> dict[str, str]:
+def _environment_variables(system: System[Any, Any]) -> dict[str, str]:
     """Return the environment variables that describe the system to a command."""
     env = system.env
     addresses = {node: env.control_address(node) for node in env.nodes}
-    at = {n: a[0] if is_socket(a) else f"{a[0]}:{a[1]}" for n, a in addresses.items()}
+    address_by_node = {n: a[0] if is_socket(a) else f"{a[0]}:{a[1]}" for n, a in addresses.items()}
     primaries = system.target.topology().primaries
     return {
-        "HARNESS_NODES": " ".join(f"{node}={address}" for node, address in at.items()),
-        "HARNESS_PRIMARY": at[primaries[0]] if primaries else "",
+        "HARNESS_NODES": " ".join(f"{node}={address}" for node, address in address_by_node.items()),
+        "HARNESS_PRIMARY": address_by_node[primaries[0]] if primaries else "",
     }
 
 
-async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
+async def _run_shell_command(command: str, step: str, variables: Mapping[str, str]) -> str:
     """Run a command, and return the end of its output. Raises `EnvironmentFailed`.
 
     Processes that it starts in the background keep running.

@@ -90,11 +90,11 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
         running = [p for p in system.helpers if p not in system.down]
         if not running:
             raise Skipped("no auxiliary process is running")
-        spare = [p for p in running if system.tolerated([p])]
-        if not spare:
+        expendable = [p for p in running if system.tolerated([p])]
+        if not expendable:
             raise Skipped("losing an auxiliary process would exceed the target's fault tolerance")
         return _select_by_role_number(
-            [p for p in spare if _can_elect_without(p, system)] or spare, victim
+            [p for p in expendable if _can_elect_without(p, system)] or expendable, victim
         )
     shard = shard_of(victim, system)
     up = [n for n in shard.nodes if n in system.up]
@@ -120,9 +120,12 @@ def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
     """
     if not system.target.features.sentinels:
         return True
-    sentinels, cut = system.target.features.sentinels, blocked_links(system.grudge())
-    left = [each for each in sentinels if each not in {process, *system.down, *system.paused}]
-    reached = (sum(cut.isdisjoint({(one, other), (other, one)}) for other in left) for one in left)
+    sentinels, blocked = system.target.features.sentinels, blocked_links(system.grudge())
+    remaining = [each for each in sentinels if each not in {process, *system.down, *system.paused}]
+    reached = (
+        sum(blocked.isdisjoint({(one, other), (other, one)}) for other in remaining)
+        for one in remaining
+    )
     return max(reached, default=0) > len(sentinels) // 2
 
 

@@ -15,7 +15,7 @@ import msgspec
 import redis.exceptions as rx
 
 from harness.db import Database, Features, MovesSlots, Operations, ProbeContext, Probes
-from harness.environments.protocol import CanRevive, CanStart, CanWatchPoints
+from harness.environments.protocol import CanRevive, CanStart, CanWatchFailpoints
 from harness.errors import EnvironmentFailed
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
 from harness.history.sentences import format_count
@@ -133,8 +133,8 @@ class RedisProbes(Probes):
         super().__init__(run)
         self._database = database
         self._clocks: ClockProbe | None = None
-        self._rivals: StalePrimaryProbe | None = None
-        self._departed: list[str] = []
+        self._stale_primary_probe: StalePrimaryProbe | None = None
+        self._departed_primaries: list[str] = []
 
     def _connection(self, node: str) -> RedisConnection:
         return self._database.open_to(node, self.run.env.client_hosts[0])
@@ -179,9 +179,11 @@ class RedisProbes(Probes):
 
     def watch_takeovers(self) -> None:
         env = self.run.env
-        if isinstance(env, CanWatchPoints) and self._database.features.takeover_point:
-            self._rivals = StalePrimaryProbe(env, self._database, self._connection, self.run.now)
-            self.run.undo.push_async_callback(self._rivals.stop)
+        if isinstance(env, CanWatchFailpoints) and self._database.features.takeover_point:
+            self._stale_primary_probe = StalePrimaryProbe(
+                env, self._database, self._connection, self.run.now
+            )
+            self.run.undo.push_async_callback(self._stale_primary_probe.stop)
 
     async def roles(self) -> Sequence[NodeRole]:
         return await self._database.roles()
@@ -200,7 +202,7 @@ class RedisProbes(Probes):
 
     async def check_routes(self, primaries: Sequence[str | None]) -> None:
         run, database = self.run, self._database
-        self._departed = await self._find_departed_primaries(primaries)
+        self._departed_primaries = await self._find_departed_primaries(primaries)
         if isinstance(database, MovesSlots) and len(database.topology().shards) > 1:
             slots = sorted({slot_of(key) for key in run.keys})
             run.note(
@@ -217,7 +219,7 @@ class RedisProbes(Probes):
             run.note(msgspec.structs.replace(repair, since=since, until=until))
 
     def _remaining_nodes(self) -> list[str]:
-        return [node for node in self.run.env.nodes if node not in self._departed]
+        return [node for node in self.run.env.nodes if node not in self._departed_primaries]
 
     async def _find_departed_primaries(self, primaries: Sequence[str | None]) -> list[str]:
         """Return the former primaries that were replaced and are unreachable.
@@ -230,9 +232,9 @@ class RedisProbes(Probes):
             return []
         current = self._database.topology().primaries
         replaced = [n for n in dict.fromkeys(primaries) if n is not None and n not in current]
-        return [node for node in replaced if not await self._reachable(node)]
+        return [node for node in replaced if not await self._is_reachable(node)]
 
-    async def _reachable(self, node: str) -> bool:
+    async def _is_reachable(self, node: str) -> bool:
         for _ in range(CONNECT_ATTEMPTS):
             connection = self._readonly_connection(node)
             try:
@@ -255,12 +257,14 @@ class RedisProbes(Probes):
                     keys,
                     self._readonly_connection,
                     lambda: run.env.now() / 1e9,
-                    gone=self._departed,
+                    gone=self._departed_primaries,
                 )
                 run.note(compared)
 
     async def record_takeovers(self) -> None:
-        if self._rivals is not None and (stale_reads := await self._rivals.stop()):
+        if self._stale_primary_probe is not None and (
+            stale_reads := await self._stale_primary_probe.stop()
+        ):
             self.run.note(stale_reads)
 
     async def record_doubts(self) -> None:
@@ -280,15 +284,17 @@ class RedisProbes(Probes):
 
     async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
         for shard in self._database.topology().shards:
-            if own := [key for key in keys if shard.serves(slot_of(key))]:
+            if shard_keys := [key for key in keys if shard.serves(slot_of(key))]:
                 try:
-                    await self.ask_primary(await self.with_primary(shard), partial(_unlink, own))
+                    await self.ask_primary(
+                        await self.with_primary(shard), partial(_unlink_keys, shard_keys)
+                    )
                 except EnvironmentFailed as e:
-                    count = format_count(len(own), "test key")
+                    count = format_count(len(shard_keys), "test key")
                     self.run.tell(f"could not delete {count} matching {prefix}*: {e}")
 
 
-async def _unlink(keys: Sequence[str], connection: RedisConnection) -> None:
+async def _unlink_keys(keys: Sequence[str], connection: RedisConnection) -> None:
     """Delete keys with one command each, because they may be in different slots."""
     for start in range(0, len(keys), UNLINK_BATCH):
         batch = keys[start : start + UNLINK_BATCH]

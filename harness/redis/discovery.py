@@ -29,7 +29,7 @@ from harness.environments.docker.containers import (
     started_at,
 )
 from harness.environments.docker.engine import has_local_gateway, remote_engine_error
-from harness.environments.plugins import SELECTION_FLAG, Found, Server
+from harness.environments.plugins import SELECTION_FLAG, DiscoveredContainers, Server
 from harness.errors import UsageError
 from harness.host import Address
 from harness.inputs.addresses import PORT, is_socket
@@ -39,7 +39,11 @@ from harness.redis.client.tls import tls_arguments
 
 SENTINEL_PORT = 26379
 PROBE_TIMEOUT_S = 2.0
-_NO_REPLY = (rx.RedisError, OSError, ValueError)  # redis-py raises ValueError for a malformed MOVED
+_NO_REPLY_ERRORS = (
+    rx.RedisError,
+    OSError,
+    ValueError,
+)  # redis-py raises ValueError for a malformed MOVED
 # How long after its start a container's server may take to respond, allowing for a busy machine.
 STARTUP_TIMEOUT_S = 25
 # Do not poll more often: polling takes CPU time from the servers that are starting.
@@ -52,7 +56,9 @@ _ANNOUNCE_QUERIES = (
 )
 
 
-def find(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
+def find(
+    containers: Sequence[Any], port: int | None, credentials: Credentials
+) -> DiscoveredContainers:
     """Sort running containers into nodes, Sentinels and others.
 
     Raises `UsageError` if none is a node.
@@ -93,7 +99,7 @@ def find(containers: Sequence[Any], port: int | None, credentials: Credentials) 
     ]
     others += [*refusing, *ignored]
     monitors = {f"sentinel{i}": each for i, each in enumerate(sentinels, 1)} if monitored else {}
-    return Found(monitored or nodes, monitors, others)
+    return DiscoveredContainers(monitored or nodes, monitors, others)
 
 
 def _identify_container(
@@ -103,7 +109,7 @@ def _identify_container(
     ports = [port] if port is not None else candidate_ports(container)
     addresses = [(at, p) for at in addresses_of(container) for p in (*ports, SENTINEL_PORT)]
     try:
-        return _first_responding(
+        return _find_responding_server(
             addresses, credentials, deadline=started_at(container) + STARTUP_TIMEOUT_S
         )
     except rx.AuthenticationError:
@@ -161,8 +167,8 @@ def _is_monitored(node: Server, credentials: Credentials) -> bool:
     """Return whether a node has subscribers to the channel that all Sentinels use."""
     for address in addresses_of(node.container):
         with (
-            contextlib.suppress(*_NO_REPLY),
-            _client((address, node.port), credentials) as client,
+            contextlib.suppress(*_NO_REPLY_ERRORS),
+            _create_client((address, node.port), credentials) as client,
         ):
             return any(number for _, number in client.pubsub_numsub("__sentinel__:hello"))
     return False
@@ -176,10 +182,10 @@ def _monitored_primaries(
     Yields nothing if the Sentinel does not respond.
     """
     for address in addresses_of(sentinel.container):
-        for login in _logins(credentials):
+        for login in _logins_to_try(credentials):
             with (
-                contextlib.suppress(*_NO_REPLY),
-                _client((address, sentinel.port), login) as client,
+                contextlib.suppress(*_NO_REPLY_ERRORS),
+                _create_client((address, sentinel.port), login) as client,
             ):
                 for name, primary in client.sentinel_masters().items():
                     replicas = client.sentinel_slaves(name)
@@ -194,8 +200,8 @@ def _is_replication_peer(container: Any, found: Sequence[Server], credentials: C
     """
     deadline = started_at(container) + STARTUP_TIMEOUT_S
     while True:
-        others = {name for end in found for name in _replication_peers(*end, credentials)}
-        if others.intersection(names_of(container)):
+        peers = {name for server in found for name in _replication_peers(*server, credentials)}
+        if peers.intersection(names_of(container)):
             return True
         if time.clock_gettime(time.CLOCK_REALTIME) > deadline:
             return False
@@ -208,15 +214,15 @@ def _replication_peers(container: Any, port: int, credentials: Credentials) -> l
     Uses INFO, because ROLE omits replicas that are still in their initial sync.
     """
     for address in addresses_of(container):
-        with contextlib.suppress(*_NO_REPLY):
-            with _client((address, port), credentials) as client:
+        with contextlib.suppress(*_NO_REPLY_ERRORS):
+            with _create_client((address, port), credentials) as client:
                 info = client.info("replication")
             replicas = [str(info[f"slave{i}"]["ip"]) for i in range(info["connected_slaves"])]
             return [str(info["master_host"])] if info["role"] == "slave" else replicas
     return []
 
 
-def _first_responding(
+def _find_responding_server(
     addresses: Sequence[Address], credentials: Credentials, *, deadline: float
 ) -> tuple[Kind | None, int]:
     """Return the kind and port of the first server that responds.
@@ -226,7 +232,7 @@ def _first_responding(
     """
     while addresses:
         for address in addresses:
-            kind = _kind_of(address, credentials)
+            kind = _identify_server(address, credentials)
             if kind is not None:
                 return kind, address[1]
         if time.clock_gettime(time.CLOCK_REALTIME) > deadline:
@@ -235,21 +241,21 @@ def _first_responding(
     return None, 0
 
 
-def _logins(credentials: Credentials) -> Iterator[Credentials]:
+def _logins_to_try(credentials: Credentials) -> Iterator[Credentials]:
     """Yield the logins to try, ending with an anonymous one, as a Sentinel may have no password."""
     yield credentials if credentials.password else replace(credentials, username=None)
     if credentials.password:
         yield replace(credentials, username=None, password=None)
 
 
-def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
+def _identify_server(address: Address, credentials: Credentials) -> Kind | None:
     """Return the kind of server at an address, or None if it is neither Redis nor Valkey.
 
     Raises `AuthenticationError` if the server rejects the login.
     """
     refused = rx.AuthenticationError()
-    for login in _logins(credentials):
-        client = _client(address, login)
+    for login in _logins_to_try(credentials):
+        client = _create_client(address, login)
         try:
             info = client.info("server")  # Valkey reports the mode as `server_mode`
             modes = info.get("redis_mode"), info.get("server_mode")
@@ -259,14 +265,14 @@ def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
         # An error such as NOPERM also identifies Redis.
         except (rx.ResponseError, rx.BusyLoadingError):
             return "node"
-        except _NO_REPLY:
+        except _NO_REPLY_ERRORS:
             return None
         finally:
             client.close()
     raise refused
 
 
-def _client(address: Address, login: Credentials) -> redis.Redis:
+def _create_client(address: Address, login: Credentials) -> redis.Redis:
     return redis.Redis(
         *address, username=login.username, password=login.password, decode_responses=True,
         ssl=login.tls, **tls_arguments(login),
@@ -280,16 +286,16 @@ def announced_hosts(address: Address, credentials: Credentials) -> list[str]:
     anonymous = replace(credentials, username=None, password=None)  # Sentinels often need no login
     for login in dict.fromkeys((credentials, anonymous)):
         try:
-            nodes, *settings = _query(address, login)
+            nodes, *settings = _query_announced_addresses(address, login)
         except (redis.RedisError, OSError):
             continue
-        hosts = _own_hosts(nodes) if isinstance(nodes, str) else []
+        hosts = _parse_own_hosts(nodes) if isinstance(nodes, str) else []
         hosts += [each[1] for each in settings if isinstance(each, list) and len(each) == 2]
         return [host for host in hosts if host and isinstance(host, str)]
     return []
 
 
-def _query(address: Address, login: Credentials) -> list[Any]:
+def _query_announced_addresses(address: Address, login: Credentials) -> list[Any]:
     """Return the replies to `_ANNOUNCE_QUERIES`, with an exception for each refused query."""
     where: dict[str, Any] = {"host": address[0], "port": address[1]}
     if is_socket(address):
@@ -309,7 +315,7 @@ def _query(address: Address, login: Credentials) -> list[Any]:
         return list(pipeline.execute(raise_on_error=False))
 
 
-def _own_hosts(nodes: str) -> list[str]:
+def _parse_own_hosts(nodes: str) -> list[str]:
     """Return the address and host name from a node's own line of CLUSTER NODES.
 
     The line begins with `id ip:port@bus,hostname flags`.

@@ -17,12 +17,14 @@ LIBRARIES: Final = ("redis", "hiredis")
 
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun",
                   "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")  # fmt: skip
-_STAMP: Final = re.compile(r"\d+:[A-Z] (\d\d) (\w{3}) (\d{4}) (\d\d:\d\d:\d\d\.\d{3}) ", re.ASCII)
+_LOG_TIMESTAMP: Final = re.compile(
+    r"\d+:[A-Z] (\d\d) (\w{3}) (\d{4}) (\d\d:\d\d:\d\d\.\d{3}) ", re.ASCII
+)
 
 
 def log_time(line: str) -> datetime | None:
     """Return the timestamp at the start of a Redis log line, if any. Raises `ValueError`."""
-    found = _STAMP.match(line)
+    found = _LOG_TIMESTAMP.match(line)
     if found is None:
         return None
     day, month, year, time = found.groups()

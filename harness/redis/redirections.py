@@ -41,19 +41,21 @@ class AddressRewriter:
     """
 
     def __init__(self) -> None:
-        self._public: dict[tuple[bytes, bytes], tuple[bytes, bytes]] = {}
-        self._own: dict[str, bytes] = {}  # substituted for an empty host in a process's replies
-        self._known: re.Pattern[bytes] | None = None
+        self._proxy_by_address: dict[tuple[bytes, bytes], tuple[bytes, bytes]] = {}
+        self._host_by_process: dict[
+            str, bytes
+        ] = {}  # substituted for an empty host in a process's replies
+        self._address_pattern: re.Pattern[bytes] | None = None
 
     def add(self, process: str, hosts: Iterable[str], port: int, public: Address) -> None:
         """Map a process's addresses to `public`. `hosts` lists all names of its host."""
         proxy = public[0].encode(), b"%d" % public[1]
         for host in hosts:
-            self._own.setdefault(process, host.encode())
-            self._public[host.encode(), b"%d" % port] = proxy
-        hosts_known = sorted({host for host, _ in self._public}, key=len, reverse=True)
+            self._host_by_process.setdefault(process, host.encode())
+            self._proxy_by_address[host.encode(), b"%d" % port] = proxy
+        hosts_known = sorted({host for host, _ in self._proxy_by_address}, key=len, reverse=True)
         any_host = b"|".join(map(re.escape, hosts_known))
-        self._known = re.compile(
+        self._address_pattern = re.compile(
             rb"(?<![\w.-])(%b)%b(\d+)%b" % (any_host, HOST_PORT_SEPARATOR, HOST_NAME)
         )
 
@@ -66,15 +68,15 @@ class AddressRewriter:
         # server sends those in the replies that contain addresses.
         if end < len(reply) or _is_user_message(part):
             return reply
-        return encode_tree(self._rewrite(part, self._own.get(process, b"")))
+        return encode_tree(self._rewrite_tree(part, self._host_by_process.get(process, b"")))
 
-    def _rewrite(self, part: Tree, own_host: bytes) -> Tree:
+    def _rewrite_tree(self, part: Tree, own_host: bytes) -> Tree:
         kind, value = part
         if isinstance(value, bytes):
             return kind, self._rewrite_text(value, own_host)
         if value is None:
             return part
-        parts = [self._rewrite(each, own_host) for each in value]
+        parts = [self._rewrite_tree(each, own_host) for each in value]
         self._rewrite_pairs(parts, own_host)
         if kind in MAP_TYPES or len(parts) % 2 == 0:
             self._rewrite_fields(parts, own_host)
@@ -82,14 +84,14 @@ class AddressRewriter:
 
     def _rewrite_text(self, text: bytes, own_host: bytes) -> bytes:
         """Rewrite the addresses in a string. An empty host means the node that replied."""
-        if self._known is None:
+        if self._address_pattern is None:
             return text
         text = re.sub(rb"(?<= ):(?=\d+(@|$))", own_host + b":", text)
-        return self._known.sub(self._rewrite_match, text)
+        return self._address_pattern.sub(self._rewrite_match, text)
 
     def _rewrite_match(self, found: re.Match[bytes]) -> bytes:
         host, between, port, bus = found.groups()
-        proxy = self._public.get((host, port))
+        proxy = self._proxy_by_address.get((host, port))
         if proxy is None:
             return found[0]
         return proxy[0] + between + proxy[1] + (bus + proxy[0] if bus else b"")
@@ -100,13 +102,13 @@ class AddressRewriter:
             (kind, host), (kind_of_port, port) = parts[i : i + 2]
             if isinstance(host, list) or not isinstance(port, bytes):
                 continue
-            proxy = self._public.get((host or own_host, port))
+            proxy = self._proxy_by_address.get((host or own_host, port))
             if proxy is not None:
                 parts[i] = kind if kind in STRING_TYPES else STRING_TYPES[0], proxy[0]
                 parts[i + 1] = kind_of_port, proxy[1]
                 # A node in CLUSTER SLOTS is its host, port, id, and a map with its other names.
                 if i == 0 and len(parts) == 4 and isinstance(metadata := parts[3][1], list):
-                    _set_hosts(metadata, proxy[0])
+                    _replace_host_fields(metadata, proxy[0])
 
     def _rewrite_fields(self, parts: list[Tree], own_host: bytes) -> None:
         """Rewrite hosts and ports in named fields, which may come in any order."""
@@ -117,7 +119,7 @@ class AddressRewriter:
             if host not in index_of or port not in index_of:
                 continue
             announced = parts[index_of[host]][1]
-            proxy = self._public.get((announced or own_host, parts[index_of[port]][1]))  # type: ignore[arg-type]
+            proxy = self._proxy_by_address.get((announced or own_host, parts[index_of[port]][1]))  # type: ignore[arg-type]
             if proxy is None:
                 continue
             parts[index_of[port]] = parts[index_of[port]][0], proxy[1]
@@ -126,7 +128,7 @@ class AddressRewriter:
                     parts[index_of[name]] = parts[index_of[name]][0], proxy[0]
 
 
-def _set_hosts(fields: list[Tree], host: bytes) -> None:
+def _replace_host_fields(fields: list[Tree], host: bytes) -> None:
     """Replace the host names and addresses in a list of alternating names and values."""
     for i in range(1, len(fields), 2):
         if fields[i - 1][1] in HOST_FIELDS and fields[i][1]:

@@ -544,18 +544,18 @@ class RequestParser:
                 raise _NotResp(f"expected '$', got '{got}'")
             limit = BULK_BYTES_MAX if self.trusted else UNAUTHENTICATED_BULK_BYTES_MAX
             what = "bulk" if self.trusted else "unauthenticated bulk"
-            self._length = _length(line, limit, what)
+            self._length = _parse_length(line, limit, what)
         elif line[:1] == b"*":
-            if not self.trusted and _length(line, ARGUMENTS_MAX, "multibulk") > (
+            if not self.trusted and _parse_length(line, ARGUMENTS_MAX, "multibulk") > (
                 UNAUTHENTICATED_ARGUMENTS_MAX
             ):
                 raise _NotResp("unauthenticated multibulk length")
-            self._argument_count = _length(line, ARGUMENTS_MAX, "multibulk")
+            self._argument_count = _parse_length(line, ARGUMENTS_MAX, "multibulk")
         elif args := split_line(line.removesuffix(b"\r")):
             commands.append(args)
 
 
-def _length(line: bytes, limit: int, what: str) -> int:
+def _parse_length(line: bytes, limit: int, header_kind: str) -> int:
     """Parse the length in a `*` or `$` header line. A negative argument count is treated as 0.
 
     Args:
@@ -565,11 +565,14 @@ def _length(line: bytes, limit: int, what: str) -> int:
     """
     digits = line[1:].removesuffix(b"\r")
     number = digits.removeprefix(b"-")
-    strict = number.isdigit() and len(number) < 20 and (number[:1] != b"0" or digits == b"0")
-    length = int(digits) if strict and line.endswith(b"\r") else limit + 1
-    if length > limit or (what != "multibulk" and length < 0):
-        raise _NotResp(f"invalid {what} length" if limit == BULK_BYTES_MAX or "multi" in what
-                       else f"{what} length")  # fmt: skip
+    is_canonical = number.isdigit() and len(number) < 20 and (number[:1] != b"0" or digits == b"0")
+    length = int(digits) if is_canonical and line.endswith(b"\r") else limit + 1
+    if length > limit or (header_kind != "multibulk" and length < 0):
+        raise _NotResp(
+            f"invalid {header_kind} length"
+            if limit == BULK_BYTES_MAX or "multi" in header_kind
+            else f"{header_kind} length"
+        )
     return max(0, length)
 
 

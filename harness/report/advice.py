@@ -34,7 +34,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
             if _is_outage_only(results)
             else _settings_advice(record, results)
         )
-        settings = [*_without_the_bug(record), *remedies]
+        settings = [*_disable_bug_advice(record), *remedies]
         smaller = [*_minimization_advice(record)]
         steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
@@ -44,14 +44,14 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         )
         steps = [Advice(text=text), repeat]
     else:
-        steps = [*_another_seed(record), repeat]
+        steps = [*_another_seed_advice(record), repeat]
     if simulated:
         text = "Replay the simulation and show the first difference from this run, if any."
         steps.append(Advice(text=text, command="harness replay FOLDER"))
     return steps
 
 
-def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
+def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:
     if record.spec.bug is not None:
         text = f"The bug {record.spec.bug} was enabled deliberately. Repeat the run without it."
         yield Advice(text=text, command=record.command.replace(f" --bug {record.spec.bug}", ""))
@@ -68,7 +68,7 @@ def _is_outage_only(results: Results) -> bool:
 def _outage_advice(record: RunRecord) -> Iterator[Advice]:
     """Yield suggestions for shortening an outage."""
     if record.sooner:
-        yield Advice(text=record.sooner, command=_with_options(record, record.sooner))
+        yield Advice(text=record.sooner, command=_command_with_options(record, record.sooner))
     yield Advice(
         text="To read the server logs from the outage, select it on the report's timeline."
     )
@@ -77,13 +77,15 @@ def _outage_advice(record: RunRecord) -> Iterator[Advice]:
 def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     """Yield target settings that would reduce data loss, starting with the cause of the loss."""
     if record.volatile is not None and results.by_settings:
-        yield Advice(text=f"{record.volatile}.", command=_with_options(record, record.volatile))
+        yield Advice(
+            text=f"{record.volatile}.", command=_command_with_options(record, record.volatile)
+        )
     if results.violations and all(
         type_of(each.kind, each.id).rank == "crash" for each in results.violations
     ):
         return  # durability settings do not prevent a crash
     for text in sorted(record.remedies, key=lambda each: bool(_suggested_options(record, each))):
-        yield Advice(text=text, command=_with_options(record, text))
+        yield Advice(text=text, command=_command_with_options(record, text))
 
 
 def _suggested_options(record: RunRecord, sentence: str) -> dict[str, str]:
@@ -92,7 +94,7 @@ def _suggested_options(record: RunRecord, sentence: str) -> dict[str, str]:
     return options_of(sentence) if stored is None else stored.get(sentence, {})
 
 
-def _with_options(record: RunRecord, sentence: str) -> str:
+def _command_with_options(record: RunRecord, sentence: str) -> str:
     """Return the run's command with the options that `sentence` suggests, or "" without any."""
     options = _suggested_options(record, sentence)
     if not options:
@@ -118,11 +120,11 @@ def _minimization_advice(record: RunRecord) -> Iterator[Advice]:
         for kind in record.faults:
             yield Advice(
                 text=f"Repeat the run with only {kind} faults to isolate the cause.",
-                command=_with_faults(record, kind),
+                command=_command_with_fault(record, kind),
             )
 
 
-def _another_seed(record: RunRecord) -> Iterator[Advice]:
+def _another_seed_advice(record: RunRecord) -> Iterator[Advice]:
     argv = shlex.split(record.command)
     if "--seed" in argv:
         argv[argv.index("--seed") + 1] = str(record.spec.seed + 1)
@@ -130,7 +132,7 @@ def _another_seed(record: RunRecord) -> Iterator[Advice]:
                      command=shlex.join(argv))  # fmt: skip
 
 
-def _with_faults(record: RunRecord, kind: str) -> str:
+def _command_with_fault(record: RunRecord, kind: str) -> str:
     """Return the run's command with `kind` as the only fault, or "" if it has no --nemesis."""
     argv = shlex.split(record.command)
     if "--nemesis" not in argv:

@@ -93,28 +93,28 @@ class Axis(msgspec.Struct, kw_only=True):
 def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
     """Build the time axis of a run. `results` identifies the lost writes."""
     roles = {name: Lane(name=name, periods=[]) for name in nodes}
-    for name, period in _primaries(recorded):
+    for name, period in _routed_primaries(recorded):
         roles.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
     for name, period in list(_reported_primaries(recorded, roles)):
         roles.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
     for lane in roles.values():
         lane.periods.sort(key=lambda period: period.begin)
-        lane.lag = _lag(recorded, lane)
+        lane.lag = _replication_lag(recorded, lane)
     lost = set[int]()
     for claim in results.claims.values():
         lost.update(accumulate(claim.evidence.get("lost_writes", ())))
-    losses = [_losses(recorded, lost)] if lost else []
-    faults = _faults(recorded)
+    losses = [_lost_writes_lane(recorded, lost)] if lost else []
+    faults = _fault_lanes(recorded)
     ends = [p.done.time // 1000 for p in recorded.pairs if p.done is not None]
     ends += [period.end for lane in faults for period in lane.periods]
     return Axis(
         end=max(ends, default=0),  # the harness's own events after this time are not shown
-        lanes=[*losses, *_outages(results), *faults, *roles.values()],
+        lanes=[*losses, *_outage_lanes(results), *faults, *roles.values()],
         lost=[b - a for a, b in pairwise([0, *sorted(lost)])],
     )
 
 
-def _losses(recorded: Recorded, lost: Iterable[int]) -> Lane:
+def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
     """Return a lane with the acknowledgement times of lost writes, grouped into bursts."""
     done = [recorded.by_index[index].done for index in lost]
     periods: list[list[int]] = []
@@ -127,39 +127,39 @@ def _losses(recorded: Recorded, lost: Iterable[int]) -> Lane:
         count = sentences.format_count(len(times), "acknowledged write")
         sentence = f"{count} {'were' if times[1:] else 'was'} lost"
         labels = [sentences.format_count(len(times), "write"), str(len(times))]
-        lane.periods.append(_period(times[0], times[-1], "lost", sentence, *labels))
+        lane.periods.append(_period_from_nanos(times[0], times[-1], "lost", sentence, *labels))
     return lane
 
 
-def _outages(results: Results) -> Iterator[Lane]:
+def _outage_lanes(results: Results) -> Iterator[Lane]:
     """Yield a lane with the outages, if availability was measured."""
     for claim in results.claims.values():
         if "windows" in claim.evidence:
             sentence = "no operation on the primary succeeded"
             periods = [
-                _period(each["from"], each["to"], "outage", sentence, "unavailable")
+                _period_from_nanos(each["from"], each["to"], "outage", sentence, "unavailable")
                 for each in claim.evidence["windows"]
             ]
             nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
             yield Lane(name="outages", periods=periods, nothing=nothing)
 
 
-def _lag(recorded: Recorded, lane: Lane) -> Lag | None:
+def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:
     """Return a node's replication lag while it was a replica; None if it was never polled."""
-    seen = [event.what for event in recorded.events.of(LagSeen) if lane.name in event.what.behind]
-    if not seen:
+    polls = [event.what for event in recorded.events.of(LagSeen) if lane.name in event.what.behind]
+    if not polls:
         return None
-    known: dict[int, int | None] = {}
-    for each in seen:
+    lag_by_time: dict[int, int | None] = {}
+    for each in polls:
         for time, behind in zip(each.times, each.behind[lane.name], strict=True):
-            known[time // 1000] = behind
+            lag_by_time[time // 1000] = behind
     # A primary has no lag, so end the step function whenever the node becomes the primary.
-    known.update((period.begin, None) for period in lane.periods if period.kind == "primary")
-    times = sorted(known)
-    return Lag(unit=seen[0].unit, times=times, behind=[known[time] for time in times])
+    lag_by_time.update((period.begin, None) for period in lane.periods if period.kind == "primary")
+    times = sorted(lag_by_time)
+    return Lag(unit=polls[0].unit, times=times, behind=[lag_by_time[time] for time in times])
 
 
-def _faults(recorded: Recorded) -> list[Lane]:
+def _fault_lanes(recorded: Recorded) -> list[Lane]:
     """Return one lane for each kind of fault that was injected."""
     lanes: dict[str, Lane] = {}
     for began, healed in recorded.events.faults():
@@ -168,7 +168,7 @@ def _faults(recorded: Recorded) -> list[Lane]:
             until = recorded.ended_at if healed is None else healed.ended or healed.time
             sentence = sentences.describe_fault_action(name, did)
             labels = dict.fromkeys([str(sentence), sentence.what, _short_label(did)])
-            period = _period(began.time, until, "fault", str(sentence), *labels)
+            period = _period_from_nanos(began.time, until, "fault", str(sentence), *labels)
             lanes.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
     return list(lanes.values())
 
@@ -196,7 +196,7 @@ def _reported_primaries(
         for change in seen.what.changes:
             changes_by_node.setdefault(change.node, []).append(change)
     for node, changes in changes_by_node.items():
-        known = (
+        routed_periods = (
             [(p.begin * 1000, p.end * 1000) for p in roles[node].periods] if node in roles else []
         )
         ends = [*(change.since for change in changes[1:]), recorded.ended_at]
@@ -204,19 +204,22 @@ def _reported_primaries(
         for _, term in (each for each in terms if each[0]):
             (first, until), *later = term
             for begin, end in subtract_intervals(
-                known, first.since, later[-1][1] if later else until
+                routed_periods, first.since, later[-1][1] if later else until
             ):
                 if end - begin > ROLE_POLL_DELAY_NS:
                     sentence = f"{node} reports the primary role, but clients are not routed to it"
-                    yield node, _period(begin, end, "claims", sentence, "reports primary")
+                    yield (
+                        node,
+                        _period_from_nanos(begin, end, "claims", sentence, "reports primary"),
+                    )
         for last, change in pairwise(change for change in changes if change.role is not None):
             if last.role == change.role == "primary" and last.history != change.history:
                 # This happens after a restart, and again when the first replica reconnects.
                 sentence = f"{node} starts a new replication history"
-                yield node, _period(change.since, change.since, "restart", sentence)
+                yield node, _period_from_nanos(change.since, change.since, "restart", sentence)
 
 
-def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
+def _routed_primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     """Yield the periods in which clients were routed to each node as the primary.
 
     The routing is recorded only at the end of a run. If the run has no such record, the primaries
@@ -231,12 +234,17 @@ def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
             by_shard.setdefault(shard, []).append((nanos, node))
     downtime = down_intervals(recorded)
     for shard, changes in by_shard.items():
-        of = f" of {shard}" if len(by_shard) > 1 else ""
+        shard_suffix = f" of {shard}" if len(by_shard) > 1 else ""
         for (since, node), (until, _) in pairwise([*changes, (recorded.ended_at, None)]):
             if node is not None:
-                sentence = f"{node} is the primary{of}"
+                sentence = f"{node} is the primary{shard_suffix}"
                 for up in subtract_intervals(downtime.get(node, ()), since, until):
-                    yield node, _period(*up, "primary", sentence, f"primary{of}", "primary")
+                    yield (
+                        node,
+                        _period_from_nanos(
+                            *up, "primary", sentence, f"primary{shard_suffix}", "primary"
+                        ),
+                    )
 
 
 def _primaries_from_replies(recorded: Recorded) -> Iterator[tuple[str, Period]]:
@@ -250,10 +258,15 @@ def _primaries_from_replies(recorded: Recorded) -> Iterator[tuple[str, Period]]:
         breaks = [(last, time) for last, time in pairwise(times) if time - last > MAX_REPLY_GAP_NS]
         edges = [times[0], *chain.from_iterable(breaks), times[-1]]
         for begin, end in zip(edges[::2], edges[1::2], strict=True):
-            yield node, _period(begin, end, "primary", f"{node} replies as the primary", "primary")
+            yield (
+                node,
+                _period_from_nanos(
+                    begin, end, "primary", f"{node} replies as the primary", "primary"
+                ),
+            )
 
 
-def _period(begin: int, end: int, kind: str, sentence: str, *labels: str) -> Period:
+def _period_from_nanos(begin: int, end: int, kind: str, sentence: str, *labels: str) -> Period:
     return Period(
         begin=begin // 1000, end=end // 1000, kind=kind, sentence=sentence, labels=list(labels)
     )

@@ -124,7 +124,7 @@ def document(
     if results.headline is None:  # checked by an earlier release
         results = with_headlines(results, recorded)
     terms = lost_writes(results)
-    nodes = _nodes(record, recorded)
+    nodes = _node_names(record, recorded)
     lanes = axis(recorded, nodes, results)
     when = violation_interval(results, recorded)
     groups = explained(results, recorded, None if when is None else when.loss)
@@ -195,7 +195,7 @@ def lost_writes(results: Results) -> list[Term]:
     ]
 
 
-def _nodes(record: RunRecord, recorded: Recorded) -> list[str]:
+def _node_names(record: RunRecord, recorded: Recorded) -> list[str]:
     """Return the run's nodes or, if the record lists none, the nodes that completed operations."""
     if record.nodes:
         return record.nodes

@@ -53,8 +53,8 @@ def faults(recorded: Recorded) -> list[FaultRow]:
                 number=began.what.number,
                 start_s=began.time / 1e9,
                 end_s=end / 1e9,
-                did=_action(began),
-                effect="" if ended is None else _effect(ended),
+                did=_describe_action(began),
+                effect="" if ended is None else _describe_effect(ended),
                 effective=ended is not None and ended.what.effective,
                 skipped=began.what.skipped is not None,
             )
@@ -62,7 +62,7 @@ def faults(recorded: Recorded) -> list[FaultRow]:
     return rows
 
 
-def _action(began: Event[FaultBegan]) -> str:
+def _describe_action(began: Event[FaultBegan]) -> str:
     if began.ended is None:
         return "not completed"
     if began.what.skipped is not None:
@@ -70,7 +70,7 @@ def _action(began: Event[FaultBegan]) -> str:
     return began.error or str(sentences.describe_fault_action(began.what.fault, began.what.did))
 
 
-def _effect(ended: Event[FaultEnded]) -> str:
+def _describe_effect(ended: Event[FaultEnded]) -> str:
     return ended.error or sentences.describe_fault_effect(ended.what.effect)
 
 

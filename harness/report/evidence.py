@@ -59,16 +59,16 @@ class Table(msgspec.Struct, kw_only=True):
 
 def evidence_rows(evidence: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return each field as (label, text), except those that the report shows elsewhere."""
-    return [(label, _text(value)) for label, value in _fields(evidence).items()]
+    return [(label, _format_value(value)) for label, value in _labeled_fields(evidence).items()]
 
 
 def evidence_tables(evidence: Mapping[str, Any]) -> dict[str, Table]:
     """Return the fields of `evidence_rows` that are easier to read as tables, by label."""
-    tables = {label: _table(value) for label, value in _fields(evidence).items()}
+    tables = {label: _as_table(value) for label, value in _labeled_fields(evidence).items()}
     return {label: table for label, table in tables.items() if table is not None}
 
 
-def _fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
+def _labeled_fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
     """Return the evidence fields to display, as plain values keyed by their labels."""
     fields = {}
     for name, value in evidence.items():
@@ -76,13 +76,13 @@ def _fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
             continue
         plain = msgspec.to_builtins(value)
         if name == "violations" and isinstance(plain, dict):
-            plain = _violations(plain, evidence.get("violations_by_id", {}))
-        label = _label(name)
+            plain = _violation_counts(plain, evidence.get("violations_by_id", {}))
+        label = _field_label(name)
         fields[name if label in fields else label] = plain
     return fields
 
 
-def _violations(by_kind: Mapping[str, Any], by_id: Mapping[str, Any]) -> Mapping[str, Any]:
+def _violation_counts(by_kind: Mapping[str, Any], by_id: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the violation counts, keyed by the type names that the rest of the page uses.
 
     Falls back to `by_kind` if `by_id` is empty or contains an unknown violation type.
@@ -91,7 +91,7 @@ def _violations(by_kind: Mapping[str, Any], by_id: Mapping[str, Any]) -> Mapping
     return worded if len(worded) == len(by_id) > 0 else by_kind
 
 
-def _label(name: object) -> str:
+def _field_label(name: object) -> str:
     text = str(name)
     stem, _, suffix = text.rpartition("_")
     if text not in LABELS and stem and suffix in UNITS:
@@ -99,7 +99,7 @@ def _label(name: object) -> str:
     return LABELS.get(text) or text.replace("_", " ")
 
 
-def _table(value: Any) -> Table | None:
+def _as_table(value: Any) -> Table | None:
     """Return a dict, or a list of dicts, as a table. Return None for any other value."""
     if not value or not isinstance(value, dict | list | tuple):
         return None
@@ -108,10 +108,10 @@ def _table(value: Any) -> Table | None:
     names = [[str(name)] for name in value] if isinstance(value, dict) else [[]] * len(shown)
     if all(isinstance(record, dict) for record in shown):
         fields = list(dict.fromkeys(field for record in shown for field in record))
-        columns = ["name"] * len(names[0]) + [_label(field) for field in fields]
-        cells = [[_cell(record, field) for field in fields] for record in shown]
+        columns = ["name"] * len(names[0]) + [_field_label(field) for field in fields]
+        cells = [[_format_cell(record, field) for field in fields] for record in shown]
     elif isinstance(value, dict):
-        columns, cells = [], [[_text(record)] for record in shown]
+        columns, cells = [], [[_format_value(record)] for record in shown]
     else:
         return None
     rows = [[*name, *row] for name, row in zip(names, cells, strict=False)]
@@ -120,33 +120,37 @@ def _table(value: Any) -> Table | None:
     return Table(columns=columns, rows=rows, omitted=omitted)
 
 
-def _cell(record: Mapping[str, Any], field: str) -> str:
+def _format_cell(record: Mapping[str, Any], field: str) -> str:
     if field not in record:
         return ""
     value = record[field]
     if field == "time" and type(value) is int:  # nanoseconds, as everywhere in a history
         return f"{value / 1e9:.3f} s"
-    return _text(value)
+    return _format_value(value)
 
 
-def _text(value: Any) -> str:
+def _format_value(value: Any) -> str:
     """Format a value as a phrase. Dict keys are not reworded, since they may be database keys."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):
-        return _joined([f"{name}: {_nested(each)}" for name, each in value.items()])
+        return _join_truncated([f"{name}: {_format_nested(each)}" for name, each in value.items()])
     if isinstance(value, list | tuple):
         if _is_command(value):
             return " ".join(value)
-        return _joined([_nested(each) for each in value])
+        return _join_truncated([_format_nested(each) for each in value])
     return "none" if value is None else str(value)
 
 
-def _nested(value: Any) -> str:
-    return f"({_text(value)})" if value and isinstance(value, dict | list | tuple) else _text(value)
+def _format_nested(value: Any) -> str:
+    return (
+        f"({_format_value(value)})"
+        if value and isinstance(value, dict | list | tuple)
+        else _format_value(value)
+    )
 
 
-def _joined(items: Sequence[str]) -> str:
+def _join_truncated(items: Sequence[str]) -> str:
     more = [f"and {len(items) - MAX_ROWS:,} more"] if len(items) > MAX_ROWS else []
     return ", ".join([*items[:MAX_ROWS], *more]) or "none"
 

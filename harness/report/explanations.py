@@ -15,7 +15,7 @@ import msgspec
 from markupsafe import Markup
 
 from harness.checkers.accesses import is_transaction
-from harness.checkers.findings import OUTCOMES, Row
+from harness.checkers.findings import OUTCOME_LABELS, Row
 from harness.checkers.witness import Edge, Order, Witness, witnesses
 from harness.history.names import client_name
 from harness.history.operations import Pair
@@ -31,7 +31,7 @@ from harness.report.drawings.marks import FaultMarks, Mark
 
 # Matches the prefix of a successful outcome, which explanations omit. Earlier releases stored
 # success as "answered".
-SUCCESS: Final = re.compile(rf"^(?:{OUTCOMES['ok']}|answered)(?:; )?")
+SUCCESS: Final = re.compile(rf"^(?:{OUTCOME_LABELS['ok']}|answered)(?:; )?")
 DEFAULT_REPR: Final = " object at 0x"  # marks a model state that has no readable representation
 MAX_DRAWN_OPERATIONS: Final = 8  # the steps before the last this many are collapsed
 
@@ -137,22 +137,22 @@ class Explainer:
             keyed: Whether the operations' values are [key, value] pairs.
             loss_window: The interval in which the missing write was lost.
         """
-        keys = _keys(witness.edges)
+        keys = _cycle_keys(witness.edges)
         by_index: dict[int, Operation] = {}
         for index, evidence in zip_longest(witness.operations, witness.shown):
             stuck = bool(evidence and evidence.get("stuck") and not witness.edges)
             pair = self._recorded.by_index[index]
             one = operation(pair, evidence, stuck=stuck, keys=keys, keyed=keyed)
-            by_index[index] = _merged(by_index[index], one) if index in by_index else one
+            by_index[index] = _merge_operations(by_index[index], one) if index in by_index else one
         operations_shown = list(by_index.values())
         if witness.orders and not witness.orders[0].next:
-            operations_shown = _numbered(operations_shown, witness.orders[0])
-        return self._explained(
+            operations_shown = _with_order_positions(operations_shown, witness.orders[0])
+        return self._build_explanation(
             operations_shown,
             witness.orders,
             sentence=sentence,
             edges=witness.edges,
-            notes=_notes(witness),
+            notes=_counterexample_notes(witness),
             others=[order.words for order in witness.orders[1:]],
             loss_window=loss_window,
         )
@@ -165,15 +165,15 @@ class Explainer:
         for did in violation.operations:
             pair, stuck = self._recorded.by_index[did.index], did.index == violation.wrong
             if violation.finding is None:  # a transactional anomaly
-                operations_shown.append(_on_key(pair, violation.key, stuck=stuck))
+                operations_shown.append(_transaction_on_key(pair, violation.key, stuck=stuck))
             else:
                 operations_shown.append(operation(pair, did=did.what, stuck=stuck))
         rows = () if violation.finding is None else violation.finding.rows
-        return self._explained(
+        return self._build_explanation(
             operations_shown, (), sentence=violation.sentence, rows=rows, loss_window=loss_window
         )
 
-    def _explained(
+    def _build_explanation(
         self,
         operations_shown: Sequence[Operation],
         orders: Sequence[Order],
@@ -214,7 +214,7 @@ class Explainer:
         )
 
 
-def _on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
+def _transaction_on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
     """Return a transaction for drawing, reduced to its reads and writes of `key`.
 
     The operation's value may name a key group before the reads and writes. In that case `key`
@@ -227,14 +227,14 @@ def _on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
     return operation(pair, evidence, stuck=stuck, keys=[str(key)])
 
 
-def _merged(one: Operation, other: Operation) -> Operation:
+def _merge_operations(one: Operation, other: Operation) -> Operation:
     """Merge two operations of the evidence that are a single operation in the history."""
     kind = other.kind if other.kind == "stuck" else one.kind
     lines = [*one.lines, *other.lines]
     return msgspec.structs.replace(one, lines=lines, parts=(one.lines, other.lines), kind=kind)
 
 
-def _numbered(operations: Sequence[Operation], order: Order) -> list[Operation]:
+def _with_order_positions(operations: Sequence[Operation], order: Order) -> list[Operation]:
     """Label each operation with its position in a complete, valid order."""
     positions: dict[int, list[str]] = {}
     for position, index in enumerate(order.order, 1):
@@ -251,13 +251,13 @@ def _numbered(operations: Sequence[Operation], order: Order) -> list[Operation]:
     return operations_shown
 
 
-def _keys(edges: Sequence[Edge]) -> frozenset[str]:
+def _cycle_keys(edges: Sequence[Edge]) -> frozenset[str]:
     """Return the keys involved in a cycle."""
     every = [*edges, *(each for edge in edges for each in edge.because)]
     return frozenset(str(edge.key) for edge in every if edge.key is not None)
 
 
-def _notes(witness: Witness) -> list[str]:
+def _counterexample_notes(witness: Witness) -> list[str]:
     notes = []
     if witness.later:
         notes.append("The violation does not depend on the state before these operations.")
@@ -344,10 +344,10 @@ def _with_marks(
     marks: Sequence[Mark], steps: Sequence[Step], style: picture.DrawingStyle
 ) -> Iterator[Step]:
     """Interleave faults and promotions with the steps, in time order."""
-    left = list(marks)
+    remaining = list(marks)
     for step in steps:
-        while left and left[0].time <= step.time:
-            mark = left.pop(0)
+        while remaining and remaining[0].time <= step.time:
+            mark = remaining.pop(0)
             when = style.moment(mark.time, 0)
             yield Step(kind="mark", what=mark.label, when=when, time=mark.time, fault=mark.fault)
         yield step

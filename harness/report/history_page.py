@@ -43,7 +43,9 @@ def write_histories(path: Path, model: str, histories: Sequence[CheckedHistory])
     """Write the page for histories checked against `model`. Raises `HistoryError` on failure."""
     template = TEMPLATES / "histories.html.j2"
     folder = _common_folder([checked.name for checked in histories])
-    parts = sorted((_section(checked, folder) for checked in histories), key=itemgetter("rank"))
+    parts = sorted(
+        (_history_section(checked, folder) for checked in histories), key=itemgetter("rank")
+    )
     labels = [label for label in WORST_FIRST if any(part["word"] == label for part in parts)]
     counts = Counter(part["word"] for part in parts)
     counted = ", ".join(f"{counts[label]} {label}" for label in labels)
@@ -73,7 +75,7 @@ def shortened(text: str, max_length: int = 64) -> str:
     return f"{text[: max_length // 3]}…{text[1 + max_length // 3 - max_length :]}"
 
 
-def _section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
+def _history_section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
     """Return the template variables for the page's section on one history."""
     verdict, recorded = checked.verdict, checked.recorded
     evidence = verdict.evidence

@@ -57,14 +57,14 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
     for id, suite in enumerate(suites):
         names[suite.name] = count = names.get(suite.name, 0) + 1
         name = escape_unprintable(suite.name if count == 1 else f"{suite.name} ({count})")
-        root.append(_suite(suite, name, str(id)))
+        root.append(_suite_element(suite, name, str(id)))
     try:
         write_whole(path, ET.tostring(root, encoding="utf-8", xml_declaration=True))
     except HistoryError as e:
         raise UsageError(f"--junit: {e}") from e
 
 
-def _suite(suite: Suite, name: str, id: str) -> ET.Element:
+def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     results = suite.results
     if results.expect == "invalid":
         expected = Verdict(
@@ -90,7 +90,7 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
     output += [f"warning: {warning}" for warning in results.warnings]
     for claim, verdict in claims.items():
         case = ET.SubElement(element, "testcase", classname=name, name=claim, time="0.000")
-        kind = _kind(suite, claim, verdict)
+        kind = _problem_tag(suite, claim, verdict)
         if kind is None:
             output.append(f"{claim}: {verdict.why}")
             continue
@@ -98,10 +98,10 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
         problem = ET.SubElement(
             case, kind, message=escape_unprintable(verdict.headline or verdict.why)
         )
-        problem.text = _text(_details(verdict))
+        problem.text = _join_escaped(_failure_details(verdict))
         if kind != "skipped":
             problem.set("type", "invalid" if kind == "failure" else "unknown")
-    ET.SubElement(element, "system-out").text = _text(output)
+    ET.SubElement(element, "system-out").text = _join_escaped(output)
     ET.SubElement(element, "system-err")
     element.set("tests", str(len(element.findall("testcase"))))
     for kind, attribute in (("failure", "failures"), ("error", "errors"), ("skipped", "skipped")):
@@ -109,7 +109,7 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
     return element
 
 
-def _kind(suite: Suite, claim: str, verdict: Verdict) -> str | None:
+def _problem_tag(suite: Suite, claim: str, verdict: Verdict) -> str | None:
     """Return the name of the XML element for a check that did not pass; None if it passed."""
     if verdict.valid is True:
         return None
@@ -118,13 +118,13 @@ def _kind(suite: Suite, claim: str, verdict: Verdict) -> str | None:
     return "skipped" if suite.allow_unknown else "error"
 
 
-def _details(verdict: Verdict) -> Iterator[str]:
+def _failure_details(verdict: Verdict) -> Iterator[str]:
     yield verdict.why
     for witness in witnesses(verdict.evidence):
         if witness.sentence:
             yield from ("", witness.sentence, *witness.words)
 
 
-def _text(lines: Iterable[str]) -> str:
+def _join_escaped(lines: Iterable[str]) -> str:
     """Join lines, escaping characters that are invisible or not allowed in XML."""
     return "\n".join(map(escape_unprintable, lines))

@@ -29,8 +29,8 @@ MAX_TOTAL_CHARS = 1_000_000  # limits all included lines together; they deflate 
 # Lines logged longer than this before the clients start or after they stop belong to other runs.
 MARGIN_S = 60
 
-_SECONDS: Final = re.compile(r"\d+\.\d+(?= )")
-_ISO: Final = re.compile(
+_UNIX_TIMESTAMP: Final = re.compile(r"\d+\.\d+(?= )")
+_ISO_TIMESTAMP: Final = re.compile(
     r"\W?(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:Z|[+-]\d\d:?\d\d)?)", re.ASCII
 )
 
@@ -77,7 +77,7 @@ class _Line(NamedTuple):
 
 
 def logs(
-    folder: Path | None, record: RunRecord, recorded: Recorded, violations: Sequence[ViolationGroup]
+    folder: Path | None, record: RunRecord, recorded: Recorded, told: Sequence[ViolationGroup]
 ) -> Logs:
     """Return the logs of the run in `folder`.
 
@@ -90,12 +90,12 @@ def logs(
     for path in sorted(folder.glob("logs/**/*.log")):
         texts = _read_tail(path).splitlines()
         if texts:
-            lines += _aligned(texts, len(files), record, recorded.ended_at / 1e9)
+            lines += _align_lines(texts, len(files), record, recorded.ended_at / 1e9)
             name = path.relative_to(folder / "logs").as_posix()
             files.append(LogFile(name=name, lines=len(texts), told=0))
     moments = [event.time for event in recorded.events]
-    moments += [o.call for group in violations for each in group.explained for o in each.operations]
-    lines = sorted(_nearest(lines, sorted(time // 1000 for time in moments)))
+    moments += [o.call for group in told for each in group.explained for o in each.operations]
+    lines = sorted(_select_nearest_lines(lines, sorted(time // 1000 for time in moments)))
     for line in lines:
         files[line.file].told += 1
     text = "\n".join(f"{line.time}\t{line.file}\t{line.text}" for line in lines)
@@ -112,19 +112,19 @@ def _read_tail(path: Path) -> str:
         return ""
 
 
-def _aligned(texts: Sequence[str], file: int, record: RunRecord, end_s: float) -> list[_Line]:
+def _align_lines(texts: Sequence[str], file: int, record: RunRecord, end_s: float) -> list[_Line]:
     """Return the lines of a file that were logged during the run."""
     if not record.clients_began:  # earlier releases did not record the start time
         return []
     began = datetime.fromisoformat(record.clients_began)
-    stamped = [(_date(text), text) for text in texts]
+    stamped = [(_parse_timestamp(text), text) for text in texts]
     # Local processes use the local zone, containers mostly UTC. Use the zone that fits more lines.
     zones = dict.fromkeys((began.tzinfo, UTC))
-    tried = (list(_within(stamped, file, began, zone, end_s)) for zone in zones)
+    tried = (list(_lines_during_run(stamped, file, began, zone, end_s)) for zone in zones)
     return max(tried, key=len)
 
 
-def _within(
+def _lines_during_run(
     stamped: Iterable[tuple[datetime | None, str]],
     file: int,
     began: datetime,
@@ -146,23 +146,23 @@ def _within(
             )
 
 
-def _date(text: str) -> datetime | None:
+def _parse_timestamp(text: str) -> datetime | None:
     """Parse the timestamp at the start of a line."""
     try:
         for plugin in plugins():
             date: datetime | None = plugin.log_time(text)
             if date is not None:
                 return date
-        if match := _SECONDS.match(text):
+        if match := _UNIX_TIMESTAMP.match(text):
             return datetime.fromtimestamp(float(match[0]), UTC)
-        if match := _ISO.match(text):
+        if match := _ISO_TIMESTAMP.match(text):
             return datetime.fromisoformat(match[1])
     except (ValueError, OverflowError, OSError):
         pass
     return None
 
 
-def _nearest(lines: Sequence[_Line], moments: Sequence[int]) -> Iterable[_Line]:
+def _select_nearest_lines(lines: Sequence[_Line], moments: Sequence[int]) -> Iterable[_Line]:
     """Return the lines closest to any of the `moments`, up to the page's size limit."""
     if sum(len(line.text) for line in lines) <= MAX_TOTAL_CHARS:
         return lines

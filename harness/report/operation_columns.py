@@ -130,29 +130,31 @@ def operations(
         dones = [p.done or NO_COMPLETION for p in pairs[at : at + BATCH_SIZE]]
         # Keep invocation times monotonic even if the clock was set back, so that their deltas are
         # never negative.
-        calls = list(accumulate(_times(invokes, timed=timed), max, initial=last))[1:]
+        calls = list(accumulate(_times_or_indices(invokes, timed=timed), max, initial=last))[1:]
         last = calls[-1]
         numbers["call"].fromlist(calls)
         numbers["took"].fromlist(
             [
                 0 if done is NO_COMPLETION else end - call + 1 if end > call else 1
-                for done, call, end in zip(dones, calls, _times(dones, timed=timed), strict=True)
+                for done, call, end in zip(
+                    dones, calls, _times_or_indices(dones, timed=timed), strict=True
+                )
             ]
         )
         numbers["index"].fromlist([invoke.index for invoke in invokes])
         numbers["outcome"].fromlist([OUTCOMES[done.type] for done in dones])
         names["process"].add([invoke.process for invoke in invokes])
         names["f"].add([invoke.f for invoke in invokes])
-        stored = _keys_of_all(invokes, keys_of)
-        names["key"].add(stored if names_of is None else _keys_of_all(invokes, names_of))
+        stored = _key_column(invokes, keys_of)
+        names["key"].add(stored if names_of is None else _key_column(invokes, names_of))
         names["stored"].add([""] * len(invokes) if names_of is None else stored)
         names["node"].add([done.node or "" for done in dones])
         names["error"].add([done.error or "" for done in dones])
         values.add(invokes, dones)
     columns = {
-        "call": _differences(numbers["call"]),
+        "call": _delta_encode(numbers["call"]),
         "took": numbers["took"],
-        "index": _differences(numbers["index"]),
+        "index": _delta_encode(numbers["index"]),
         "outcome": numbers["outcome"],
         **{name: each.column for name, each in names.items()},
     }
@@ -161,29 +163,23 @@ def operations(
         texts["key"] = [
             "\n".join(key.removeprefix(prefix) for key in keys.split("\n")) for keys in texts["key"]
         ]
-    return Operations(
-        count=len(pairs),
-        timed=timed,
-        names=texts,
-        columns={
-            **{name: packed(_narrow(column).tobytes()) for name, column in columns.items()},
-            "value": values.compressor.text(),
-        },
-    )
+    encoded = {name: packed(_to_narrowest_array(each).tobytes()) for name, each in columns.items()}
+    encoded["value"] = values.compressor.text()
+    return Operations(count=len(pairs), timed=timed, names=texts, columns=encoded)
 
 
-def _times(ops: Iterable[Op], *, timed: bool) -> list[int]:
+def _times_or_indices(ops: Iterable[Op], *, timed: bool) -> list[int]:
     return [op.time // 1000 for op in ops] if timed else [op.index for op in ops]
 
 
-def _keys_of_all(invokes: Sequence[Op], keys_of: Callable[[Op], Sequence[str]]) -> list[str]:
+def _key_column(invokes: Sequence[Op], keys_of: Callable[[Op], Sequence[str]]) -> list[str]:
     try:
         return [key for (key,) in map(keys_of, invokes)]  # fast path: exactly one key each
     except (TypeError, ValueError, LookupError, AttributeError):
-        return [_keys(invoke, keys_of) for invoke in invokes]
+        return [_joined_keys(invoke, keys_of) for invoke in invokes]
 
 
-def _keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
+def _joined_keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
     """Return an operation's keys separated by newlines, or "" if they cannot be determined."""
     try:
         keys = keys_of(invoke)
@@ -193,12 +189,12 @@ def _keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
         return ""
 
 
-def _differences(numbers: array[int]) -> array[int]:
+def _delta_encode(numbers: array[int]) -> array[int]:
     """Delta-encode numbers: return the first, then the difference between neighbours."""
     return array("q", [*numbers[:1], *map(sub, numbers[1:], numbers)])
 
 
-def _narrow(numbers: array[int]) -> array[Any]:
+def _to_narrowest_array(numbers: array[int]) -> array[Any]:
     """Return the numbers in the narrowest array type that holds them.
 
     JavaScript's numbers include no 64-bit integers, so the widest type is a double.
@@ -217,7 +213,7 @@ class _ValueColumn:
 
     def __init__(self, pairs: Sequence[Pair]) -> None:
         self.compressor = Compressor()
-        self._longest = min(MAX_VALUE_BYTES, MAX_TOTAL_VALUE_BYTES // max(1, len(pairs)))
+        self._max_line_bytes = min(MAX_VALUE_BYTES, MAX_TOTAL_VALUE_BYTES // max(1, len(pairs)))
         self._encode = msgspec.json.Encoder(enc_hook=str).encode_lines
         # Either all values are [key, value] pairs or none is. The key has its own column.
         self._keyed = all(_is_keyed(p.invoke.value) for p in pairs[:BATCH_SIZE])
@@ -237,12 +233,17 @@ class _ValueColumn:
         lines = text.split(b"\n")
         changed = False
         # Fast path: no NaN or infinity was encoded as null, and no value needs to be truncated.
-        usual = text.count(b"null") == values.count(None) and max(map(len, lines)) <= self._longest
-        for i, line in enumerate(() if usual else lines[:-1]):
+        needs_no_fixing = (
+            text.count(b"null") == values.count(None)
+            and max(map(len, lines)) <= self._max_line_bytes
+        )
+        for i, line in enumerate(() if needs_no_fixing else lines[:-1]):
             if b"null" in line and values[i] is not None and _has_non_finite(values[i]):
                 lines[i], changed = _encode_lenient(values[i]), True
-            if len(line) > self._longest:
-                lines[i] = _truncated(line, self._longest, invokes[i], dones[i], values[i])
+            if len(line) > self._max_line_bytes:
+                lines[i] = _truncated_line(
+                    line, self._max_line_bytes, invokes[i], dones[i], values[i]
+                )
                 changed = True
         self.compressor.add(b"\n".join(lines) if changed else text)
 
@@ -265,7 +266,7 @@ def _has_non_finite(value: Any) -> bool:
     return isinstance(value, float) and not math.isfinite(value)
 
 
-def _truncated(line: bytes, longest: int, invoke: Op, done: Op, value: Any) -> bytes:
+def _truncated_line(line: bytes, longest: int, invoke: Op, done: Op, value: Any) -> bytes:
     """Return the line for a truncated value: a summary, a prefix and the full size."""
     summary = label({"f": invoke.f, "value": value, "outcome": done.type})
     begins = line[:longest].decode(errors="ignore")

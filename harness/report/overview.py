@@ -67,10 +67,10 @@ class Test(NamedTuple):
         return next(v for v in VERDICTS if self.verdicts.get(v))
 
 
-def tests(entries: Sequence[Entry]) -> list[Test]:
+def tests(found: Sequence[Entry]) -> list[Test]:
     """Group runs into tests by target, workload and nemesis, sorted in that order."""
     by_name: dict[tuple[str, str, str], list[Entry]] = {}
-    for each in entries:
+    for each in found:
         by_name.setdefault((each.target, each.workload, each.nemesis), []).append(each)
     return [
         Test(
@@ -92,7 +92,7 @@ def failure_signature(run: Entry) -> str:
     return f"{run.target} {run.workload}: {how}"
 
 
-def grouped(entries: Sequence[Entry]) -> list[FailureGroup]:
+def group_failures(entries: Sequence[Entry]) -> list[FailureGroup]:
     """Group the failed runs by signature: the worst verdict first, then the most frequent."""
     groups: dict[str, list[Entry]] = {}
     for each in entries:
@@ -127,11 +127,11 @@ class Grid(NamedTuple):
     verdicts: list[str]
 
 
-def grid(entries: Sequence[Entry]) -> Grid:
+def grid(found: Sequence[Entry]) -> Grid:
     """Arrange runs in a grid, with a row per workload and nemesis and a column per target."""
-    targets = sorted({run.target for run in entries})
+    targets = sorted({run.target for run in found})
     by_name: dict[tuple[str, str], list[Entry]] = {}
-    for run in sorted(entries, key=lambda run: (run.seed, run.started)):
+    for run in sorted(found, key=lambda run: (run.seed, run.started)):
         by_name.setdefault((run.workload, run.nemesis), []).append(run)
     rows = [
         Row(
@@ -141,10 +141,10 @@ def grid(entries: Sequence[Entry]) -> Grid:
         )
         for (workload, nemesis), runs in sorted(by_name.items())
     ]
-    return Grid(targets, rows, [v for v in VERDICTS if any(run.verdict == v for run in entries)])
+    return Grid(targets, rows, [v for v in VERDICTS if any(run.verdict == v for run in found)])
 
 
-def counted(entries: Sequence[Entry]) -> str:
+def format_verdict_counts(entries: Sequence[Entry]) -> str:
     """Return the number of runs with each verdict, as text."""
     counts: Counter[str] = Counter(run.verdict for run in entries)
     return ", ".join(f"{counts[v]} {NO_VERDICT.get(v, v)}" for v in VERDICTS if counts[v])
@@ -160,40 +160,40 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
         {verdict: t.verdicts.get(verdict, 0) / len(t.runs) for verdict in VERDICTS}
         for t in (old, new)
     )
-    more = [v for v in VERDICTS if v != "valid" and now[v] > before[v]]
+    more_frequent = [v for v in VERDICTS if v != "valid" and now[v] > before[v]]
     changed = []
     if before != now:
         valid = [f"{t.verdicts.get('valid', 0)} of {len(t.runs)}" for t in (old, new)]
         changed.append(f"valid {valid[0]} -> {valid[1]}")
-        changed += [f"{new.verdicts[v]} {NO_VERDICT.get(v, v)}" for v in more]
+        changed += [f"{new.verdicts[v]} {NO_VERDICT.get(v, v)}" for v in more_frequent]
     failed = [{claim for run in test.runs for claim in run.failed} for test in (old, new)]
     # A check that is now undecided must not be reported as passing.
     undecided_now = {claim for run in new.runs for claim in run.undecided}
     decided = any(run.verdict in ("valid", "invalid") for run in new.runs)
     changed += [f"{claim} now fails" for claim in sorted(failed[1] - failed[0])]
-    held = failed[0] - failed[1] - undecided_now if decided else set()
-    changed += [f"{claim} now passes" for claim in sorted(held)]
+    now_passing = failed[0] - failed[1] - undecided_now if decided else set()
+    changed += [f"{claim} now passes" for claim in sorted(now_passing)]
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)
         if one is not None and other is not None and form.format(one) != form.format(other):
             changed.append(f"{label} {form.format(one)} -> {form.format(other)}")
     improved = now["valid"] > before["valid"]
     worse = now["valid"] < before["valid"] or now["invalid"] > before["invalid"]
-    return changed, worse or bool(more and not improved) or bool(failed[1] - failed[0])
+    return changed, worse or bool(more_frequent and not improved) or bool(failed[1] - failed[0])
 
 
-def table(entries: Sequence[Entry]) -> list[str]:
+def table(found: Sequence[Entry]) -> list[str]:
     """Return a table of tests as lines of text."""
     rows = [("test", "valid", "ops/s", "p99 ms", "available", "writes lost")]
-    for test in tests(entries):
+    for test in tests(found):
         rows.append(
             (
                 test.name,
                 f"{test.verdicts.get('valid', 0)} of {len(test.runs)}",
-                _text(test.ops_per_s, "{:.0f}"),
-                _text(test.p99_ms, "{:.0f}"),
-                _text(test.available, "{:.0%}"),
-                _text(test.lost, "{}"),
+                _format_optional(test.ops_per_s, "{:.0f}"),
+                _format_optional(test.p99_ms, "{:.0f}"),
+                _format_optional(test.available, "{:.0%}"),
+                _format_optional(test.lost, "{}"),
             )
         )
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
@@ -203,14 +203,20 @@ def table(entries: Sequence[Entry]) -> list[str]:
     ]
 
 
-def write_overview(path: Path, entries: Sequence[Entry], *, title: str) -> None:
+def write_overview(path: Path, found: Sequence[Entry], *, title: str) -> None:
     """Write the overview page next to the runs' folders. Raises `HistoryError`."""
     page = rendered(
         TEMPLATES / "overview.html.j2",
-        title=title, worst=_worst_verdict(entries), tests=tests(entries), groups=grouped(entries),
-        text=_text, shown=grid(entries), counted=counted(entries), figures=FIGURES,
+        title=title,
+        worst=_worst_verdict(found),
+        tests=tests(found),
+        groups=group_failures(found),
+        text=_format_optional,
+        shown=grid(found),
+        counted=format_verdict_counts(found),
+        figures=FIGURES,
         address=_report_url,
-    )  # fmt: skip
+    )
     write_whole(path, page)
 
 
@@ -229,5 +235,5 @@ def _median(values: Sequence[float | None]) -> float | None:
     return median(known) if known else None
 
 
-def _text(value: float | None, form: str) -> str:
+def _format_optional(value: float | None, form: str) -> str:
     return "" if value is None else form.format(value)

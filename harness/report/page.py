@@ -39,7 +39,7 @@ def write_report(
 
 
 def render(
-    report: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'"
+    shown: Document, folder: Path, template: Path = TEMPLATE, connect: str = "'none'"
 ) -> str:
     """Return the HTML report of the run in `folder`.
 
@@ -47,19 +47,19 @@ def render(
         template: The report template, or one that extends it.
         connect: The `connect-src` of the page's Content Security Policy.
     """
-    record = report.record
+    record = shown.record
     return rendered(
         template,
-        document=report.embedded(),
+        document=shown.embedded(),
         connect=connect,
-        shown=report,
+        shown=shown,
         spec=record.spec,
         world=record.spec.world,
         kinds=list(
-            dict.fromkeys(label_faults(fault.fault, report.tested) for fault in report.faults)
+            dict.fromkeys(label_faults(fault.fault, shown.tested) for fault in shown.faults)
         ),
-        still=charts.static_chart(report.series, report.axis.lanes),
-        ladder=ladder(report.ladder),
+        still=charts.static_chart(shown.series, shown.axis.lanes),
+        ladder=ladder(shown.ladder),
         where=_setup_rows(record),
         logs=sorted(each.name for each in folder.glob("logs/*")),
         folder=shlex.quote(str(folder)),
@@ -94,11 +94,11 @@ def ladder(places: Sequence[SourceResult]) -> list[tuple[str, list[str]]]:
     return [(model, statuses) for model, statuses in rows if any(statuses)]
 
 
-def _model_status(model: str, place: SourceResult) -> str:
-    if model in place.broke:
+def _model_status(model: str, result: SourceResult) -> str:
+    if model in result.broke:
         return "violated"
-    if model in place.unknown:
+    if model in result.unknown:
         return "unknown"
     # The strongest model implies all others.
-    held = model in place.held or ALL_MODELS[0] in place.held
-    return "holds" if held or any(model in implied_models(each) for each in place.held) else ""
+    held = model in result.held or ALL_MODELS[0] in result.held
+    return "holds" if held or any(model in implied_models(each) for each in result.held) else ""

@@ -19,15 +19,15 @@ def lines(tested: Scope, results: Results | None = None) -> list[str]:
     """
     operations = ", ".join(f"{count:,} {f}" for f, count in tested.operations.items())
     succeeded = f"successful operations: {operations}" if operations else "no operation succeeded"
-    first = [succeeded, *_effects(tested.effects), *_nodes(tested)]
+    first = [succeeded, *_describe_commands(tested.effects), *_describe_nodes(tested)]
     second = [
-        *_links(tested.links),
-        *_failovers(tested, results is not None and _found_no_loss(results)),
+        *_describe_blocked_links(tested.links),
+        *_describe_failovers(tested, results is not None and _found_no_loss(results)),
     ]
     return ["; ".join(part) for part in (first, second) if part]
 
 
-def _effects(effects: Mapping[str, int] | None) -> Iterator[str]:
+def _describe_commands(effects: Mapping[str, int] | None) -> Iterator[str]:
     if effects is None:
         return
     if len(effects) <= MAX_COMMANDS:
@@ -44,7 +44,7 @@ def _effects(effects: Mapping[str, int] | None) -> Iterator[str]:
     yield f"{len(effects) - len(never)} of {len(effects)} kinds of command took effect{others}"
 
 
-def _nodes(tested: Scope) -> Iterator[str]:
+def _describe_nodes(tested: Scope) -> Iterator[str]:
     nodes = tested.nodes
     if nodes.answered:
         yield f"{join_with_and(nodes.answered)} served clients"
@@ -57,7 +57,7 @@ def _nodes(tested: Scope) -> Iterator[str]:
             yield f"{names_with_verb(names)} {how}"
 
 
-def _links(links: Mapping[str, int] | None) -> Iterator[str]:
+def _describe_blocked_links(links: Mapping[str, int] | None) -> Iterator[str]:
     if links:
         parts = [format_count(n, f"{LINKS.get(kind, kind)} link") for kind, n in links.items()]
         yield f"faults blocked traffic on {join_with_and(parts)}"
@@ -74,7 +74,7 @@ def _found_no_loss(results: Results) -> bool:
     )
 
 
-def _failovers(tested: Scope, no_loss: bool) -> Iterator[str]:
+def _describe_failovers(tested: Scope, no_loss: bool) -> Iterator[str]:
     if tested.failovers:
         count, at_risk = len(tested.failovers), sum(f.at_risk for f in tested.failovers)
         writes = format_count(at_risk, "acknowledged write")

@@ -43,10 +43,12 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
     mark = f"{row.verdict} (allowed)" if row.passes else f"**{row.verdict}**"
     mark = row.verdict if row.verdict == "valid" else mark
     seed = "" if row.seed is None else str(row.seed)
-    why = _cell("; ".join([*notes, row.why]))
+    why = _format_cell("; ".join([*notes, row.why]))
     if row.again:
-        why += f"<br>Reproduce: <code>{_escaped(row.again)}</code>"
-    lines.append(f"| {_cell(row.name)} | {seed} | {mark} | {why} | {_cell(row.report)} |")
+        why += f"<br>Reproduce: <code>{_escape_markdown(row.again)}</code>"
+    lines.append(
+        f"| {_format_cell(row.name)} | {seed} | {mark} | {why} | {_format_cell(row.report)} |"
+    )
     try:
         with path.open("a", encoding="utf-8", errors="replace") as file:
             file.write("".join(f"{line}\n" for line in lines))
@@ -54,11 +56,11 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
         raise UsageError(f"--summary: cannot write {path}: {e.strerror}") from e
 
 
-def _cell(text: str) -> str:
-    return _escaped(text if len(text) <= MAX_CELL_CHARS else f"{text[:MAX_CELL_CHARS]}…")
+def _format_cell(text: str) -> str:
+    return _escape_markdown(text if len(text) <= MAX_CELL_CHARS else f"{text[:MAX_CELL_CHARS]}…")
 
 
-def _escaped(text: str) -> str:
+def _escape_markdown(text: str) -> str:
     """Escape text for a Markdown table cell."""
     return "".join(
         f"\\{each}" if each in "\\`*_[]<>|&~$" else each for each in escape_unprintable(text)

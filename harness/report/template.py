@@ -42,8 +42,8 @@ def rendered(
         document: The data to embed for the viewer.
         connect: The `connect-src` of the page's Content Security Policy.
     """
-    return _templates(template.parent).get_template(template.name).render(
-        style=_style(), script=Markup(viewer()), policy=policy(connect),
+    return _jinja_environment(template.parent).get_template(template.name).render(
+        style=_style_sheet(), script=Markup(viewer()), policy=policy(connect),
         document="" if document is None else _embeddable_json(msgspec.json.encode(document)),
         **data,
     )  # fmt: skip
@@ -51,7 +51,7 @@ def rendered(
 
 def render_fragment(template: Path, **data: Any) -> str:
     """Render an HTML fragment, without the style sheet and the viewer script."""
-    return _templates(template.parent).get_template(template.name).render(**data)
+    return _jinja_environment(template.parent).get_template(template.name).render(**data)
 
 
 @functools.cache
@@ -72,7 +72,7 @@ def policy(connect: str = "'none'") -> str:
 
 
 @functools.cache
-def _style() -> Markup:
+def _style_sheet() -> Markup:
     files = [TEMPLATES / "page.css", *sorted(VIEWER.glob("*.css"))]
     return Markup("\n".join(file.read_text(encoding="utf-8") for file in files))
 
@@ -83,7 +83,7 @@ def _embeddable_json(json: bytes) -> Markup:
 
 
 @functools.cache
-def _templates(folder: Path) -> jinja2.Environment:
+def _jinja_environment(folder: Path) -> jinja2.Environment:
     """Return the Jinja environment for a folder, cached so that templates compile once."""
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,

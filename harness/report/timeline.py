@@ -61,12 +61,12 @@ class Timeline(msgspec.Struct, kw_only=True):
 def timeline(recorded: Recorded, moment: ViolationInterval | None) -> Timeline:
     """Build the timeline of a run. `moment` is the time of its most severe violation."""
     end = max(1, recorded.ended_at)
-    lines = [*_primaries(recorded, end), *_faults(recorded, end)]
+    lines = [*_primary_rows(recorded, end), *_fault_rows(recorded, end)]
     when, events = "", []
     if moment is not None:
         begin, end_s = (f"{time / 1e9:.3f} s" for time in (moment.begin, moment.end))
         when = f"at {begin}" if begin == end_s else f"from {begin} to {end_s}"
-        segment = _segment(
+        segment = _make_segment(
             moment.begin, moment.end, end, "; ".join(text for _, text in moment.annotations)
         )
         events = [(at / 1e9, text) for at, text in moment.annotations]
@@ -74,7 +74,7 @@ def timeline(recorded: Recorded, moment: ViolationInterval | None) -> Timeline:
     return Timeline(seconds=end / 1e9, when=when, lines=lines, told=events)
 
 
-def _segment(begin: int, until: int, end: int, description: str, label: str = "") -> Segment:
+def _make_segment(begin: int, until: int, end: int, description: str, label: str = "") -> Segment:
     """Return the segment from `begin` to `until`, scaled to a run that ends at `end`."""
     left = min(100 * begin / end, 100 - MIN_WIDTH_PERCENT)
     width = max(MIN_WIDTH_PERCENT, 100 * (min(until, end) - begin) / end)
@@ -85,7 +85,7 @@ def _segment(begin: int, until: int, end: int, description: str, label: str = ""
     )  # fmt: skip
 
 
-def _primaries(recorded: Recorded, end: int) -> Iterator[Line]:
+def _primary_rows(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a line for the primaries of each shard."""
     downtime = down_intervals(recorded)
     by_shard: dict[str, list[tuple[int, str | None]]] = {}
@@ -96,7 +96,7 @@ def _primaries(recorded: Recorded, end: int) -> Iterator[Line]:
     for shard, changes in sorted(by_shard.items())[:MAX_ROWS]:
         ends = [*(since for since, _ in changes[1:]), end]
         segments = [
-            _segment(*up, end, f"{node} was the primary", node)
+            _make_segment(*up, end, f"{node} was the primary", node)
             for (since, node), until in zip(changes, ends, strict=True)
             if node is not None
             # A primary that was killed immediately still gets a segment.
@@ -107,7 +107,7 @@ def _primaries(recorded: Recorded, end: int) -> Iterator[Line]:
         yield Line(name=name, kind="primary", pieces=segments)
 
 
-def _faults(recorded: Recorded, end: int) -> Iterator[Line]:
+def _fault_rows(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a row for each kind of fault. If there are too many kinds, the last ones share a
     row."""
     by_kind: dict[str, list[Segment]] = {}
@@ -116,7 +116,7 @@ def _faults(recorded: Recorded, end: int) -> Iterator[Line]:
             until = end if healed is None else healed.ended or healed.time
             description = str(describe_fault_action(began.what.fault, began.what.did))
             by_kind.setdefault(began.what.fault, []).append(
-                _segment(began.time, until, end, description)
+                _make_segment(began.time, until, end, description)
             )
     kinds = list(by_kind)
     with_own_row = kinds if len(kinds) <= MAX_ROWS else kinds[: MAX_ROWS - 1]

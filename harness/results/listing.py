@@ -20,7 +20,7 @@ from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid
 MAX_DEPTH = 4  # folder levels that are searched for runs
 # The file that lists the runs of a test matrix that ended in an error. Such runs may have no
 # folder.
-FAILED = "failed.json"
+FAILED_RUNS_FILE = "failed.json"
 Verdict = Literal["valid", "invalid", "unknown", "running", "error"]
 
 
@@ -60,11 +60,11 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     faults: str = ""
 
 
-class _Format(msgspec.Struct):
+class _FormatVersion(msgspec.Struct):
     format: int = 1
 
 
-class _Spec(msgspec.Struct):
+class _SpecFields(msgspec.Struct):
     target: str
     workload: str
     nemesis: str
@@ -73,62 +73,62 @@ class _Spec(msgspec.Struct):
     program: str | None = None
 
 
-class _Target(msgspec.Struct, frozen=True):
+class _TargetFields(msgspec.Struct, frozen=True):
     version: str = ""
 
 
-class _Record(msgspec.Struct):
+class _RecordFields(msgspec.Struct):
     """The fields of test.json that a summary needs."""
 
-    spec: _Spec
+    spec: _SpecFields
     started: str = ""
-    target: _Target = _Target()
+    target: _TargetFields = _TargetFields()
 
 
-class _Latency(msgspec.Struct):
+class _LatencyFields(msgspec.Struct):
     p99: float
 
 
-class _Loss(msgspec.Struct):
+class _LossFields(msgspec.Struct):
     writes: int
     seconds: float | None
 
 
-class _Term(msgspec.Struct):
+class _TermFields(msgspec.Struct):
     """The number of a recorded application's lost writes that one primary had acknowledged."""
 
     writes: int
 
 
-class _Evidence(msgspec.Struct):
+class _EvidenceFields(msgspec.Struct):
     """The evidence fields that a summary needs."""
 
-    latency_ms: dict[str, _Latency] = {}
+    latency_ms: dict[str, _LatencyFields] = {}
     ops_per_s: float | None = None
     available: float | None = None
-    losses: list[_Loss] = []
-    terms: list[_Term] = []
+    losses: list[_LossFields] = []
+    terms: list[_TermFields] = []
 
 
-class _Claim(msgspec.Struct):
+class _CheckFields(msgspec.Struct):
     valid: Valid
     judged: bool = True
     evidence: msgspec.Raw = msgspec.Raw(b"{}")
 
-    def decoded_evidence(self) -> _Evidence:
+    def decoded_evidence(self) -> _EvidenceFields:
         """Decode the evidence. This is lazy, since a summary needs only a few checks."""
         try:
-            return msgspec.json.decode(self.evidence, type=_Evidence)
+            return msgspec.json.decode(self.evidence, type=_EvidenceFields)
         except msgspec.MsgspecError:  # the evidence was written by another version of harness
-            return _Evidence()
+            return _EvidenceFields()
 
 
-class _Results(msgspec.Struct):
+class _ResultFields(msgspec.Struct):
     """The fields of results.json that a summary needs."""
 
     valid: Valid
     why: str
-    claims: dict[str, _Claim]
+    claims: dict[str, _CheckFields]
     tested: Scope | None = None
     headline: str | None = None
 
@@ -137,11 +137,11 @@ def entries(folder: Path) -> list[Entry]:
     """Return the readable runs in a folder, oldest first. The folder may itself be a run."""
     summaries = [each for path in runs_below(folder) if (each := entry(path, folder)) is not None]
     with contextlib.suppress(OSError, msgspec.MsgspecError):
-        failed = msgspec.json.decode((folder / FAILED).read_bytes(), type=list[Entry])
+        failed = msgspec.json.decode((folder / FAILED_RUNS_FILE).read_bytes(), type=list[Entry])
         # A failed run may also have a folder without a verdict. Do not list it twice.
-        known = {(each.test, each.seed) for each in failed}
+        failed_runs = {(each.test, each.seed) for each in failed}
         summaries = [
-            e for e in summaries if e.verdict != "running" or (e.test, e.seed) not in known
+            e for e in summaries if e.verdict != "running" or (e.test, e.seed) not in failed_runs
         ]
         summaries += failed
     return sorted(summaries, key=lambda each: (each.started, each.path))
@@ -171,7 +171,7 @@ def entry(path: Path, root: Path) -> Entry | None:
     run = Run(path)
     try:
         test = to_utf8(run.test.read_bytes())
-        version = msgspec.json.decode(test, type=_Format).format
+        version = msgspec.json.decode(test, type=_FormatVersion).format
         if version > FORMAT:
             return Entry(
                 path=str(path.relative_to(root)), test=path.parent.name, target="", version="",
@@ -179,9 +179,9 @@ def entry(path: Path, root: Path) -> Entry | None:
                 why=f"this run was written by a later version of harness (format {version}); "
                 "update harness to read it",
             )  # fmt: skip
-        record = msgspec.json.decode(test, type=_Record)
+        record = msgspec.json.decode(test, type=_RecordFields)
         results = (
-            msgspec.json.decode(to_utf8(run.results.read_bytes()), type=_Results)
+            msgspec.json.decode(to_utf8(run.results.read_bytes()), type=_ResultFields)
             if run.results.exists()
             else None
         )
@@ -198,7 +198,7 @@ def entry(path: Path, root: Path) -> Entry | None:
     return summary if results is None else _with_results(summary, results)
 
 
-def _lost(claims: Mapping[str, _Claim], loss: _Evidence) -> int | None:
+def _count_lost_writes(claims: Mapping[str, _CheckFields], loss: _EvidenceFields) -> int | None:
     """Return how many acknowledged writes are lost, None if that is not known."""
     if "loss" in claims:
         return sum(each.writes for each in loss.losses)
@@ -208,10 +208,10 @@ def _lost(claims: Mapping[str, _Claim], loss: _Evidence) -> int | None:
     return sum(term.writes for term in durability.decoded_evidence().terms)
 
 
-def _with_results(summary: Entry, results: _Results) -> Entry:
+def _with_results(summary: Entry, results: _ResultFields) -> Entry:
     claims = results.claims
     performance, availability, loss = (
-        claims[name].decoded_evidence() if name in claims else _Evidence()
+        claims[name].decoded_evidence() if name in claims else _EvidenceFields()
         for name in ("performance", "availability", "loss")
     )
     faults = label_faults(summary.nemesis, results.tested)
@@ -225,6 +225,6 @@ def _with_results(summary: Entry, results: _Results) -> Entry:
         ops_per_s=performance.ops_per_s,
         p99_ms=max((each.p99 for each in performance.latency_ms.values()), default=None),
         available=availability.available,
-        lost=_lost(claims, loss),
+        lost=_count_lost_writes(claims, loss),
         lost_s=max((each.seconds or 0.0 for each in loss.losses), default=None),
     )

@@ -76,30 +76,32 @@ class Run:
 
     def read_record(self) -> RunRecord:
         """Read test.json, upgrading older formats. Raises `UsageError` on failure."""
-        data = self._read(self.test, dict[str, Any], "does not describe a run")
+        data = self._read_json(self.test, dict[str, Any], "does not describe a run")
         try:
-            return msgspec.convert(upgrade_run_record(data, self.test, self._recorded), RunRecord)
+            return msgspec.convert(
+                upgrade_run_record(data, self.test, self._read_history), RunRecord
+            )
         except msgspec.ValidationError as e:
             raise UsageError(f"{self.test} does not describe a run: {e}") from e
         except HistoryError as e:
             raise UsageError(str(e)) from e
 
-    def _recorded(self) -> History:
+    def _read_history(self) -> History:
         return read_history(self.history)[0] if self.history.exists() else History()
 
     def write_results(self, results: Results) -> None:
         write_json(self.results, results)
 
     def read_results(self) -> Results:
-        return self._read(self.results, Results, "does not contain a verdict")
+        return self._read_json(self.results, Results, "does not contain a verdict")
 
     def write_hashes(self, hashes: Hashes) -> None:
         write_json(self.hashes, hashes)
 
     def read_hashes(self) -> Hashes:
-        return self._read(self.hashes, Hashes, "does not contain the hashes of a run")
+        return self._read_json(self.hashes, Hashes, "does not contain the hashes of a run")
 
-    def _read(self, path: Path, kind: type[T], problem: str) -> T:
+    def _read_json(self, path: Path, kind: type[T], problem: str) -> T:
         try:
             return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
         except FileNotFoundError as e:

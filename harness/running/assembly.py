@@ -95,9 +95,11 @@ def assemble(
         resolved = resolved.with_sentinels()
     spec = resolved.spec
     target = _create_database(resolved, env)
-    moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in resolved.faults.values())
+    moves_slots = spec.nemesis != ALL and any(
+        f.traits.moves_slots for f in resolved.faults.values()
+    )
     workload = _create_workload(
-        spec, env, target, folder, resolved.workload, resolved.protocol, moving=moving
+        spec, env, target, folder, resolved.workload, resolved.protocol, moving=moves_slots
     )
     _check_client_processes(spec, env, workload)
     if resolved.concern is not None and isinstance(env, CanStart):

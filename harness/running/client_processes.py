@@ -33,11 +33,11 @@ from harness.generators import Context, Generator, Step, TimeLimit, rate, second
 from harness.history.files import HistoryWriter
 from harness.history.operations import Op
 from harness.host import run_real
+from harness.random_streams import stream
 from harness.running.assembly import workload_for
 from harness.running.clients import WorkerFactory
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
-from harness.streams import stream
 from harness.topology import Shard, Topology
 
 # Process n adds n times this offset to its key numbers, so that processes do not share keys.
@@ -68,7 +68,7 @@ class OffsetKeys(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class _Child:
+class _ClientProcess:
     """The main process's handle on a client process.
 
     Attributes:
@@ -81,7 +81,7 @@ class _Child:
     file: Path
 
 
-class _Report(msgspec.Struct):
+class _FinalReport(msgspec.Struct):
     """The message that a client process sends to the main process before it exits.
 
     Attributes:
@@ -101,10 +101,10 @@ async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
     client processes into the history, even if the run is interrupted.
     """
     count = run.spec.client_processes or 1
-    children: list[_Child] = []
+    children: list[_ClientProcess] = []
     run.recorder.hold()
     try:
-        children.extend(_fork(run, number, count) for number in range(count))
+        children.extend(_fork_client_process(run, number, count) for number in range(count))
         supervisors = asyncio.gather(*(_supervise(run, child) for child in children))
         try:
             yield
@@ -114,13 +114,15 @@ async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
             await asyncio.gather(supervisors, return_exceptions=True)
     finally:
         await asyncio.to_thread(_stop_children, children)
-        merged = heapq.merge(*(_read(child.file) for child in children), key=lambda op: op.time)
+        merged = heapq.merge(
+            *(_read_operations(child.file) for child in children), key=lambda op: op.time
+        )
         run.recorder.release(_track_keys(run, merged))
         for child in children:
             child.file.unlink(missing_ok=True)
 
 
-async def _supervise(run: RunContext, child: _Child) -> None:
+async def _supervise(run: RunContext, child: _ClientProcess) -> None:
     """Send each new topology to a client process, until its final report arrives."""
     reader, writer = await asyncio.open_connection(sock=child.channel.dup())
     received, known_topology = asyncio.ensure_future(reader.read()), None
@@ -132,9 +134,9 @@ async def _supervise(run: RunContext, child: _Child) -> None:
                 writer.write(msgspec.json.encode(now.shards) + b"\n")
                 known_topology = now
             await asyncio.wait([received], timeout=TOPOLOGY_POLL_S)
-        report = msgspec.json.decode(received.result(), type=_Report)
+        report = msgspec.json.decode(received.result(), type=_FinalReport)
     except (OSError, msgspec.DecodeError):
-        report = _Report(error="the process was killed")
+        report = _FinalReport(error="the process was killed")
     finally:
         received.cancel()
         writer.close()
@@ -143,7 +145,7 @@ async def _supervise(run: RunContext, child: _Child) -> None:
     run.keys.update(dict.fromkeys(report.other_keys))
 
 
-def _stop_children(children: list[_Child]) -> None:
+def _stop_children(children: list[_ClientProcess]) -> None:
     """Ask each client process to stop by closing its channel, then kill and reap it."""
     for child in children:
         with contextlib.suppress(OSError):
@@ -163,7 +165,7 @@ def _drain(channel: socket.socket) -> None:
         continue
 
 
-def _read(file: Path) -> Iterator[Op]:
+def _read_operations(file: Path) -> Iterator[Op]:
     """Yield the operations in a process's file, ignoring an incomplete last line."""
     decode = msgspec.json.Decoder(Op).decode
     with contextlib.suppress(FileNotFoundError), file.open("rb") as lines:
@@ -187,7 +189,7 @@ def _track_keys(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
 # --- in a client process
 
 
-def _fork(run: RunContext, number: int, count: int) -> _Child:
+def _fork_client_process(run: RunContext, number: int, count: int) -> _ClientProcess:
     file = run.folder.path / f"clients-{number + 1}.jsonl"
     parent_end, child_end = socket.socketpair()
     # Python warns about forking while other threads exist. Those threads only wait for processes or
@@ -198,13 +200,13 @@ def _fork(run: RunContext, number: int, count: int) -> _Child:
     if pid == 0:
         _child_main(run, number, count, child_end, file)
     child_end.close()
-    return _Child(pid, parent_end, file)
+    return _ClientProcess(pid, parent_end, file)
 
 
 def _child_main(
     run: RunContext, number: int, count: int, channel: socket.socket, file: Path
 ) -> NoReturn:
-    report = _Report()
+    report = _FinalReport()
     try:
         signal.set_wakeup_fd(-1)
         # Ignore signals to the process group: the main process stops its children itself.
@@ -212,7 +214,7 @@ def _child_main(
             signal.signal(each, signal.SIG_IGN)
         gc.freeze()
         _release_descriptors(keep=channel.fileno())
-        run_real(_work(run, number, count, channel.dup(), file, report))
+        run_real(_run_clients(run, number, count, channel.dup(), file, report))
     except BaseException:
         report.error = traceback.format_exc().strip().rpartition("\n")[2][:200]
     finally:
@@ -239,25 +241,30 @@ def _release_descriptors(keep: int) -> None:
             os.dup2(devnull, descriptor)
 
 
-async def _work(
-    run: RunContext, number: int, count: int, channel: socket.socket, file: Path, report: _Report
+async def _run_clients(
+    run: RunContext,
+    number: int,
+    count: int,
+    channel: socket.socket,
+    file: Path,
+    report: _FinalReport,
 ) -> None:
     """Run this process's share of the clients, until the time limit or until `channel` closes."""
     spec, total_clients = run.spec, run.spec.concurrency
     first, end = total_clients * number // count, total_clients * (number + 1) // count
-    own = structs.replace(spec, concurrency=end - first, client_processes=None)
+    local_spec = structs.replace(spec, concurrency=end - first, client_processes=None)
     reader, channel_writer = await asyncio.open_connection(sock=channel, limit=1 << 24)
     known_topology = [_decode_topology(await reader.readline())]
     run.target.topology = lambda: known_topology[0]  # type: ignore[method-assign]
-    workload = workload_for(run.parts, own, run.folder.path)
+    workload = workload_for(run.parts, local_spec, run.folder.path)
     clients = WorkerFactory(replace(run.parts, workload=workload), workload.keys_of)
     writer = HistoryWriter(file)
 
     def record(op: Op) -> None:
         assert isinstance(op.process, int)
         # Map the local process number to one that is unique across all client processes.
-        turn, worker = divmod(op.process, own.concurrency)
-        writer.append(structs.replace(op, process=turn * total_clients + first + worker))
+        generation, worker = divmod(op.process, local_spec.concurrency)
+        writer.append(structs.replace(op, process=generation * total_clients + first + worker))
 
     async def listen() -> None:
         while line := await reader.readline():
@@ -265,13 +272,18 @@ async def _work(
 
     operations = OffsetKeys(workload.generator(), number * KEY_OFFSET)
     operations_in_time = TimeLimit(
-        rate(spec.rate * own.concurrency / total_clients, operations),
+        rate(spec.rate * local_spec.concurrency / total_clients, operations),
         seconds(spec.time_limit_s) - run.now(),
     )
     interpreter = Interpreter(
-        operations_in_time, own.concurrency, lambda worker: clients.of(first + worker), run.nemesis,
-        record=record, now=run.now, stream=lambda name: stream(spec.seed, f"{number}/{name}"),
-    )  # fmt: skip
+        operations_in_time,
+        local_spec.concurrency,
+        lambda worker: clients.of(first + worker),
+        run.nemesis,
+        record=record,
+        now=run.now,
+        stream=lambda name: stream(spec.seed, f"{number}/{name}"),
+    )
     tasks = [asyncio.create_task(interpreter.run()), asyncio.create_task(listen())]
     try:
         for done in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:

@@ -11,7 +11,7 @@ from harness.generators import Generator, Nothing
 from harness.history.events import Digests, EventPayload, LogEntry
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
-from harness.nemesis.nemesis import ELECTION_S, Nemesis
+from harness.nemesis.nemesis import ELECTION_WAIT_S, Nemesis
 from harness.results import Run
 from harness.running.assembly import RunParts
 from harness.running.clients import WorkerFactory
@@ -42,8 +42,8 @@ class RunContext:
         self.versions = versions(type(parts.target))
         # With --storm, a fault that prevents an election ends soon, so the nemesis waits less long
         # for elections.
-        storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_S
-        self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_S, storm_s))
+        storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_WAIT_S
+        self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_WAIT_S, storm_s))
         self.keys = parts.system.keys
         self.owns_keys = True
         self.tried: Counter[str] = Counter()
@@ -53,7 +53,7 @@ class RunContext:
         self.undo = contextlib.AsyncExitStack()
         self.emit: Callable[[Event], None] = EventBroadcaster(list(listeners))
         self._recorder: Recorder | None = None
-        self._base = 0
+        self._time_origin = 0
         self.probes = parts.target.probes(self)
         self.primaries = PrimaryTracker(parts.env, parts.target, self.probes, self.now)
 
@@ -87,15 +87,15 @@ class RunContext:
 
     def begin_time(self) -> None:
         """Set the history's time zero to now, when the clients start."""
-        self._base = self.env.now()
+        self._time_origin = self.env.now()
 
     def now(self) -> int:
         """Return nanoseconds since the clients began."""
-        return self.env.now() - self._base
+        return self.env.now() - self._time_origin
 
     def since_begin(self, time: int) -> int:
         """Convert a time from `env.now` to the history's time."""
-        return time - self._base
+        return time - self._time_origin
 
     def note(self, what: EventPayload, error: str | None = None) -> None:
         """Record an event."""

@@ -6,19 +6,19 @@ from harness.environments.protocol import CanReplay
 from harness.generators import Generator, Nothing, TimeLimit, rate, seconds
 from harness.history.events import FinalBegan
 from harness.nemesis.schedule import schedule_faults
+from harness.random_streams import stream
 from harness.running.client_processes import run_client_processes
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.running.planned_operations import replay_operations
 from harness.running.record import start_history_clock
-from harness.streams import stream
 from harness.workloads.base import ScriptContext, Scripted
 
 HEAL_GRACE_NS = 10**9  # extra time to heal the faults that last until the time limit
 FINAL_READS_TIMEOUT_S = 60.0  # or the run's time limit, if that is longer
 
 
-def _begin_time(run: RunContext) -> None:
+def _start_clock(run: RunContext) -> None:
     start_history_clock(run)
     if isinstance(run.env, CanReplay):
         run.env.note("clients begin: 0 s of the history")
@@ -28,7 +28,7 @@ async def run_script(run: RunContext) -> None:
     """Run a workload that follows its own script instead of generating operations."""
     assert isinstance(run.workload, Scripted)
     run.begin("play")
-    _begin_time(run)
+    _start_clock(run)
     stage = ScriptContext(run.env, run.target, run.recorder, run.now, run.folder.path)
     await run.workload.play(stage)
 
@@ -37,7 +37,7 @@ async def drive(run: RunContext) -> None:
     """Run the clients and the nemesis until the time limit."""
     processes = run.spec.client_processes
     run.begin("drive", "" if processes is None else f"running clients in {processes} processes")
-    _begin_time(run)
+    _start_clock(run)
     await run.probes.watch_clocks()
     run.probes.watch_takeovers()
     limit = seconds(run.spec.time_limit_s)
@@ -46,13 +46,15 @@ async def drive(run: RunContext) -> None:
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     if processes is None:
-        run.faults_left = await _interpret(run, TimeLimit(_operations(run), limit), faults=faults)
+        run.faults_left = await _run_generators(
+            run, TimeLimit(_client_generator(run), limit), faults=faults
+        )
         return
     async with run_client_processes(run):
-        run.faults_left = await _interpret(run, Nothing(), faults=faults)
+        run.faults_left = await _run_generators(run, Nothing(), faults=faults)
 
 
-def _operations(run: RunContext) -> Generator:
+def _client_generator(run: RunContext) -> Generator:
     """Return the clients' generator: the plan's operations if it has any, else the workload's."""
     planned_ops = run.parts.plan.operations
     if planned_ops is not None:
@@ -68,10 +70,10 @@ async def run_final_reads(run: RunContext) -> None:
     run.begin("read-again", "reading all data again for the final check")
     run.note(FinalBegan())
     limit = seconds(max(FINAL_READS_TIMEOUT_S, run.spec.time_limit_s))
-    await _interpret(run, TimeLimit(final, limit), "final/")
+    await _run_generators(run, TimeLimit(final, limit), "final/")
 
 
-async def _interpret(
+async def _run_generators(
     run: RunContext, generator: Generator, streams: str = "", faults: Generator | None = None
 ) -> Generator:
     """Run the generators to completion with new clients, and return the remaining faults.

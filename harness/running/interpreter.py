@@ -115,7 +115,7 @@ class Interpreter:
     async def run(self) -> None:
         """Run until both generators are exhausted and every operation has completed."""
         self._finished = asyncio.get_running_loop().create_future()
-        workers = [asyncio.create_task(self._work(w)) for w in range(len(self._invokers))]
+        workers = [asyncio.create_task(self._worker_loop(w)) for w in range(len(self._invokers))]
         for worker in workers:
             worker.add_done_callback(self._worker_ended)
         try:
@@ -123,9 +123,9 @@ class Interpreter:
             self._dispatch_available(self._nemesis)
             await self._finished
         finally:
-            for lane in (self._clients, self._nemesis):
-                if lane.timer is not None:
-                    lane.timer.cancel()
+            for group in (self._clients, self._nemesis):
+                if group.timer is not None:
+                    group.timer.cancel()
             for worker in workers:
                 worker.cancel()
             await asyncio.gather(*workers, return_exceptions=True)
@@ -139,60 +139,60 @@ class Interpreter:
         if error is not None:
             self._finished.set_exception(error)
 
-    def _context(self, lane: WorkerGroup, worker: int, time: int) -> Context:
+    def _context(self, group: WorkerGroup, worker: int, time: int) -> Context:
         return Context(
             time,
             worker,
             self.processes[worker],
             self._streams[worker],
-            lane.free,
-            lane.all,
+            group.free,
+            group.all,
             self._concurrency,
         )
 
     # --- dispatching operations
 
-    def _dispatch_available(self, lane: WorkerGroup) -> None:
+    def _dispatch_available(self, group: WorkerGroup) -> None:
         """Dispatch operations until the generator has none for any free worker."""
-        if lane.timer is not None:
-            if lane.sleeping:
+        if group.timer is not None:
+            if group.sleeping:
                 return
-            lane.timer.cancel()
-            lane.timer = None
+            group.timer.cancel()
+            group.timer = None
         assert self._finished is not None
-        while lane.free and not lane.exhausted and not self._finished.done():
-            if not self._dispatch_next(lane):
+        while group.free and not group.exhausted and not self._finished.done():
+            if not self._dispatch_next(group):
                 break
-        if lane.exhausted:
+        if group.exhausted:
             self._finish_if_done()
 
-    def _dispatch_next(self, lane: WorkerGroup) -> bool:
+    def _dispatch_next(self, group: WorkerGroup) -> bool:
         """Dispatch one operation; return False if the generator has none now."""
-        untried, wake_at = lane.free, None
-        lane.sleeping = False
+        untried, wake_at = group.free, None
+        group.sleeping = False
         while untried:
             worker = self._choose_free_worker(untried)
             untried &= ~(1 << worker)
             time = self._now()
-            ctx = self._context(lane, worker, time)
-            step = lane.generator.next(ctx)
+            ctx = self._context(group, worker, time)
+            step = group.generator.next(ctx)
             if step is None:
-                lane.exhausted = True
+                group.exhausted = True
                 return False
-            result, lane.generator = step
+            result, group.generator = step
             if isinstance(result, Op):
-                self._dispatch(lane, worker, result, time)
+                self._dispatch(group, worker, result, time)
                 return True
             if isinstance(result, Later):
                 wake_at = result.time if wake_at is None else min(wake_at, result.time)
                 if result.everyone:
-                    lane.sleeping = True
+                    group.sleeping = True
                     break
         if wake_at is not None:
             loop = asyncio.get_running_loop()
-            lane.timer = loop.call_later((wake_at - self._now()) / 1e9, self._on_timer, lane)
-        elif lane.free == lane.all:
-            raise GeneratorStuck(repr(lane.generator)[:500])
+            group.timer = loop.call_later((wake_at - self._now()) / 1e9, self._on_timer, group)
+        elif group.free == group.all:
+            raise GeneratorStuck(repr(group.generator)[:500])
         return False
 
     def _choose_free_worker(self, free: int) -> int:
@@ -205,19 +205,19 @@ class Interpreter:
         rotated = free >> shift
         return shift + (rotated & -rotated).bit_length() - 1
 
-    def _on_timer(self, lane: WorkerGroup) -> None:
-        lane.timer = None
+    def _on_timer(self, group: WorkerGroup) -> None:
+        group.timer = None
         try:
-            self._dispatch_available(lane)
+            self._dispatch_available(group)
         except Exception as e:
             if self._finished is not None and not self._finished.done():
                 self._finished.set_exception(e)
 
-    def _dispatch(self, lane: WorkerGroup, worker: int, op: Op, time: int) -> None:
-        lane.free &= ~(1 << worker)
+    def _dispatch(self, group: WorkerGroup, worker: int, op: Op, time: int) -> None:
+        group.free &= ~(1 << worker)
         op.index = self._next_index()
         self._record(op)
-        lane.generator = lane.generator.update(self._context(lane, worker, time), op)
+        group.generator = group.generator.update(self._context(group, worker, time), op)
         inbox = self._inbox[worker]
         if inbox is not None:
             inbox.set_result(op)
@@ -228,7 +228,7 @@ class Interpreter:
         lanes = (self._clients, self._nemesis)
         assert self._finished is not None
         if not self._finished.done() and all(
-            lane.exhausted and lane.free == lane.all for lane in lanes
+            group.exhausted and group.free == group.all for group in lanes
         ):
             self._finished.set_result(None)
 
@@ -238,8 +238,8 @@ class Interpreter:
 
     # --- workers
 
-    async def _work(self, worker: int) -> None:
-        lane = self._clients if worker < self._concurrency else self._nemesis
+    async def _worker_loop(self, worker: int) -> None:
+        group = self._clients if worker < self._concurrency else self._nemesis
         while True:
             op = self._dispatched[worker]
             if op is None:
@@ -247,8 +247,8 @@ class Interpreter:
                 op = await inbox
                 self._inbox[worker] = None
             self._dispatched[worker] = None
-            self._complete(lane, worker, await self._invoke(worker, op))
-            self._dispatch_available(lane)
+            self._complete(group, worker, await self._invoke(worker, op))
+            self._dispatch_available(group)
 
     async def _invoke(self, worker: int, op: Op) -> Op:
         """Perform an operation.
@@ -270,13 +270,13 @@ class Interpreter:
             )
             return op.completed("info", error=error[:200])
 
-    def _complete(self, lane: WorkerGroup, worker: int, op: Op) -> None:
+    def _complete(self, group: WorkerGroup, worker: int, op: Op) -> None:
         op.index = self._next_index()
         op.time = time = self._now()
         self._record(op)
-        ctx = self._context(lane, worker, time)
-        lane.free |= 1 << worker
-        lane.generator = lane.generator.update(ctx, op)
+        ctx = self._context(group, worker, time)
+        group.free |= 1 << worker
+        group.generator = group.generator.update(ctx, op)
         # As in Jepsen, a process whose operation is indeterminate never invokes another one,
         # because that operation may still take effect. The worker continues as a new process.
         if op.type == "info" and isinstance(op.process, int):

@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 
 from harness.db import Features
-from harness.environments.protocol import PassesOnLogs
+from harness.environments.protocol import StreamsLogs
 from harness.history.events import InvariantBroken
 from harness.running.context import RunContext
 
@@ -50,7 +50,7 @@ class StopOnBrokenInvariant:
 
     def __enter__(self) -> StopOnBrokenInvariant:
         self._task = asyncio.current_task()
-        if self._task is not None and isinstance(self._env, PassesOnLogs):
+        if self._task is not None and isinstance(self._env, StreamsLogs):
             self._cancelled_before = self._task.cancelling()
             self._previous_on_log, self._env.on_log = self._env.on_log, self._on_log
         return self
@@ -62,7 +62,7 @@ class StopOnBrokenInvariant:
             self._task.cancel()
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> bool:
-        if isinstance(self._env, PassesOnLogs) and self._previous_on_log is not None:
+        if isinstance(self._env, StreamsLogs) and self._previous_on_log is not None:
             self._env.on_log = self._previous_on_log
         if not self.broken or self._task is None:
             return False

@@ -31,9 +31,9 @@ from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.selection import in_order, select_available_faults
 from harness.nemesis.system import System
+from harness.random_streams import stream
 from harness.running.storm import generate_storm_plan
 from harness.spec import ALL, Spec
-from harness.streams import stream
 
 MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target
 ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle
@@ -106,49 +106,53 @@ def _generate_cycles(
     spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
 ) -> Plan:
     """Generate a plan of consecutive fault cycles that fills the time limit."""
-    shuffles = spec.nemesis == ALL
+    is_all_faults = spec.nemesis == ALL
     limit_ms = round(spec.time_limit_s * 1000)
     interval_ms = max(MIN_INTERVAL_MS, round(spec.fault_interval_s * 1000))
     strength = 100
-    kinds = [*faults, *(f for f in faults if f.traits.often)] if shuffles else list(faults)
-    lasts_ms = 0
+    kinds = [*faults, *(f for f in faults if f.traits.often)] if is_all_faults else list(faults)
+    min_duration_ms = 0
     features = system.target.features
     if spec.interval_s is None and features.lease_ms is not None:
-        lasts_ms = min(LEASES_PER_FAULT * features.lease_ms, limit_ms // 5)
+        min_duration_ms = min(LEASES_PER_FAULT * features.lease_ms, limit_ms // 5)
     elif spec.interval_s is None:
-        lasts_ms = min(features.failover_ms, limit_ms // 3)
-    if shuffles and system.env.simulated:
+        min_duration_ms = min(features.failover_ms, limit_ms // 3)
+    if is_all_faults and system.env.simulated:
         strength = rng.choice(STRENGTH_PERCENTS)
         if spec.interval_s is None:
             interval_ms = _random_interval_ms(rng, limit_ms)
         # Each kind needs a cycle of its own at worst, and a cycle takes about four intervals.
-        capacity = max(1, min(len(kinds), limit_ms // (4 * interval_ms + lasts_ms)))
+        capacity = max(1, min(len(kinds), limit_ms // (4 * interval_ms + min_duration_ms)))
         names = {f.name for f in rng.sample(kinds, rng.randint(1, capacity))}
         kinds = [f for f in kinds if f.name in names]
-    elif shuffles and spec.interval_s is None:
+    elif is_all_faults and spec.interval_s is None:
         # A cycle has at most one process fault, and takes about three intervals.
         interval_ms = min(interval_ms, limit_ms // MIN_INTERVALS_PER_RUN)
-        capacity = max(1, limit_ms // (3 * interval_ms + lasts_ms) - 1)
+        capacity = max(1, limit_ms // (3 * interval_ms + min_duration_ms) - 1)
         process_faults = dict.fromkeys(f.name for f in kinds if f.traits.layer is Layer.PROCESSES)
         left_out = rng.sample(list(process_faults), max(0, len(process_faults) - capacity))
         kinds = [f for f in kinds if f.name not in left_out]
     planned: list[PlannedFault] = []
-    left: list[Fault] = []
+    unused_kinds: list[Fault] = []
     # Simulated restarts are fast, so a simulation with an explicit --interval runs several cycles
     # even if it is short.
-    is_paced = system.env.simulated and spec.interval_s is not None
-    began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S and not is_paced
+    has_fast_cycles = system.env.simulated and spec.interval_s is not None
+    began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S and not has_fast_cycles
     while began_ms < limit_ms:
         chosen: Sequence[Fault] = kinds
-        if shuffles:
-            chosen, left = take_compatible_faults(left or rng.sample(kinds, len(kinds)), rng)
+        if is_all_faults:
+            chosen, unused_kinds = take_compatible_faults(
+                unused_kinds or rng.sample(kinds, len(kinds)), rng
+            )
         if one_cycle and spec.interval_s is None:
             interval_ms = min(interval_ms, limit_ms * 5 // (7 * (len(chosen) + 1)))
-        chance = DrawContext(rng=rng, strength_percent=strength, together=chosen)
+        draw_context = DrawContext(rng=rng, strength_percent=strength, together=chosen)
         step_ms = max(MIN_INTERVAL_MS, interval_ms)
         rest_ms = step_ms if spec.rest_s is None else round(spec.rest_s * 1000)
-        timing = _CycleTiming(step_ms, rest_ms, lasts_ms, brisk=is_paced and not shuffles)
-        cycle, began_ms = _plan_cycle(chosen, began_ms, timing, limit_ms, chance, system)
+        timing = _CycleTiming(
+            step_ms, rest_ms, min_duration_ms, brisk=has_fast_cycles and not is_all_faults
+        )
+        cycle, began_ms = _plan_cycle(chosen, began_ms, timing, limit_ms, draw_context, system)
         planned += cycle
         began_ms += _demotion_ms(spec, system, chosen)
         if one_cycle:
@@ -193,7 +197,7 @@ def _plan_cycle(
     began_ms: int,
     timing: _CycleTiming,
     limit_ms: int,
-    chance: DrawContext,
+    draw_context: DrawContext,
     system: System[Any, Any],
 ) -> tuple[list[PlannedFault], int]:
     """Return the faults of a cycle that fit into the time limit, and its end in ms."""
@@ -201,20 +205,20 @@ def _plan_cycle(
     begun: list[tuple[int, Fault, Arguments]] = []
     now, wait_ms = began_ms, rest_ms
     for fault in chosen:
-        now += _jittered(wait_ms, chance.rng)
+        now += _jittered(wait_ms, draw_context.rng)
         wait_ms = interval_ms // WIDENING_DIVISOR if brisk and fault.traits.widens else interval_ms
-        arguments = fault.draw(chance, system)
+        arguments = fault.draw(draw_context, system)
         # A fault that begins just before the end would do nothing.
         if now + interval_ms // 2 <= limit_ms:
             begun.append((now, fault, arguments))
         if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
-    until = now + max(lasts_ms, _jittered(interval_ms, chance.rng))
+    until = now + max(lasts_ms, _jittered(interval_ms, draw_context.rng))
     if (
         system.target.features.lease_ms is not None
-        and chance.rng.randrange(TAKEOVER_RACE_ODDS) == 0
+        and draw_context.rng.randrange(TAKEOVER_RACE_ODDS) == 0
     ):
-        near = system.target.features.takeover_ms + chance.rng.randint(*TAKEOVER_OFFSET_MS)
+        near = system.target.features.takeover_ms + draw_context.rng.randint(*TAKEOVER_OFFSET_MS)
         until = now + max(MIN_INTERVAL_MS, near)
     return [
         PlannedFault(

@@ -23,10 +23,10 @@ class Progress:
     """
 
     def __init__(self, say: Notify, time_limit_s: float) -> None:
-        self._say = say
+        self._display = say
         self._time_limit_s = time_limit_s
         self._shown_at = self._done_when_shown = 0
-        self._doing = ""
+        self._phase_text = ""
         self._counts = {"invoke": 0, "ok": 0, "fail": 0, "info": 0}
         self._faults: dict[str, None] = {}  # kinds that are active now
 
@@ -34,15 +34,15 @@ class Progress:
         if isinstance(event, Op):
             self._on_operation(event)
         elif isinstance(event, PhaseBegan):
-            self._doing = event.doing
-            self._say(event.doing)
+            self._phase_text = event.doing
+            self._display(event.doing)
         elif isinstance(event, Message):
-            self._say(f"{event.text}\n")
+            self._display(f"{event.text}\n")
         elif isinstance(event, StatusUpdate):
             # The operations of this phase are recorded later, and must not trigger progress lines
             # then.
             self._shown_at = NEVER_NS
-            self._say(event.text)
+            self._display(event.text)
 
     def _on_operation(self, op: Op) -> None:
         if op.process != NEMESIS:
@@ -67,8 +67,8 @@ class Progress:
         rate = (done - self._done_when_shown) * 1e9 / (now - self._shown_at)
         left = f"{max(0.0, self._time_limit_s - now / 1e9):3.0f} s left"
         faults = f"faults: {', '.join(self._faults) or 'none'}"
-        self._say(
-            f"{self._doing or left}  {rate:6.0f} ops/s  ok {counts['ok']}  "
+        self._display(
+            f"{self._phase_text or left}  {rate:6.0f} ops/s  ok {counts['ok']}  "
             f"fail {counts['fail']}  info {counts['info']}  {faults}"
         )
         self._shown_at, self._done_when_shown = now, done

@@ -22,7 +22,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     spec, plan, target = run.spec, run.parts.plan, run.target
     remedies = list(target.remedies(plan.kinds))
     sooner = target.features.sooner
-    weakness = data_loss_warning(run)
+    loss_warning = data_loss_warning(run)
     return RunRecord(
         spec=spec,
         command=spec.command(),
@@ -34,16 +34,16 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         target=target.describe(),
         environment=run.env.describe(),
         versions=run.versions,
-        volatile=weakness and str(weakness),
+        volatile=loss_warning and str(loss_warning),
         compares=_compares_replicas(run),
         prefix=key_prefix(run.env, run.folder.path),
         nodes=list(run.env.nodes),
         remedies=[str(each) for each in remedies],
         sooner=str(sooner),
         suggested_options={
-            str(each): options_of(each) for each in (weakness, *remedies, sooner) if each
+            str(each): options_of(each) for each in (loss_warning, *remedies, sooner) if each
         },
-        asked=_run_requirements(run),
+        asked=_resolved_spec(run),
         found=_discovered_configuration(run) if started else None,
     )
 
@@ -58,7 +58,7 @@ def start_history_clock(run: RunContext) -> None:
     run.folder.write_record(record)
 
 
-def _run_requirements(run: RunContext) -> ResolvedSpec:
+def _resolved_spec(run: RunContext) -> ResolvedSpec:
     parts = {"target": run.target, "environment": run.env, "workload": run.workload}
     # a plan that lists its operations need not reach the minimum counts
     generated = run.parts.plan.operations is None

@@ -52,7 +52,7 @@ class Redactor:
                 yield log.fileno()
             return
         source, sink = os.pipe()
-        copying = threading.Thread(target=self._copy, args=(source, file), daemon=True)
+        copying = threading.Thread(target=self._copy_redacted, args=(source, file), daemon=True)
         copying.start()
         try:
             yield sink
@@ -60,7 +60,7 @@ class Redactor:
             os.close(sink)
             await asyncio.to_thread(copying.join, DRAIN_TIMEOUT_S)
 
-    def _copy(self, source: int, file: Path) -> None:
+    def _copy_redacted(self, source: int, file: Path) -> None:
         """Copy from the pipe `source` to `file`, redacting the password, until the pipe closes.
 
         The end of an unfinished line is held back, because it may be the start of the password.

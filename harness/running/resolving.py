@@ -99,7 +99,7 @@ def resolve(
         plan: Planned faults, which replace the faults that the spec names.
     """
     target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
-    protocol = _protocol(spec, target)
+    protocol = _choose_protocol(spec, target)
     workload = _workload_factory(spec, protocol)
     spec = _with_defaults(spec, target, environment)
     _check_env_options(spec, getattr(environment, "options", {}))
@@ -171,11 +171,11 @@ def protocols_of(target: str, workloads: Iterable[str]) -> dict[str, str]:
     kind, supported = load(TARGETS, target), {}
     for name in workloads:
         with contextlib.suppress(UsageError):
-            supported[name] = _protocol(Spec(target=target, workload=name), kind)
+            supported[name] = _choose_protocol(Spec(target=target, workload=name), kind)
     return supported
 
 
-def _protocol(spec: Spec, target: type[Database]) -> str:
+def _choose_protocol(spec: Spec, target: type[Database]) -> str:
     """Return the protocol whose plug-in performs the operations of a run.
 
     Returns "" if the target has its own `Client` for the workload. Raises `UsageError` if neither
@@ -186,8 +186,8 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
         return protocol
     kind = load(WORKLOADS, spec.workload)
     # A workload that does not override `apply` sends no commands itself, so it suits any database.
-    neutral = kind.apply is Workload.apply
-    if neutral and kind.name in clients and not spec.is_recorded:
+    is_database_neutral = kind.apply is Workload.apply
+    if is_database_neutral and kind.name in clients and not spec.is_recorded:
         unsupported = {"--keys": spec.keys, "--value-size": spec.value_size}
         for flag, value in unsupported.items():
             if value is not None and spec.workload in names(WORKLOADS):
@@ -198,8 +198,10 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
     if spec.is_recorded:
         raise UsageError(f"--application and --driver cannot be used with target {spec.target}")
     advice = [f"choose --workload from: {', '.join(clients)}"] if clients else []
-    advice += [f"add {kind.name!r} to the `clients` of the target's class"] if neutral else []
-    why = "" if neutral else ", which sends its own Redis commands"
+    advice += (
+        [f"add {kind.name!r} to the `clients` of the target's class"] if is_database_neutral else []
+    )
+    why = "" if is_database_neutral else ", which sends its own Redis commands"
     problem = f"target {spec.target} has no client for workload {spec.workload}{why}"
     raise UsageError(f"{problem}: {'; or '.join(advice)}" if advice else problem)
 
@@ -331,7 +333,7 @@ def make_workload(
     if promises is None:
         promises = features_of(load(TARGETS, spec.target)).promises
     if protocol is None:
-        protocol = _protocol(spec, load(TARGETS, spec.target))
+        protocol = _choose_protocol(spec, load(TARGETS, spec.target))
     result: Workload = (kind or _workload_factory(spec, protocol))(
         WorkloadOptions(
             nodes=tuple(nodes),

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import msgspec
 
+from harness.random_streams import stream
 from harness.spec import SimulatorConfig, Spec
-from harness.streams import stream
 
 NODES = (2, 3, 3, 3, 4, 5, 6)
 

@@ -39,15 +39,15 @@ def generate_storm_plan(
     planned: list[PlannedFault] = []
     # The active faults with their start times and arguments. Keyed by name, since a fault may be
     # unhashable.
-    lasting: dict[str, tuple[Fault, int, Arguments]] = {}
+    active_by_name: dict[str, tuple[Fault, int, Arguments]] = {}
 
     def active() -> list[Fault]:
-        return [fault for fault, _, _ in lasting.values()]
+        return [fault for fault, _, _ in active_by_name.values()]
 
     def end(fault: Fault, until_ms: int) -> None:
         for other in [each for each in active() if each is not fault and _is_exclusive(fault)]:
             end(other, until_ms - 1)
-        _, at_ms, arguments = lasting.pop(fault.name)
+        _, at_ms, arguments = active_by_name.pop(fault.name)
         at_s, until_s = at_ms / 1000, max(at_ms + 1, until_ms) / 1000
         planned.append(
             PlannedFault(at_s=at_s, fault=fault.name, arguments=arguments, until_s=until_s)
@@ -56,18 +56,18 @@ def generate_storm_plan(
     now = 0
     while (now := now + _wait_ms(interval_ms, rng)) < limit_ms:
         fault = rng.choice(kinds)
-        if fault.name in lasting:
+        if fault.name in active_by_name:
             end(fault, now)
             continue
         while conflicting := [each for each in active() if _faults_conflict(each, fault)]:
             end(conflicting[0], now)
         strength = rng.choice(STRENGTH_PERCENTS) if system.env.simulated else 100
-        chance = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
-        arguments = fault.draw(chance, system)
-        lasting[fault.name] = fault, now, arguments
+        draw_context = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
+        arguments = fault.draw(draw_context, system)
+        active_by_name[fault.name] = fault, now, arguments
         if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
-    while lasting:
+    while active_by_name:
         end(max(active(), key=_is_exclusive), limit_ms)
     included = {each.fault for each in planned}
     return Plan(

@@ -93,7 +93,7 @@ class Pages:
             found = shown.searched is not None and f"#{urlencode({'search': query.get('q')})}"
             return f"/runs/{quote(run.path)}/{REPORT}{found or ''}"
 
-        return _page(
+        return _render_response(
             "runs.html.j2", listed=shown, query=query, address=address,
             choices={name: sorted({getattr(run, name) for run in all_runs}) for name in FILTERS},
             follows=shown.searched is None and any(each.live for each in shown.live.values()),
@@ -137,14 +137,14 @@ class Pages:
         runs = [by_path[path] for path in reversed(selected)]  # the list begins with the newest
         first, *others = (tests([run])[0] for run in runs)
         changes = [differences(first, other)[0] for other in others]
-        return _page("compare.html.j2", told=changes, runs=runs, figures=FIGURES)
+        return _render_response("compare.html.j2", told=changes, runs=runs, figures=FIGURES)
 
     async def archive(self, request: Request) -> StreamingResponse:
         """Send the folder of a run as a zip file."""
         path = str(request.path_params["path"])
         if path not in {run.path for run in self._index.entries()}:
             raise HTTPException(404)
-        file = await run_in_threadpool(_zipped, self._folder / path)
+        file = await run_in_threadpool(_zip_folder, self._folder / path)
         name = quote(path.replace("/", "-"))
         headers = {"Content-Disposition": f"attachment; filename*=UTF-8''{name}.zip"}
         close = BackgroundTask(file.close)
@@ -156,7 +156,7 @@ class Pages:
         )
 
 
-def _zipped(folder: Path) -> Any:
+def _zip_folder(folder: Path) -> Any:
     # The file is closed after the response. A large archive spills to disk.
     file = tempfile.SpooledTemporaryFile(max_size=1 << 24)  # noqa: SIM115
     # ZIP cannot represent dates before 1980, so they are clamped.
@@ -168,7 +168,7 @@ def _zipped(folder: Path) -> Any:
     return file
 
 
-def _page(template: str, **data: Any) -> HTMLResponse:
+def _render_response(template: str, **data: Any) -> HTMLResponse:
     page = rendered(Path(__file__).with_name(template), connect="'self'", **data)
     return HTMLResponse(page, headers=headers("'self'"))
 

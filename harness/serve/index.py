@@ -13,7 +13,7 @@ from harness.history import record as runs
 from harness.results import write_whole
 from harness.results.listing import Entry, entry, runs_below
 
-FILE = ".runs.json"
+CACHE_FILE_NAME = ".runs.json"
 FORMAT = 3  # version 1 had no format field
 
 
@@ -46,7 +46,7 @@ class Index:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._file = folder / FILE
+        self._file = folder / CACHE_FILE_NAME
         self._cached: dict[str, _CachedEntry] = {}
         self._lock = threading.Lock()
         with contextlib.suppress(OSError, msgspec.MsgspecError):

@@ -87,15 +87,15 @@ class LiveUpdate(msgspec.Struct, kw_only=True):
     happened: str
 
 
-class _Line(msgspec.Struct):
+class _LineHeader(msgspec.Struct):
     """The index and time of a history line, which can be decoded without the other fields."""
 
     index: int
     time: int
 
 
-_line = msgspec.json.Decoder(_Line)
-_operation = msgspec.json.Decoder(Op)
+_header_decoder = msgspec.json.Decoder(_LineHeader)
+_op_decoder = msgspec.json.Decoder(Op)
 
 
 def progress(path: Path) -> Progress | None:
@@ -106,7 +106,7 @@ def progress(path: Path) -> Progress | None:
             size = file.seek(0, 2)
             file.seek(max(0, size - TAIL_BYTES))
             last_line = file.read().rpartition(b"\n")[0].rpartition(b"\n")[2]
-        last = _line.decode(last_line)
+        last = _header_decoder.decode(last_line)
         silent_s = datetime.now(UTC).timestamp() - history.stat().st_mtime
         return Progress((last.index + 1) // 2, last.time / 1e9, silent_s)
     except (OSError, msgspec.MsgspecError):
@@ -117,9 +117,9 @@ def page(path: Path) -> str:
     """Return the page of a run in progress, which polls for updates. Raises `HarnessError`."""
     run = Run(path)
     record = run.read_record()
-    recorded = Recorded(_history(run.history, 0), record)
+    recorded = Recorded(_read_history_since(run.history, 0), record)
     template = Path(__file__).with_name("live.html.j2")
-    return render(_document(record, recorded, path), path, template, "'self'")
+    return render(_live_document(record, recorded, path), path, template, "'self'")
 
 
 def update_since(path: Path, since: int) -> LiveUpdate:
@@ -130,7 +130,7 @@ def update_since(path: Path, since: int) -> LiveUpdate:
     """
     run = Run(path)
     record = run.read_record()
-    report = _document(record, Recorded(_history(run.history, since), record), path)
+    report = _live_document(record, Recorded(_read_history_since(run.history, since), record), path)
     current = progress(path)
     return LiveUpdate(
         judged=run.results.exists(),
@@ -142,7 +142,7 @@ def update_since(path: Path, since: int) -> LiveUpdate:
     )
 
 
-def _document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
+def _live_document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
     """Build the report document of a run that has no verdict yet."""
     coverage = Verdict(valid=UNKNOWN, why="", judged=False)
     current = progress(path)
@@ -159,7 +159,7 @@ def _document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
     )  # fmt: skip
 
 
-def _history(path: Path, since: int) -> History:
+def _read_history_since(path: Path, since: int) -> History:
     """Read all events of a growing history, and the operations invoked at or after `since`.
 
     Raises `HistoryError`.
@@ -168,8 +168,8 @@ def _history(path: Path, since: int) -> History:
     begun: set[int | str] = set()
     try:
         with gc_disabled():
-            for line in _lines(path, since):
-                op = _operation.decode(line)
+            for line in _lines_since(path, since):
+                op = _op_decoder.decode(line)
                 if op.process == NEMESIS or op.type == "invoke":
                     begun.add(op.process)
                 elif op.process not in begun:  # its invocation precedes `since`
@@ -180,7 +180,7 @@ def _history(path: Path, since: int) -> History:
     return history
 
 
-def _lines(path: Path, since: int) -> Iterator[bytes]:
+def _lines_since(path: Path, since: int) -> Iterator[bytes]:
     """Yield the complete history lines that are events or have an index of at least `since`."""
     with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
         size = file.seek(0, 2)
@@ -196,7 +196,7 @@ def _lines(path: Path, since: int) -> Iterator[bytes]:
 
             def index(at: int) -> int:
                 begin, stop = line(at)
-                return _line.decode(text[begin:stop]).index if begin < end else since
+                return _header_decoder.decode(text[begin:stop]).index if begin < end else since
 
             # History indices increase along the file, so binary search over byte offsets finds the
             # first line. Earlier lines are not decoded, only scanned for events.

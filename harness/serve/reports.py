@@ -40,7 +40,7 @@ class Reports:
         try:
             written = run.results.stat().st_mtime_ns
         except OSError:
-            return _live(path)
+            return _live_page(path)
         with self._lock:  # concurrent requests share one rendering
             key = path, written
             cached = self._cache.pop(key, None)
@@ -60,7 +60,7 @@ def _has_current_viewer(report: Path) -> bool:
         return False
 
 
-def _live(path: Path) -> str | None:
+def _live_page(path: Path) -> str | None:
     try:
         return live.page(path)
     except (HarnessError, *pipeline.WORKLOAD_MISMATCH_ERRORS):

@@ -71,12 +71,12 @@ class Query:
         view: `grid` to show a grid.
     """
 
-    def __init__(self, params: Mapping[str, str]) -> None:
-        self.params = params
-        sort = params.get("sort", "")
+    def __init__(self, given: Mapping[str, str]) -> None:
+        self.params = given
+        sort = given.get("sort", "")
         self.reverse = sort.startswith("-")
         self.sort = sort.removeprefix("-") if sort.removeprefix("-") in SORTS else "started"
-        number = params.get("page", "")
+        number = given.get("page", "")
         self.page = int(number) if number.isdecimal() and len(number) < 9 else 0
 
     def get(self, name: str) -> str:
@@ -112,7 +112,7 @@ def list_page(folder: Path, all_runs: Sequence[Entry], query: Query) -> ListPage
         matching.sort(key=SORTS[query.sort], reverse=descending)
     if query.get("view") == "grid":
         return ListPage([], len(matching), len(all_runs), {}, searched, 0, False, grid(matching))
-    lines = _lines(matching, grouped=not query.get("like"))
+    lines = _group_into_lines(matching, grouped=not query.get("like"))
     shown = lines[query.page * LINES_PER_PAGE : (query.page + 1) * LINES_PER_PAGE]
     running = [run.path for line in shown for run in line.runs if run.verdict == "running"]
     progress_by_path = {
@@ -136,7 +136,7 @@ def _summary_contains(run: Entry, text: str) -> bool:
     return text.lower() in f"{run.test} {run.version} {run.seed} {run.why}".lower()
 
 
-def _lines(matching: Sequence[Entry], *, grouped: bool) -> list[Line]:
+def _group_into_lines(matching: Sequence[Entry], *, grouped: bool) -> list[Line]:
     """Group runs with the same failure into one line. Lines keep the order of their first runs."""
     lines: dict[str, list[Entry]] = {}
     for run in matching:

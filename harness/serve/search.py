@@ -46,7 +46,7 @@ def search_histories(
     pattern = re.compile(template % re.escape(literal))
     found: list[Entry] = []
     for number, run in enumerate(runs):
-        matched = _contains(folder / run.path / "history.jsonl", literal, pattern, deadline)
+        matched = _history_contains(folder / run.path / "history.jsonl", literal, pattern, deadline)
         if matched is None:
             return SearchResult(found, number, len(runs))
         if matched:
@@ -54,17 +54,17 @@ def search_histories(
     return SearchResult(found, len(runs), len(runs))
 
 
-class _Line(msgspec.Struct):
+class _SearchedFields(msgspec.Struct):
     """The fields of a history line that a search inspects."""
 
     process: int | str = NEMESIS
     value: msgspec.Raw = msgspec.Raw(b"")
 
 
-_decoder = msgspec.json.Decoder(_Line)
+_decoder = msgspec.json.Decoder(_SearchedFields)
 
 
-def _contains(
+def _history_contains(
     history: Path, literal: bytes, pattern: re.Pattern[bytes], deadline: float
 ) -> bool | None:
     """Return whether any operation's value matches `pattern`; None if the deadline passes.

@@ -57,7 +57,7 @@ class _File:
 NameChange = tuple[str | None, str | None, _File]
 
 
-def _apply(content: bytearray, change: Change) -> None:
+def _apply_change(content: bytearray, change: Change) -> None:
     if isinstance(change, int):
         del content[change:]
     else:
@@ -95,10 +95,10 @@ class SimulatedDisk:
         return sorted(self._files)
 
     def size(self, name: str) -> int:
-        return len(self._file(name).cached)
+        return len(self._existing_file(name).cached)
 
     def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        content = self._file(name).cached
+        content = self._existing_file(name).cached
         check_range(name, offset, length)
         end = len(content) if length is None else offset + length
         if self.readable is not None and min(end, len(content)) > self.readable * len(content):
@@ -125,7 +125,7 @@ class SimulatedDisk:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
 
     def truncate(self, name: str, size: int) -> None:
-        file = self._file(name)
+        file = self._existing_file(name)
         check_range(name, size)
         if size > len(file.cached):
             raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
@@ -134,7 +134,7 @@ class SimulatedDisk:
         self._note(f"truncate {name} {size}")
 
     def rename(self, old: str, new: str) -> None:
-        file = self._file(old)
+        file = self._existing_file(old)
         if require_flat_name(new) == old:
             return
         del self._files[old]
@@ -143,15 +143,15 @@ class SimulatedDisk:
         self._note(f"rename {old} {new}")
 
     def remove(self, name: str) -> None:
-        file = self._file(name)
+        file = self._existing_file(name)
         del self._files[name]
         self._names_pending.append((name, None, file))
         self._note(f"remove {name}")
 
     async def fsync(self, name: str) -> None:
-        file = self._file(name)
+        file = self._existing_file(name)
         until, failures = file.synced + len(file.pending), file.failures
-        failed = await self._wait()
+        failed = await self._wait_for_fsync()
         if file.failures > failures:  # a concurrent fsync failed and lost our changes too
             failed = True
         covered = max(0, until - file.synced)  # a concurrent fsync may have finished first
@@ -165,14 +165,14 @@ class SimulatedDisk:
             self._note(f"fsync {name} failed")
             raise OSError(errno.EIO, os.strerror(errno.EIO), name)
         for change in changes:
-            _apply(file.durable, change)
+            _apply_change(file.durable, change)
         del file.pending[:covered]
         file.synced += covered
         self._note(f"fsync {name} {len(file.durable)}")
 
     async def fsync_dir(self) -> None:
         until = self._names_synced + len(self._names_pending)
-        if await self._wait():
+        if await self._wait_for_fsync():
             self._note("fsync_dir failed")
             raise OSError(errno.EIO, os.strerror(errno.EIO), ".")
         self._persist_names(max(0, until - self._names_synced))
@@ -238,7 +238,7 @@ class SimulatedDisk:
 
     def flip(self, name: str, position: int, bits: int) -> None:
         """Flip `bits` of one synced byte of a file."""
-        file = self._file(name)
+        file = self._existing_file(name)
         file.durable[position] ^= bits
         if position < len(file.cached):
             file.cached[position] ^= bits
@@ -249,7 +249,7 @@ class SimulatedDisk:
         pending = file.pending
         surviving = self._rng.randint(0, len(pending))
         for change in pending[:surviving]:
-            _apply(file.durable, change)
+            _apply_change(file.durable, change)
         if surviving < len(pending) and isinstance(pending[surviving], bytes):
             sometimes("a loss of power tore a write")
             torn = pending[surviving]
@@ -269,26 +269,26 @@ class SimulatedDisk:
 
     def _persist_names(self, covered: int) -> None:
         """Make the first `covered` pending directory changes durable."""
-        for lost, gained, file in self._names_pending[:covered]:
-            if lost is not None:
-                self._durable_names.pop(lost, None)
-            if gained is not None:
-                self._durable_names[gained] = file
+        for old_name, new_name, file in self._names_pending[:covered]:
+            if old_name is not None:
+                self._durable_names.pop(old_name, None)
+            if new_name is not None:
+                self._durable_names[new_name] = file
         del self._names_pending[:covered]
         self._names_synced += covered
 
-    def _file(self, name: str) -> _File:
+    def _existing_file(self, name: str) -> _File:
         file = self._files.get(require_flat_name(name))
         if file is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
         return file
 
-    async def _wait(self) -> bool:
+    async def _wait_for_fsync(self) -> bool:
         """Wait for the duration of one fsync, and return whether the fsync fails."""
         done: asyncio.Future[None] = self._loop.create_future()
         self.fsyncs += 1
         duration_ns = self._rng.randint(*self.fsync_ns)
-        finish = Callback(_finish, (done,), copy_context())
+        finish = Callback(_complete_future, (done,), copy_context())
         process = PROCESS.get()
         at = self._loop.events.now + duration_ns
         self._loop.events.deliver_at(at, self._lane, process, finish)
@@ -300,6 +300,6 @@ class SimulatedDisk:
         return False
 
 
-def _finish(done: asyncio.Future[None]) -> None:
+def _complete_future(done: asyncio.Future[None]) -> None:
     if not done.done():
         done.set_result(None)

@@ -53,7 +53,7 @@ class SimulatedServer(asyncio.AbstractServer):
         self._process = process
         self._port = port
         self._forever: asyncio.Future[None] | None = None
-        self.sockets = [_Listening(address)]
+        self.sockets = [_ListeningSocket(address)]
 
     def close(self) -> None:
         self._process.listeners.pop(self._port, None)
@@ -78,7 +78,7 @@ class SimulatedServer(asyncio.AbstractServer):
 
 
 @dataclass
-class _Listening:
+class _ListeningSocket:
     address: tuple[str, int]
 
     def getsockname(self) -> tuple[str, int]:
@@ -152,7 +152,7 @@ class SimulatedNetwork:
         number = self._connections
         connected: asyncio.Future[Transport] = self.loop.create_future()
         self._note(f"connect {source}>{sink}:{port} #{number}")
-        attempt = _Attempt(self, number, process, source, sink, port, factory, connected)
+        attempt = _ConnectAttempt(self, number, process, source, sink, port, factory, connected)
         attempt.send_syn(0)
         transport = await connected
         return transport, transport.protocol
@@ -202,9 +202,9 @@ class SimulatedNetwork:
             end.last_arrival_ns + 1,
             later,
         )
-        events.at(at, link.sink, self._arrive, end.peer, kind, data)
+        events.at(at, link.sink, self._receive_in_kernel, end.peer, kind, data)
 
-    def _arrive(self, end: Transport, kind: Kind, data: bytes) -> None:
+    def _receive_in_kernel(self, end: Transport, kind: Kind, data: bytes) -> None:
         """Receive a segment in the kernel of the receiving machine."""
         sender = end.peer
         if end.process is not None and not end.process.machine.powered:
@@ -244,9 +244,9 @@ class SimulatedNetwork:
     def when_acknowledged(self, end: Transport) -> None:
         """Wake a paused writer when the last acknowledgement in flight has arrived."""
         if end.acks:
-            self._events.at(end.acks[-1][0], end.link.source, self._acknowledged, end)
+            self._events.at(end.acks[-1][0], end.link.source, self._wake_writer, end)
 
-    def _acknowledged(self, end: Transport) -> None:
+    def _wake_writer(self, end: Transport) -> None:
         if not end.gone:
             self._events.deliver(end.process, Callback(end.resume_writing_data, (), end.context))
 
@@ -257,41 +257,47 @@ class SimulatedNetwork:
         if end.silent_since is None:
             end.silent_since = now = self._events.now
             limit = now + RETRANSMIT_LIMIT_NS
-            self._events.at(limit, end.link.source, self._give_up, end, now)
+            self._events.at(limit, end.link.source, self._on_retransmit_timeout, end, now)
 
-    def _give_up(self, end: Transport, since: int) -> None:
+    def _on_retransmit_timeout(self, end: Transport, since: int) -> None:
         """Time out a connection end, unless its peer has been reached since the timer started."""
         if end.silent_since == since and not end.gone:
-            self._fail(end, timed_out())
+            self._fail_connection(end, timed_out())
 
     def keep_alive(self, end: Transport) -> None:
         """Start keep-alive probes; called once per connection, when the option is set."""
         if not end.failed_probes:
-            self._events.at(self._events.now + NANOS, end.link.source, self._arm_probe, end)
+            self._events.at(
+                self._events.now + NANOS, end.link.source, self._schedule_keepalive_probe, end
+            )
 
-    def _arm_probe(self, end: Transport) -> None:
+    def _schedule_keepalive_probe(self, end: Transport) -> None:
         idle, interval, _ = end.get_extra_info("socket").keepalive()
         wait = interval if end.failed_probes else idle
         if wait and not end.gone:
-            self._events.at(self._events.now + wait * NANOS, end.link.source, self._probe, end)
+            self._events.at(
+                self._events.now + wait * NANOS, end.link.source, self._send_keepalive_probe, end
+            )
 
-    def _probe(self, end: Transport) -> None:
+    def _send_keepalive_probe(self, end: Transport) -> None:
         if end.gone:
             return
         link, back = end.link, end.peer.link
         if link.cut or back.cut or not self.hosts.machine_powered(link.sink):
             end.failed_probes += 1
             if end.failed_probes >= end.get_extra_info("socket").keepalive()[2]:
-                self._fail(end, timed_out())
+                self._fail_connection(end, timed_out())
                 return
         elif end.peer.gone:
-            self._fail(end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
+            self._fail_connection(
+                end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
+            )
             return
         else:
             end.failed_probes = 0
-        self._arm_probe(end)
+        self._schedule_keepalive_probe(end)
 
-    def _fail(self, end: Transport, error: OSError) -> None:
+    def _fail_connection(self, end: Transport, error: OSError) -> None:
         if end.gone:
             return
         self._note(f"fail #{end.number // 2} at {end.link.source}: {error.strerror}")
@@ -309,14 +315,14 @@ class SimulatedNetwork:
             if was and not link.cut:
                 healed.append(link)
         for link in healed:
-            for end in self._ends():
+            for end in self._live_ends():
                 if end.link is link:
-                    self._release(end)
+                    self._release_held_segments(end)
                 elif end.peer.link is link and end.acks_held:
                     self._acknowledge(end, self._events.now + RETRANSMIT_NS, end.acks_held)
                     end.acks_held = 0
 
-    def _release(self, end: Transport) -> None:
+    def _release_held_segments(self, end: Transport) -> None:
         """Send the held segments at a random time, as TCP's next retransmission."""
         held, end.held = end.held, []
         if not held:
@@ -335,18 +341,18 @@ class SimulatedNetwork:
         empty one at each end blocks the connection.
         """
         self._note(f"silence {source}>{sink} {silent}")
-        for end in self._ends():
+        for end in self._live_ends():
             # The client's end of a connection has an even number.
             if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
                 for side in (end, end.peer):
                     if silent:
                         side.held.append(("data", b""))
                     elif not side.link.cut:
-                        self._release(side)
+                        self._release_held_segments(side)
 
     def drop_held(self, source: str) -> None:
         """Drop the held segments of a dead process, except for resets."""
-        for end in self._ends():
+        for end in self._live_ends():
             if end.link.source == source and end.held:
                 reset = [segment for segment in end.held if segment[0] == "rst"]
                 end.link.dropped += self.forget_held(end)
@@ -363,12 +369,12 @@ class SimulatedNetwork:
     def reset(self, source: str, sink: str) -> int:
         """Reset the connections that `source` opened to `sink`; return their number."""
         count = 0
-        for end in self._ends():
+        for end in self._live_ends():
             if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
                 count += 1
                 for side in (end, end.peer):
                     error = ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
-                    self._fail(side, error)
+                    self._fail_connection(side, error)
         self._note(f"reset {source}>{sink} {count}")
         return count
 
@@ -392,14 +398,16 @@ class SimulatedNetwork:
     def boot(self, names: Iterable[str]) -> None:
         """After machines boot, reset the old connections whose peers are still retransmitting."""
         booted = frozenset(names)
-        for end in self._ends():
+        for end in self._live_ends():
             if end.link.sink in booted and end.peer.gone and end.silent_since is not None:
                 at = self._events.now + end.link.rng.randrange(RETRANSMIT_NS)
                 self._events.at(at, end.link.source, self._reset_stale, end)
 
     def _reset_stale(self, end: Transport) -> None:
         if not (end.link.cut or end.peer.link.cut):
-            self._fail(end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
+            self._fail_connection(
+                end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
+            )
 
     def established(self, ends: tuple[Transport, Transport]) -> None:
         """Register both ends of a new connection."""
@@ -415,7 +423,7 @@ class SimulatedNetwork:
         for end in self._open.values():
             end.mark_dead()
 
-    def _ends(self) -> list[Transport]:
+    def _live_ends(self) -> list[Transport]:
         """Return the live connection ends in order of creation, and forget the others.
 
         An end is live if it is open, has an open peer or holds segments.
@@ -431,7 +439,7 @@ class SimulatedNetwork:
         self._trace.text.add(self._events.now, what)
 
 
-class _Attempt:
+class _ConnectAttempt:
     """A connection attempt: SYN, its retransmissions, SYN-ACK."""
 
     def __init__(
@@ -471,9 +479,9 @@ class _Attempt:
         )
         if not self._outbound.cut and hosts.machine_powered(self._outbound.sink):
             at = loop.now_ns + self._outbound.latency()
-            loop.events.at(at, self._outbound.sink, self._arrived)
+            loop.events.at(at, self._outbound.sink, self._receive_syn)
 
-    def _arrived(self) -> None:
+    def _receive_syn(self) -> None:
         """Receive the SYN in the server's kernel, and reply to it."""
         network, loop = self._network, self._network.loop
         sink = self._outbound.sink
@@ -532,17 +540,19 @@ class _Attempt:
         if self._process is not None:
             self._process.connections[client_end.number] = client_end
         loop.events.deliver(
-            server, Callback(_accept, (server_end, listener.factory), server_end.context)
+            server, Callback(_attach_protocol, (server_end, listener.factory), server_end.context)
         )
         loop.events.deliver(
             self._process,
             Callback(
-                _connected, (client_end, self._factory, self._connected_future), self._context
+                _complete_connect,
+                (client_end, self._factory, self._connected_future),
+                self._context,
             ),
         )
 
 
-def _accept(transport: Transport, factory: Callable[[], Any]) -> None:
+def _attach_protocol(transport: Transport, factory: Callable[[], Any]) -> None:
     try:
         transport.protocol = factory()
         transport.protocol.connection_made(transport)
@@ -551,14 +561,14 @@ def _accept(transport: Transport, factory: Callable[[], Any]) -> None:
         raise
 
 
-def _connected(
+def _complete_connect(
     transport: Transport, factory: Callable[[], Any], connected: asyncio.Future[Transport]
 ) -> None:
     if connected.done():
         transport.abort()
         return
     try:
-        _accept(transport, factory)
+        _attach_protocol(transport, factory)
     except Exception as e:
         connected.set_exception(e)
     else:

@@ -74,16 +74,16 @@ _running_loops: list[SimulatedLoop] = []  # the loop of the running world, if an
 _hooked = False
 
 
-def _audit(event: str, args: tuple[Any, ...]) -> None:
+def _audit_hook(event: str, args: tuple[Any, ...]) -> None:
     if not _running_loops:
         return
     if event in _REFUSED_EVENTS:
         raise SimulationEscape(f"{event}{args!r:.200}")
-    if event in _REFUSED_TO_PROCESSES and PROCESS.get() is not None and not _reading_code():
+    if event in _REFUSED_TO_PROCESSES and PROCESS.get() is not None and not _is_reading_source():
         raise SimulationEscape(f"{event}{args!r:.200}: use host.disk for files")
 
 
-def _reading_code() -> bool:
+def _is_reading_source() -> bool:
     """Return whether Python itself is reading source code, for an import or a traceback."""
     frame: Any = sys._getframe(2)
     while frame is not None:
@@ -93,7 +93,7 @@ def _reading_code() -> bool:
     return False
 
 
-def _refuse(name: str) -> Callable[..., NoReturn]:
+def _refusing_function(name: str) -> Callable[..., NoReturn]:
     def refuse(*args: Any, **kwargs: Any) -> NoReturn:
         raise SimulationEscape(name)
 
@@ -106,10 +106,10 @@ def sandbox(loop: SimulatedLoop, seed: str) -> Iterator[None]:
     global _hooked
     # An audit hook cannot be removed, so it is installed once and does nothing between runs.
     if not _hooked:
-        sys.addaudithook(_audit)
+        sys.addaudithook(_audit_hook)
         _hooked = True
-    patches = [*_clock_patches(loop), *_entropy_patches(seed), *_REFUSED]
-    with _patched(patches), _seeded(f"{seed}/global"):
+    patches = [*_clock_patches(loop), *_entropy_patches(seed), *_BLOCKING_CALL_PATCHES]
+    with _patched(patches), _seeded_global_random(f"{seed}/global"):
         _running_loops.append(loop)
         try:
             yield
@@ -163,7 +163,7 @@ def _entropy_patches(seed: str) -> list[Patch]:
         process = PROCESS.get()
         return (rng if process is None else process.entropy).randbytes(size)
 
-    class Seeded(random.Random):
+    class SeededRandom(random.Random):
         """A `Random` whose default seed comes from the simulation instead of the machine."""
 
         def __init__(self, x: Any = None) -> None:
@@ -180,7 +180,7 @@ def _entropy_patches(seed: str) -> list[Patch]:
     patches: list[Patch] = [
         (os, "urandom", entropy),
         (random, "_urandom", entropy),  # used by SystemRandom and by the secrets module
-        (random, "Random", Seeded),
+        (random, "Random", SeededRandom),
         (random, "seed", reseed),
         (uuid, "_generate_time_safe", None),  # uuid1 would call libuuid
         (uuid, "_node", 0x020000000001),
@@ -192,8 +192,8 @@ def _entropy_patches(seed: str) -> list[Patch]:
     return patches
 
 
-_REFUSED: list[Patch] = [
-    (owner, name, _refuse(f"{where}.{name}"))
+_BLOCKING_CALL_PATCHES: list[Patch] = [
+    (owner, name, _refusing_function(f"{where}.{name}"))
     for owner, where, name in (
         (time, "time", "sleep"),
         (threading.Thread, "threading.Thread", "start"),
@@ -220,7 +220,7 @@ def _patched(patches: list[Patch]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _seeded(seed: str) -> Iterator[None]:
+def _seeded_global_random(seed: str) -> Iterator[None]:
     """Seed the global `random` module within the block, as libraries such as redis-py use it."""
     state = random.getstate()
     random.setstate(random.Random(seed).getstate())
@@ -235,7 +235,9 @@ def _seeded(seed: str) -> Iterator[None]:
 # the machine, but such a run would otherwise never end.
 
 HANG_TIMEOUT_S = 15.0  # CPU time in one callback; detection may take twice as long
-_RESUMED: Final = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+_RESUMABLE_CODE_FLAGS: Final = (
+    inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+)
 
 
 @contextlib.contextmanager
@@ -276,6 +278,6 @@ def _step_frame(frame: FrameType | None, loop: CodeType) -> FrameType | None:
     """
     found = None
     while frame is not None and frame.f_code is not loop:
-        found = found if frame.f_code.co_flags & _RESUMED else frame
+        found = found if frame.f_code.co_flags & _RESUMABLE_CODE_FLAGS else frame
         frame = frame.f_back
     return found

@@ -212,12 +212,12 @@ class Transport(asyncio.Transport):
             self.network.send(self, "rst", b"")
         elif not self._eof_sent:
             self.network.send(self, "fin", b"")
-        self._end(None)
+        self._close_end(None)
 
     def abort(self) -> None:
         if not self._closing:
             self.network.send(self, "rst", b"")
-            self._end(None)
+            self._close_end(None)
 
     # --- the kernel
 
@@ -247,7 +247,7 @@ class Transport(asyncio.Transport):
     def fail(self, error: OSError) -> None:
         """End the connection with an error, unless it is closing."""
         if not self._closing:
-            self._end(error)
+            self._close_end(error)
 
     def settle_acks(self) -> None:
         """Process the acknowledgements that have arrived by now."""
@@ -277,7 +277,7 @@ class Transport(asyncio.Transport):
         )
         self.abort()
 
-    def _end(self, error: OSError | None) -> None:
+    def _close_end(self, error: OSError | None) -> None:
         self._closing = True
         self.gone = True
         self._unread.clear()

@@ -108,18 +108,18 @@ class World:
         self.network = SimulatedNetwork(self.loop, self, delays or Delays(), self.seed, self.trace)
         self.loop.network = self.network
         self.loop.on_error = self.log
-        self.loop.on_system_exit = self._exited
+        self.loop.on_system_exit = self._on_system_exit
         self.loop.on_second = self._stop_message_storm
         self.machines: dict[str, Machine] = {}
         self.places: dict[str, Machine] = {}
         self.on_log: Callable[[Process, str], None] = lambda process, text: None
         self.on_exit: Callable[[Process, int, bool], None] = lambda process, code, expected: None
-        self._sources: dict[str, str] = {}  # the client hosts' IP addresses
+        self._client_ips: dict[str, str] = {}  # the client hosts' IP addresses
         self._disks: dict[str, SimulatedDisk] = {}
-        self._lives: dict[str, int] = {}
+        self._start_counts: dict[str, int] = {}
         self._dead: list[Process] = []
         self._excess_events = self._storm_s = 0
-        self._passed: dict[Link, int] = {}  # bytes sent on each link, as of the previous check
+        self._bytes_sent: dict[Link, int] = {}  # bytes sent on each link, as of the previous check
 
     def run(self, main: Coroutine[Any, Any, Any]) -> Any:
         """Run until `main` returns, then tear the world down; return the result of `main`."""
@@ -127,7 +127,7 @@ class World:
             with (
                 sandbox(self.loop, self.seed),
                 watchdog(SimulatedLoop._run_once.__code__),
-                _interruptible() as interrupts,
+                _cancel_on_ctrl_c() as interrupts,
             ):
                 task = self.loop.create_task(main, name="harness")
                 interrupts.append(task)
@@ -158,13 +158,13 @@ class World:
         self._storm_s = (
             self._storm_s + 1 if self._excess_events - before > STORM_EVENTS_PER_S else 0
         )
-        sent = {link: size - self._passed.get(link, 0) for link, size in passed.items()}
-        self._passed = passed
+        sent = {link: size - self._bytes_sent.get(link, 0) for link, size in passed.items()}
+        self._bytes_sent = passed
         server_links = [link for link in sent if link.source in self.places and sent[link]]
         if self._storm_s >= STORM_DURATION_S and server_links:
             busiest, self._storm_s = max(server_links, key=sent.__getitem__), 0
             process = self.places[busiest.source].processes[busiest.source]
-            self._exited(
+            self._on_system_exit(
                 process, SystemExit(f"keeps {busiest.sink} busy without end, and was ended")
             )
 
@@ -178,7 +178,7 @@ class World:
 
     def add_client_host(self, name: str) -> None:
         """Add a host from which the harness' clients can connect."""
-        self._sources[name] = f"10.0.1.{len(self._sources) + 1}"
+        self._client_ips[name] = f"10.0.1.{len(self._client_ips) + 1}"
 
     def machine_powered(self, name: str) -> bool:
         machine = self.places.get(name)
@@ -189,8 +189,8 @@ class World:
         machine = self.places.get(name)
         if machine is not None:
             return machine.ip
-        if name in self._sources or name == OPERATOR:
-            return self._sources.get(name, "10.0.2.1")
+        if name in self._client_ips or name == OPERATOR:
+            return self._client_ips.get(name, "10.0.2.1")
         raise socket.gaierror(socket.EAI_NONAME, f"no simulated host is called {name!r}")
 
     def listener(self, name: str, port: int) -> Listener | None:
@@ -237,13 +237,13 @@ class World:
             self.note(f"boot {machine.name}")
             self.network.boot(names)
         self.places[name] = machine
-        life = self._lives[name] = self._lives.get(name, 0) + 1
+        life = self._start_counts[name] = self._start_counts.get(name, 0) + 1
         process = machine.processes[name] = Process(name, machine, life, self.seed)
         host = SimulatedHost(self, process, self.disk(name))
         self.note(f"start {process!r}")
         task = self.loop.create_task(main(host), name=f"{name}/main", context=process.context)
         process.holds.append(task)
-        task.add_done_callback(lambda done: self._ended(process, done))
+        task.add_done_callback(lambda done: self._on_main_finished(process, done))
         return process
 
     def disk(self, name: str) -> SimulatedDisk:
@@ -310,32 +310,34 @@ class World:
         ]
         self.network.kill(process, silent=silent)
 
-    def _ended(self, process: Process, task: asyncio.Task[None]) -> None:
+    def _on_main_finished(self, process: Process, task: asyncio.Task[None]) -> None:
         """Exit a process whose `main` has finished: with code 0 if it returned, 1 if it raised."""
         if process.state == "dead":
             return
         error = None if task.cancelled() else task.exception()
         if isinstance(error, SystemExit):
-            self._exited(process, error)
+            self._on_system_exit(process, error)
             return
         if error is not None or task.cancelled():
             self.loop.call_exception_handler(
                 {"message": f"{process.name} ended", "exception": error, "task": task}
             )
-            self._exit(process, 1)
+            self._exit_process(process, 1)
             return
-        self._exit(process, 0)
+        self._exit_process(process, 0)
 
-    def _exited(self, process: Process, error: SystemExit) -> None:
+    def _on_system_exit(self, process: Process, error: SystemExit) -> None:
         """Exit a process after `sys.exit` in any of its tasks or callbacks.
 
         As in a real process, a string argument is logged and the exit code is 1.
         """
         if isinstance(error.code, str):
             self.log(process, error.code)
-        self._exit(process, error.code if isinstance(error.code, int) else int(bool(error.code)))
+        self._exit_process(
+            process, error.code if isinstance(error.code, int) else int(bool(error.code))
+        )
 
-    def _exit(self, process: Process, code: int) -> None:
+    def _exit_process(self, process: Process, code: int) -> None:
         if process.state == "dead":
             return
         self.note(f"exit {process!r} {code}")
@@ -344,7 +346,7 @@ class World:
 
 
 @contextmanager
-def _interruptible() -> Iterator[list[asyncio.Task[Any]]]:
+def _cancel_on_ctrl_c() -> Iterator[list[asyncio.Task[Any]]]:
     """Yield a list, to which the caller appends the task that Ctrl-C should cancel.
 
     Ctrl-C appends that task a second time, so the caller can distinguish it from other

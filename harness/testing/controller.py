@@ -16,15 +16,15 @@ from harness.history.operations import NEMESIS, Op
 from harness.history.record import Plan, PlannedFault
 from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
-from harness.nemesis.nemesis import ELECTION_S, RETRY_S
+from harness.nemesis.nemesis import ELECTION_WAIT_S, INJECT_RETRY_INTERVAL_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
+from harness.random_streams import stream
 from harness.running.context import RunContext
 from harness.running.phases import RecordingWorkload
 from harness.running.plan import MIN_FAULT_S
 from harness.running.record import build_run_record
 from harness.spec import NONE
-from harness.streams import stream
 from harness.testing.fault_syntax import parse_fault
 
 # limits the wait for the database to settle after a heal
@@ -237,7 +237,7 @@ class FaultController:
     ) -> tuple[Fault, Arguments]:
         """Return a fault and its arguments. If it needs a primary, wait for the next one."""
         target = self._run.target
-        wait_s = ELECTION_S + target.features.failover_ms / 1000
+        wait_s = ELECTION_WAIT_S + target.features.failover_ms / 1000
         deadline = asyncio.get_running_loop().time() + wait_s
         while True:
             rng = stream(self._run.spec.seed, f"own/{number}")
@@ -247,7 +247,7 @@ class FaultController:
             except NoPrimary:
                 if asyncio.get_running_loop().time() >= deadline:
                     raise
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(INJECT_RETRY_INTERVAL_S)
 
     async def _heal(self, number: int | None) -> list[HealedFault]:
         healed, failed = [], []

@@ -123,25 +123,25 @@ class BackgroundDatabase:
 
     def run(self) -> None:
         """Run and check the database, and store the outcome for `harness down`."""
-        self._update()
+        self._update_state()
         try:
             pipeline.run(
                 self._launch.spec, self._folder, plan=Plan(), password=self._launch.password,
                 say=lambda text: self._parent.send(progress=text),
-                phases=recording_phases(self._record),
+                phases=recording_phases(self._recording_phase),
             )  # fmt: skip
         except Exception as e:
             if not self._state.url:
                 raise
-            self._update(ended=True, error=_serialize_error(e))
+            self._update_state(ended=True, error=_serialize_error(e))
         else:
-            self._update(ended=True)
+            self._update_state(ended=True)
 
-    def _update(self, **fields: Any) -> None:
+    def _update_state(self, **fields: Any) -> None:
         self._state = msgspec.structs.replace(self._state, **fields)
         self._file.write(self._state)
 
-    async def _record(self, run: RunContext) -> None:
+    async def _recording_phase(self, run: RunContext) -> None:
         run.begin("attend", "waiting for the database to accept writes")
         _, error = await await_recovery(run, run.env.now(), READY_TIMEOUT_S)
         if error is not None:
@@ -158,11 +158,11 @@ class BackgroundDatabase:
         """Serve the HTTP API until a request or a signal stops the database."""
         await controller.status()  # if this fails, the startup fails
         server = ApiServer(controller)
-        self._update(url=server.url, token=server.token)
+        self._update_state(url=server.url, token=server.token)
         self._parent.finish(ready=True)
         watchdog = asyncio.create_task(_watch_auxiliary_processes(run, server.stop))
         await server.serve_requests()
-        self._update(ending=True)
+        self._update_state(ending=True)
         await controller.close()
         controller.save_fault_plan()
         if watchdog.done():

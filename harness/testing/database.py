@@ -22,7 +22,7 @@ from harness.host import Address
 from harness.spec import Spec
 from harness.testing.launcher import Daemon, LaunchRequest, request
 
-_EXITED = "the process that manages the database has exited"
+_DAEMON_EXITED_MESSAGE = "the process that manages the database has exited"
 
 
 class Database:
@@ -71,7 +71,7 @@ class Database:
         try:
             result = self._daemon.receive()
             if result is None:
-                raise EnvironmentFailed(_EXITED)
+                raise EnvironmentFailed(_DAEMON_EXITED_MESSAGE)
         except BaseException:
             self._daemon.close()
             raise
@@ -80,11 +80,13 @@ class Database:
     def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
         api = self._api
         if api is None:
-            raise EnvironmentFailed(_EXITED if self._nodes else "the database has not been started")
+            raise EnvironmentFailed(
+                _DAEMON_EXITED_MESSAGE if self._nodes else "the database has not been started"
+            )
         try:
             return request(*api, method, path, body)
         except ConnectionError as e:
-            raise EnvironmentFailed(_EXITED) from e
+            raise EnvironmentFailed(_DAEMON_EXITED_MESSAGE) from e
 
     @property
     def nodes(self) -> Sequence[str]:

@@ -23,7 +23,7 @@ from harness.registry import names
 from harness.running.plan import complete_arguments
 
 # Matches `replica` or `helper` without a number, which means the first such process.
-_UNNUMBERED = re.compile(r"(replica|helper)(?=$| of )")
+_UNNUMBERED_VICTIM = re.compile(r"(replica|helper)(?=$| of )")
 
 
 def parse_fault(
@@ -76,7 +76,7 @@ def _normalize_victim(text: str, system: System[Any, Any]) -> str:
 
     Raises `UsageError` for an unknown name, and `NoPrimary` for a primary that is down.
     """
-    victim = _UNNUMBERED.sub(r"\1 1", text.strip())
+    victim = _UNNUMBERED_VICTIM.sub(r"\1 1", text.strip())
     victims.check(victim, system)
     if victim.startswith("primary") and victims.shard_of(victim, system).primary not in system.up:
         raise NoPrimary

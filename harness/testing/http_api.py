@@ -52,7 +52,7 @@ class _Handlers:
         return self._database.routing()
 
     async def inject(self, request: Request) -> Any:
-        given = await _body(request)
+        given = await _read_json_body(request)
         text, for_s = given.pop("fault", None), given.pop("for", None)
         if not isinstance(text, str) or not text.strip():
             raise UsageError(
@@ -81,28 +81,28 @@ class _Handlers:
         async def respond(request: Request) -> Response:
             given = request.headers.get("Authorization", "")
             if "Origin" in request.headers:
-                return _json(
+                return _json_response(
                     {"error": "requests from web pages (with an Origin header) are not allowed"},
                     403,
                 )
             if not hmac.compare_digest(given.encode(), f"Bearer {self._token}".encode()):
-                return _json(
+                return _json_response(
                     {"error": "missing or wrong token; send Authorization: Bearer TOKEN"},
                     401,
                 )
             try:
-                return _json(await handler(request))
+                return _json_response(await handler(request))
             except UsageError as e:
-                return _json({"error": str(e)}, 400)
+                return _json_response({"error": str(e)}, 400)
             except (HarnessError, OSError, TimeoutError) as e:
-                return _json({"error": str(e) or type(e).__name__}, 503)
+                return _json_response({"error": str(e) or type(e).__name__}, 503)
             except Exception as e:
-                return _json({"error": locate_user_error(e) or describe_exception(e)}, 500)
+                return _json_response({"error": locate_user_error(e) or describe_exception(e)}, 500)
 
         return respond
 
 
-async def _body(request: Request) -> dict[str, Any]:
+async def _read_json_body(request: Request) -> dict[str, Any]:
     """Return the JSON object in a request. Raises `UsageError`."""
     data = b""
     async for part in request.stream():
@@ -115,7 +115,7 @@ async def _body(request: Request) -> dict[str, Any]:
         raise UsageError(f"the request body is not a JSON object: {e}") from e
 
 
-def _json(document: Any, status: int = 200) -> Response:
+def _json_response(document: Any, status: int = 200) -> Response:
     return Response(msgspec.json.encode(document), status, media_type="application/json")
 
 

@@ -26,11 +26,11 @@ from harness.inputs.quantities import (
 from harness.registry import did_you_mean
 from harness.spec import FLAGS, Spec, default_server_port, parse_concurrency, parse_options
 
-PLACE: Mapping[str, Option] = {option.name: option for option in DECLARED_OPTIONS}
-NAMES: Mapping[str, str] = {
-    **{name: name for name in (*Spec.__struct_fields__, *PLACE, "password")},
+ENVIRONMENT_OPTIONS: Mapping[str, Option] = {option.name: option for option in DECLARED_OPTIONS}
+FIELD_BY_OPTION_NAME: Mapping[str, str] = {
+    **{name: name for name in (*Spec.__struct_fields__, *ENVIRONMENT_OPTIONS, "password")},
     **{flag.replace("-", "_"): field for field, flag in FLAGS.items()},
-    **{each.flag.strip("-").replace("-", "_"): name for name, each in PLACE.items()},
+    **{each.flag.strip("-").replace("-", "_"): name for name, each in ENVIRONMENT_OPTIONS.items()},
     "option": "options", "require_fault": "require_faults",
 }  # fmt: skip
 
@@ -39,15 +39,17 @@ def spec_from_options(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
     """Return the spec and, separately, the password. Raises `UsageError`."""
     fields: dict[str, Any] = {}
     for name, value in options.items():
-        if name not in NAMES:
-            raise UsageError(f"unknown argument {name}{did_you_mean(name, NAMES)}")
-        if NAMES[name] in fields:
+        if name not in FIELD_BY_OPTION_NAME:
+            raise UsageError(f"unknown argument {name}{did_you_mean(name, FIELD_BY_OPTION_NAME)}")
+        if FIELD_BY_OPTION_NAME[name] in fields:
             raise UsageError(
                 f"the option {name} is set twice, under two different names; remove one of them"
             )
-        fields[NAMES[name]] = _convert_option(NAMES[name], value, name)
+        fields[FIELD_BY_OPTION_NAME[name]] = _convert_option(
+            FIELD_BY_OPTION_NAME[name], value, name
+        )
     password = _extract_password(fields)
-    place = {name: fields.pop(name) for name in PLACE if name in fields}
+    place = {name: fields.pop(name) for name in ENVIRONMENT_OPTIONS if name in fields}
     if place:
         fields["place"] = place
     workers = fields.get("concurrency")
@@ -78,9 +80,13 @@ def _convert_option(field: str, value: Any, name: str) -> Any:
         return parse_whole_number(value, name)
     if field in ("options", "env_options") and (several or isinstance(value, str)):
         return parse_options(tuple(value) if several else (value,), name)
-    if field in PLACE and PLACE[field].several and isinstance(value, str):
+    if (
+        field in ENVIRONMENT_OPTIONS
+        and ENVIRONMENT_OPTIONS[field].several
+        and isinstance(value, str)
+    ):
         return (value,)
-    names = field in PLACE and PLACE[field].kind == "names"
+    names = field in ENVIRONMENT_OPTIONS and ENVIRONMENT_OPTIONS[field].kind == "names"
     if (names or field in ("nodes", "addresses")) and several:
         return " ".join(map(str, value))
     return value

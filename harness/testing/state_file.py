@@ -23,10 +23,10 @@ from harness.printing import command_line
 
 MAX_NAME_BYTES = 240  # limits the state file's name, without its suffix
 # each state is padded to this size
-FILE_BYTES = 1 << 15
+STATE_FILE_BYTES = 1 << 15
 # `claim` retries, because `is_running` in another process briefly holds a shared lock.
-TRIES, RETRY_S = 10, 0.02
-BOOT = Path("/proc/sys/kernel/random/boot_id")
+LOCK_ATTEMPTS, RETRY_S = 10, 0.02
+BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 
 
 class DatabaseState(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +53,7 @@ class DatabaseState(msgspec.Struct, frozen=True, kw_only=True):
 
 def boot_id() -> str:
     """Return the id of the machine's current boot; empty if the system has none."""
-    return BOOT.read_text().strip() if BOOT.exists() else ""
+    return BOOT_ID_PATH.read_text().strip() if BOOT_ID_PATH.exists() else ""
 
 
 def folder() -> Path:
@@ -98,37 +98,35 @@ class StateFile:
         Args:
             wait: Whether to block until the process that holds the lock has exited.
         """
-        for _ in range(TRIES):
-            held = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
+        for _ in range(LOCK_ATTEMPTS):
+            fd = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
-                fcntl.flock(held, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+                fcntl.flock(fd, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
                 # The previous holder may have removed the file meanwhile. The lock counts only if
                 # the path still names the locked file.
-                if os.path.exists(self.path) and os.path.samestat(
-                    os.fstat(held), os.stat(self.path)
-                ):
-                    self._locked_fd = held
+                if os.path.exists(self.path) and os.path.samestat(os.fstat(fd), os.stat(self.path)):
+                    self._locked_fd = fd
                     return True
             except BlockingIOError:
                 time.sleep(RETRY_S)
             finally:
-                if self._locked_fd != held:
-                    os.close(held)
+                if self._locked_fd != fd:
+                    os.close(fd)
         return False
 
     @property
     def is_running(self) -> bool:
         """Whether a daemon holds the lock."""
         try:
-            seen = os.open(self.path, os.O_RDONLY)
+            fd = os.open(self.path, os.O_RDONLY)
         except FileNotFoundError:
             return False
         try:
-            fcntl.flock(seen, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
         finally:
-            os.close(seen)
+            os.close(fd)
         return False
 
     def read(self) -> DatabaseState | None:
@@ -153,7 +151,7 @@ class StateFile:
         assert self._locked_fd is not None
         text = json.dumps(msgspec.to_builtins(state))  # msgspec rejects paths that are not UTF-8
         # Pad to a fixed size, so that the write overwrites all of the previous state.
-        os.pwrite(self._locked_fd, text.encode().ljust(FILE_BYTES), 0)
+        os.pwrite(self._locked_fd, text.encode().ljust(STATE_FILE_BYTES), 0)
         os.fsync(self._locked_fd)
 
     def remove(self) -> None:

@@ -78,7 +78,7 @@ def subject(noun: str, keys: Sequence[Any]) -> str:
 
 
 # Extra attributes that templates can read on an operation, as in `{{ first.node }}`.
-_PHRASES: Final[Mapping[str, Callable[[Pair], Any]]] = {
+_OPERATION_ATTRIBUTES: Final[Mapping[str, Callable[[Pair], Any]]] = {
     "process": process_of,
     "node": lambda pair: brief(node_of(pair) or "the server"),
     "at": at_node,
@@ -93,18 +93,18 @@ _PHRASES: Final[Mapping[str, Callable[[Pair], Any]]] = {
 
 @cache
 def _compile_template(template: str) -> jinja2.Template:
-    return _environment().from_string(template)
+    return _jinja_environment().from_string(template)
 
 
 @cache
-def _environment() -> jinja2.Environment:
+def _jinja_environment() -> jinja2.Environment:
     # Imported only when there is a violation, because the import would slow down every check.
     import jinja2
 
     class Environment(jinja2.Environment):
         def getattr(self, obj: Any, attribute: str) -> Any:
-            if isinstance(obj, Pair) and attribute in _PHRASES:
-                return _PHRASES[attribute](obj)
+            if isinstance(obj, Pair) and attribute in _OPERATION_ATTRIBUTES:
+                return _OPERATION_ATTRIBUTES[attribute](obj)
             return super().getattr(obj, attribute)
 
     # The result is plain text. Pages escape it where they show it.

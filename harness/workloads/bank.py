@@ -8,7 +8,12 @@ from typing import TypedDict
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.bank import NUMBER, TRANSFERS, LinearizableBank, ListedTransfers
+from harness.checkers.datatypes.bank import (
+    NUMBER_FIELD,
+    TRANSFERS_FIELD,
+    LinearizableBank,
+    ListedTransfers,
+)
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
@@ -46,7 +51,7 @@ class TransfersAndReads(msgspec.Struct, frozen=True):
             "from": source,
             "to": target,
             "amount": 1 + randrange(MAX_AMOUNT),
-            NUMBER: self.count,
+            NUMBER_FIELD: self.count,
         }
         f = "transfer" if randrange(2) else self.other_transfer
         return invocation(ctx, f, [self.bank, transfer]), replace(self, count=self.count + 1)
@@ -69,7 +74,10 @@ class Bank(KeyedWorkload):
     independent_keys = True
     results: Results = {
         "transfer": (_Transfer, 'the request, with the "balances" of both accounts afterwards'),
-        "read": (_Read, f'the balances under "0", "1" and "2", and the list under "{TRANSFERS}"'),
+        "read": (
+            _Read,
+            f'the balances under "0", "1" and "2", and the list under "{TRANSFERS_FIELD}"',
+        ),
     }
     blind = frozenset({"transfer"})
     protected = frozenset({"transfers"})
@@ -111,10 +119,10 @@ class Bank(KeyedWorkload):
         transfer = op.value[1]
         if op.f == "read" or transfer["amount"] == 0:
             return []
-        return self._append_effects(op, [transfer[NUMBER]])
+        return self._append_effects(op, [transfer[NUMBER_FIELD]])
 
     def shown(self, op: Op) -> list[Effect]:
-        return self._append_effects(op, op.value[1][TRANSFERS]) if op.f == "read" else []
+        return self._append_effects(op, op.value[1][TRANSFERS_FIELD]) if op.f == "read" else []
 
     def _append_effects(self, op: Op, numbers: list[int]) -> list[Effect]:
         name = self.keys_of(op)[-1]

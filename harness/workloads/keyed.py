@@ -76,7 +76,7 @@ class ListWorkload(KeyedWorkload):
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         # cached, since reads return the same elements many times
-        self._appended = cache(self._effect)
+        self._cached_effect = cache(self._effect)
 
     def wrote(self, op: Op) -> bool:
         return op.f == "append"
@@ -84,11 +84,11 @@ class ListWorkload(KeyedWorkload):
     def effects(self, op: Op) -> list[Effect]:
         if op.f != "append":
             return []
-        return [self._appended(self.keys_of(op)[0], element_of(op))]
+        return [self._cached_effect(self.keys_of(op)[0], element_of(op))]
 
     def shown(self, op: Op) -> list[Effect]:
         name = self.keys_of(op)[0]
-        return [self._appended(name, each) for each in op.value[1]] if op.f == "read" else []
+        return [self._cached_effect(name, each) for each in op.value[1]] if op.f == "read" else []
 
     def without(self, op: Op, effects: Set[Effect]) -> Op:
         """Return a completed read without the elements that the given `effects` appended."""

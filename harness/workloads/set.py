@@ -7,7 +7,12 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.set import KINDS, MISSING, READ_ONLY, SetAccounting
+from harness.checkers.datatypes.set import (
+    LOST_ELEMENT_TYPES,
+    UNACKNOWLEDGED_ELEMENT_TYPES,
+    VIOLATION_TYPES,
+    SetAccounting,
+)
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
@@ -72,10 +77,16 @@ class Set(KeyedWorkload):
         bound = self.options.max_loss_s
         loss = {"loss": LossInSeconds(self, bound)}
         if bound is not None:
-            return {"set": SetAccounting(without=MISSING), **loss}
+            return {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss}
         if self.options.exposes:
-            gone = SetAccounting(without=KINDS - READ_ONLY, judged=False)
-            return {"set": SetAccounting(without=READ_ONLY), "seen-then-gone": gone, **loss}
+            gone = SetAccounting(
+                without=VIOLATION_TYPES - UNACKNOWLEDGED_ELEMENT_TYPES, judged=False
+            )
+            return {
+                "set": SetAccounting(without=UNACKNOWLEDGED_ELEMENT_TYPES),
+                "seen-then-gone": gone,
+                **loss,
+            }
         return {"set": SetAccounting(), "linearizable": Linearizable(GrowSet()), **loss}
 
     def keys_of(self, op: Op) -> list[str]:

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.client import WrongReply
 from harness.history.events import LogEntry
-from harness.streams import stream
+from harness.random_streams import stream
 
 PERIOD: Final = 1024  # n and n + PERIOD have the same payload
 CACHED_NUMBERS: Final = 4 * PERIOD
@@ -77,13 +77,13 @@ class Values:
         """Return the value to store for a number."""
         if self._payloads[number % PERIOD] is None:
             return number
-        return self._text(number).encode("latin-1")
+        return self._stored_text(number).encode("latin-1")
 
     def number(self, command: str, reply: Any) -> int | None:
         """Return the number that a stored value encodes, or None for nil. Raises `WrongReply`."""
         if reply is None:
             return None
-        known = self._numbers.get(reply) if isinstance(reply, str) else None
+        known = self._bare_number_by_text.get(reply) if isinstance(reply, str) else None
         if known is not None:
             return known
         head = _LEADING_NUMBER.match(reply) if isinstance(reply, str) else None
@@ -93,9 +93,11 @@ class Values:
         if self._payloads[number % PERIOD] is None:
             if len(head[0]) == len(reply):
                 return number
-        elif reply == self._text(number):
+        elif reply == self._stored_text(number):
             return number
-        raise WrongReply(command, reply, _describe_difference(reply, self._text(number), number))
+        raise WrongReply(
+            command, reply, _describe_difference(reply, self._stored_text(number), number)
+        )
 
     def numbers(self, command: str, reply: Any) -> list[int]:
         """Return the numbers of an array of stored values. Raises `WrongReply`."""
@@ -122,14 +124,14 @@ class Values:
         if (
             head is not None
             and len(head[0]) < len(argument)
-            and argument == self._text(int(head[0]))
+            and argument == self._stored_text(int(head[0]))
         ):
             return head[0]
         if len(argument) <= MAX_LOGGED_CHARS:
             return argument
         return f"{argument[:MAX_LOGGED_CHARS]}… ({len(argument)} bytes, sha256 {_digest(argument)})"
 
-    def _text(self, number: int) -> str:
+    def _stored_text(self, number: int) -> str:
         """Return the stored value of a number as a Latin-1 string."""
         head, payload = str(number), self._payloads[number % PERIOD]
         if payload is None:
@@ -137,10 +139,10 @@ class Values:
         length = payload.length - len(head) if payload.whole else payload.length
         if length <= 0:
             return head
-        return head + self._sources[payload.kind].part(payload.offset, length)
+        return head + self._payload_buffers[payload.kind].slice_payload(payload.offset, length)
 
     @cached_property
-    def _numbers(self) -> dict[str, int]:
+    def _bare_number_by_text(self) -> dict[str, int]:
         """A lookup table from stored value to number, for small numbers without a payload."""
         return {str(n): n for n in range(CACHED_NUMBERS) if self._payloads[n % PERIOD] is None}
 
@@ -170,7 +172,7 @@ class Values:
         return _Payload(number % len(_KINDS), self.size, _random_offset(rng), whole=True)
 
     @cached_property
-    def _sources(self) -> Sequence[_PayloadBuffer]:
+    def _payload_buffers(self) -> Sequence[_PayloadBuffer]:
         longest = max((p.length for p in self._payloads if p is not None), default=0)
         rng = stream(self._seed, "payloads")
         return [make(rng, longest + _SOURCE_BYTES) for make in _KINDS]
@@ -188,7 +190,7 @@ class _PayloadBuffer(NamedTuple):
     text: str
     unit: int = 1
 
-    def part(self, offset: int, length: int) -> str:
+    def slice_payload(self, offset: int, length: int) -> str:
         """Return a payload of exactly `length` bytes, padded with dots after the last whole
         unit."""
         whole_units = (length - len(self.begin)) // self.unit * self.unit
@@ -221,9 +223,9 @@ def _utf8_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
 _KINDS: Final = (_binary_buffer, _nul_byte_buffer, _resp_like_buffer, _utf8_buffer)
 
 
-def _random_bytes_from(rng: random.Random, letters: bytes) -> bytes:
+def _random_bytes_from(rng: random.Random, alphabet: bytes) -> bytes:
     """Return random bytes from an alphabet, which must have exactly 16 entries."""
-    return rng.randbytes(_SOURCE_BYTES).translate(letters * 16)
+    return rng.randbytes(_SOURCE_BYTES).translate(alphabet * 16)
 
 
 def _repeat_to_length(block: bytes, length: int) -> str:
@@ -251,11 +253,15 @@ def _digest(text: str) -> str:
 
 def _describe_difference(reply: str, expected: str, number: int) -> str:
     """Describe the expected value, and where the reply differs from it."""
-    same = next(
+    common_prefix_length = next(
         (i for i, (a, b) in enumerate(zip(reply, expected, strict=False)) if a != b),
         min(len(reply), len(expected)),
     )
-    how = "truncated" if same == len(reply) else f"different from byte {same} on"
+    how = (
+        "truncated"
+        if common_prefix_length == len(reply)
+        else f"different from byte {common_prefix_length} on"
+    )
     sizes = f"{len(reply)} of {len(expected)} bytes"
     return (
         f"value {number} as it was written, but the reply is {how} ({sizes}, sha256 "

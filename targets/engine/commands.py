@@ -33,7 +33,7 @@ from targets.engine.execution import Commands
 from targets.engine.lua import eval_commands
 from targets.engine.serialization import dump_restore
 from targets.engine.table import merged
-from targets.engine.version import REFERENCE, Number, Version
+from targets.engine.version import REFERENCE, Version, VersionNumber
 
 _MODULES = (
     bits,
@@ -57,24 +57,24 @@ _MODULES = (
     streams,
     strings,
 )
-_NEWER_MODULES = (field_expiry, newer_strings, stream_references)
+_POST_7_0_MODULES = (field_expiry, newer_strings, stream_references)
 
 COMMANDS: Final[Commands] = merged(module.COMMANDS for module in _MODULES)
-_NEWER: Final[Commands] = merged(module.COMMANDS for module in _NEWER_MODULES)
+_POST_7_0_COMMANDS: Final[Commands] = merged(module.COMMANDS for module in _POST_7_0_MODULES)
 
 # For each command that Redis 7.0 lacks, `SINCE` has the first (Redis, Valkey) versions that support
 # it. None means that no version does.
-_FIELDS: Final = ((7, 4), (9, 0))
-SINCE: Final[dict[str, tuple[Number | None, Number | None]]] = {
-    "HEXPIRE": _FIELDS,
-    "HPEXPIRE": _FIELDS,
-    "HEXPIREAT": _FIELDS,
-    "HPEXPIREAT": _FIELDS,
-    "HTTL": _FIELDS,
-    "HPTTL": _FIELDS,
-    "HEXPIRETIME": _FIELDS,
-    "HPEXPIRETIME": _FIELDS,
-    "HPERSIST": _FIELDS,
+_FIELD_EXPIRY_SINCE: Final = ((7, 4), (9, 0))
+SINCE: Final[dict[str, tuple[VersionNumber | None, VersionNumber | None]]] = {
+    "HEXPIRE": _FIELD_EXPIRY_SINCE,
+    "HPEXPIRE": _FIELD_EXPIRY_SINCE,
+    "HEXPIREAT": _FIELD_EXPIRY_SINCE,
+    "HPEXPIREAT": _FIELD_EXPIRY_SINCE,
+    "HTTL": _FIELD_EXPIRY_SINCE,
+    "HPTTL": _FIELD_EXPIRY_SINCE,
+    "HEXPIRETIME": _FIELD_EXPIRY_SINCE,
+    "HPEXPIRETIME": _FIELD_EXPIRY_SINCE,
+    "HPERSIST": _FIELD_EXPIRY_SINCE,
     "HGETEX": ((8, 0), (9, 0)),
     "HSETEX": ((8, 0), (9, 0)),
     "HGETDEL": ((8, 0), (9, 1)),
@@ -103,7 +103,7 @@ def commands_of(version: Version) -> Commands:
     table: Commands = Commands(COMMANDS)
     for name, since in SINCE.items():
         if version.since(*since):
-            table[name.encode()] = _NEWER[name.encode()]
+            table[name.encode()] = _POST_7_0_COMMANDS[name.encode()]
     if not version.since((7, 0), (0, 0)):
         for name in _NOT_IN_6_2:
             table.pop(name.encode(), None)

@@ -15,7 +15,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from harness.redis.resp import Command
-from targets.engine.lua.functions import library_of
+from targets.engine.lua.functions import find_library_with_function
 from targets.engine.lua.interpreter import MAX_SOURCE_BYTES
 from targets.engine.state import State
 from targets.engine.table import FUNCTIONS, CommandSpec
@@ -26,9 +26,9 @@ BYTES_PER_ELEMENT: Final = 256  # string bytes that cost as much as one element
 MAX_DIGITS: Final = 20  # the most digits that a 64-bit number has
 _KEYSPACE_COMMANDS: Final = ("KEYS", "FLUSHALL", "FLUSHDB")
 # Commands whose cost is bounded by their optional count argument.
-_COUNTED: Final = ("LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX")
+_COUNTED_POPS: Final = ("LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX")
 # Commands that Redis flags as fast, although they may visit or free many elements.
-_NOT_BRIEF: Final = frozenset({*_COUNTED, "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK", "GETDEL"})
+_NOT_BRIEF: Final = frozenset({*_COUNTED_POPS, "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK", "GETDEL"})
 _STRING_FUNCTIONS: Final = (
     rb"rep|find|match|gmatch|gsub|sort|concat|byte|format|insert|remove|encode|decode|pack|sha1hex"
 )
@@ -43,13 +43,13 @@ _SLOW_IN_SCRIPT: Final = re.compile(
 )
 
 
-def brief(commands: Mapping[bytes, CommandSpec[Any]]) -> frozenset[str]:
+def cheap_command_names(commands: Mapping[bytes, CommandSpec[Any]]) -> frozenset[str]:
     """Return the names of the commands that are always short, unless they have many arguments."""
     fast = {spec.name for spec in commands.values() if "fast" in spec.flags}
     return frozenset(fast - _NOT_BRIEF | {"SET"})
 
 
-def work_of(state: State, command: Command, spec: CommandSpec[Any]) -> int:
+def estimate_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
     """Return roughly how many elements a command may visit."""
     if spec.nested:
         return _script_work(state, command, spec)
@@ -58,24 +58,28 @@ def work_of(state: State, command: Command, spec: CommandSpec[Any]) -> int:
     if spec.name == "SCAN":
         return _scan_work(state, command)
     keys = spec.keys_of(command)
-    if spec.name in _COUNTED or spec.name == "XADD":
-        limit = _trimmed(state, command) if spec.name == "XADD" else _count(command, 2, 1)
-        return 1 + min(limit, _size(state, keys))
+    if spec.name in _COUNTED_POPS or spec.name == "XADD":
+        limit = (
+            _max_trimmed_entries(state, command)
+            if spec.name == "XADD"
+            else _count_argument(command, 2, 1)
+        )
+        return 1 + min(limit, _total_elements(state, keys))
     if spec.name == "LCS":
         # LCS fills a table whose size is the product of the two string lengths.
-        first, second = (_size(state, [key]) for key in keys)
+        first, second = (_total_elements(state, [key]) for key in keys)
         return BYTES_PER_ELEMENT * first * second
-    return 1 + _size(state, keys)
+    return 1 + _total_elements(state, keys)
 
 
-def _count(command: Command, at: int, default: int) -> int:
+def _count_argument(command: Command, at: int, default: int) -> int:
     """Return the count argument at index `at`, or `default` if it is absent."""
     if len(command) <= at:
         return default
-    return _number(command[at]) if command[at].isdigit() else 0  # the command will fail
+    return _parse_digits(command[at]) if command[at].isdigit() else 0  # the command will fail
 
 
-def _number(digits: bytes) -> int:
+def _parse_digits(digits: bytes) -> int:
     """Parse a number, truncating its digits to stay within Python's conversion limit."""
     return int(digits[:MAX_DIGITS])
 
@@ -83,11 +87,11 @@ def _number(digits: bytes) -> int:
 def _scan_work(state: State, command: Command) -> int:
     """Estimate the cost of SCAN: COUNT keys, or all keys if it must first build its index."""
     args = [arg.upper() for arg in command]
-    count = _count(command, args.index(b"COUNT") + 1, 0) if b"COUNT" in args else 10
-    return min(count, len(state)) if state.scanned else len(state)
+    count = _count_argument(command, args.index(b"COUNT") + 1, 0) if b"COUNT" in args else 10
+    return min(count, len(state)) if state.has_scan_index else len(state)
 
 
-def _trimmed(state: State, command: Command) -> int:
+def _max_trimmed_entries(state: State, command: Command) -> int:
     """Return how many entries of its stream an XADD may remove."""
     stream = state.values.get(command[1])
     args = [arg.upper() for arg in command[2:6]]
@@ -99,11 +103,11 @@ def _trimmed(state: State, command: Command) -> int:
     if not first.isdigit() or (second and not second.isdigit()):
         return 0  # the command will fail
     if args[at] == b"MAXLEN":
-        return max(0, len(stream) + 1 - _number(first))
-    return int(stream.entries.bisect_left((_number(first), _number(second or b"0"))))
+        return max(0, len(stream) + 1 - _parse_digits(first))
+    return int(stream.entries.bisect_left((_parse_digits(first), _parse_digits(second or b"0"))))
 
 
-def _size(state: State, keys: Sequence[bytes]) -> int:
+def _total_elements(state: State, keys: Sequence[bytes]) -> int:
     size = 0
     for key in keys:
         value = state.values.get(key)
@@ -123,7 +127,7 @@ def _script_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
     if spec.name.startswith("EVALSHA"):
         text = state.scripts.get(text.lower(), b"")
     elif spec.name in FUNCTIONS:
-        library = library_of(state.libraries, text)
+        library = find_library_with_function(state.libraries, text)
         text = b"" if library is None else library.code
     if len(text) > MAX_SOURCE_BYTES:
         return 0  # the script will be rejected
@@ -132,4 +136,4 @@ def _script_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
     calls, keys = text.count(b"call"), spec.keys_of(command)
     if calls and not keys:
         return UNBOUNDED  # the script may access any key, since it declares none
-    return 1 + calls * (1 + _size(state, keys))
+    return 1 + calls * (1 + _total_elements(state, keys))

@@ -19,11 +19,11 @@ MAX_LISTPACK_BYTES: Final = 8192  # applies when list-max-listpack-size is an el
 EMPTY_LISTPACK_BYTES: Final = 7
 
 
-def is_integer(item: bytes) -> bool:
-    return len(item) <= 20 and listpack.as_integer(item) is not None
+def is_integer(word: bytes) -> bool:
+    return len(word) <= 20 and listpack.as_integer(word) is not None
 
 
-def _all_short(items: Iterable[bytes], max_bytes: int) -> bool:
+def _all_within_length(items: Iterable[bytes], max_bytes: int) -> bool:
     return all(len(item) <= max_bytes for item in items)
 
 
@@ -41,37 +41,45 @@ class Encodings(NamedTuple):
     zset_max_listpack_entries: int = 128
     zset_max_listpack_value: int = 64
 
-    def of(self, value: Value, version: Version) -> bytes:
+    def encoding_of(self, value: Value, version: Version) -> bytes:
         """Return the reply to OBJECT ENCODING."""
-        packs_more = version.since((7, 2), (7, 2))
+        has_list_and_set_listpacks = version.since((7, 2), (7, 2))
         if isinstance(value, bytes):
             if is_integer(value):
                 return b"int"
             return b"embstr" if len(value) <= MAX_EMBSTR_BYTES else b"raw"
         if isinstance(value, deque):
-            return b"listpack" if packs_more and self._fits_listpack(value) else b"quicklist"
+            return (
+                b"listpack"
+                if has_list_and_set_listpacks and self._fits_listpack(value)
+                else b"quicklist"
+            )
         if isinstance(value, Set):
             if len(value) <= self.set_max_intset_entries and all(map(is_integer, value)):
                 return b"intset"
-            few = packs_more and len(value) <= self.set_max_listpack_entries
+            has_few_entries = (
+                has_list_and_set_listpacks and len(value) <= self.set_max_listpack_entries
+            )
             return (
                 b"listpack"
-                if few and _all_short(value, self.set_max_listpack_value)
+                if has_few_entries and _all_within_length(value, self.set_max_listpack_value)
                 else b"hashtable"
             )
         if isinstance(value, Hash):
-            few = len(value) <= self.hash_max_listpack_entries
+            has_few_entries = len(value) <= self.hash_max_listpack_entries
             items = (item for pair in value.items() for item in pair)
             return (
                 b"listpack"
-                if few and _all_short(items, self.hash_max_listpack_value)
+                if has_few_entries and _all_within_length(items, self.hash_max_listpack_value)
                 else b"hashtable"
             )
         if isinstance(value, Stream):
             return b"stream"
-        few = len(value) <= self.zset_max_listpack_entries
+        has_few_entries = len(value) <= self.zset_max_listpack_entries
         return (
-            b"listpack" if few and _all_short(value, self.zset_max_listpack_value) else b"skiplist"
+            b"listpack"
+            if has_few_entries and _all_within_length(value, self.zset_max_listpack_value)
+            else b"skiplist"
         )
 
     def _fits_listpack(self, elements: Collection[bytes]) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from harness.redis.resp import Command, Error, Simple
-from targets.engine.introspection.documentation import usage
+from targets.engine.introspection.documentation import help_lines
 from targets.engine.protocol import NO_MESSAGES, Context, Message, Outcome
 from targets.engine.state import State
 from targets.engine.table import (
@@ -20,9 +20,9 @@ from targets.engine.table import (
     WRONG_NUMBER_IN_SCRIPT,
     CommandSpec,
     Table,
+    arity_error,
     find,
-    unknown,
-    wrong_number,
+    unknown_command_error,
 )
 from targets.engine.values import Value
 
@@ -31,18 +31,21 @@ NO_SUCH_KEY = "ERR no such key"
 
 
 # Maps id(table) to (table, its standalone commands). Holding the table keeps its id unique.
-_PLAIN: Final[dict[int, tuple[Mapping[bytes, Any], dict[bytes, Any]]]] = {}
+_STANDALONE_COMMANDS_CACHE: Final[dict[int, tuple[Mapping[bytes, Any], dict[bytes, Any]]]] = {}
 
 
-def _plain_of(table: Mapping[bytes, CommandSpec[Run]]) -> dict[bytes, CommandSpec[Run]]:
+def _standalone_commands(table: Mapping[bytes, CommandSpec[Run]]) -> dict[bytes, CommandSpec[Run]]:
     """Return the commands of a table that are neither containers nor subcommands.
 
     The result is cached per table, because a model creates a new `Call` for every step.
     """
-    known = _PLAIN.get(id(table))
+    known = _STANDALONE_COMMANDS_CACHE.get(id(table))
     if known is None or known[0] is not table:
-        known = table, {name: spec for name, spec in table.items() if not spec.compound}
-        _PLAIN[id(table)] = known
+        known = (
+            table,
+            {name: spec for name, spec in table.items() if not spec.is_container_or_subcommand},
+        )
+        _STANDALONE_COMMANDS_CACHE[id(table)] = known
     return known[1]
 
 
@@ -56,9 +59,18 @@ class Call(Outcome):
     """
 
     __slots__ = (
-        "_changed", "_instead", "_plain", "context", "deny", "expiring", "in_script", "state",
-        "table", "time_ms", "version",
-    )  # fmt: skip
+        "_changed",
+        "_replacement_effects",
+        "_standalone",
+        "context",
+        "deny",
+        "expiring",
+        "in_script",
+        "state",
+        "table",
+        "time_ms",
+        "version",
+    )
 
     def __init__(
         self, state: State, table: Mapping[bytes, CommandSpec[Run]], context: Context
@@ -67,10 +79,10 @@ class Call(Outcome):
         self.state = state
         self.table = table
         self.version = state.version
-        self._plain = _plain_of(table)
+        self._standalone = _standalone_commands(table)
         self.in_script = False
         self._changed = False
-        self._instead: list[Command] | None = None
+        self._replacement_effects: list[Command] | None = None
         self.begin(context)
 
     def begin(self, context: Context) -> None:
@@ -87,12 +99,14 @@ class Call(Outcome):
 
     def run(self, command: Command) -> Any:
         """Execute a command and return its reply; errors are replies."""
-        spec = self._plain.get(command[0]) or find(self.table, command)
+        spec = self._standalone.get(command[0]) or find(self.table, command)
         if spec is None:
-            return UNKNOWN_IN_SCRIPT if self.in_script else unknown(self.table, command)
+            return (
+                UNKNOWN_IN_SCRIPT if self.in_script else unknown_command_error(self.table, command)
+            )
         arity = spec.arity
         if len(command) != arity and (arity >= 0 or len(command) < -arity):
-            return WRONG_NUMBER_IN_SCRIPT if self.in_script else wrong_number(spec.name)
+            return WRONG_NUMBER_IN_SCRIPT if self.in_script else arity_error(spec.name)
         if self.in_script and spec.noscript:
             return Error(FORBIDDEN)
         if spec.write:
@@ -103,7 +117,7 @@ class Call(Outcome):
                 context.room -= sum(map(len, command))
                 if context.room < 0:
                     return Error("ERR a record of so many bytes is more than max-record-bytes")
-        self._changed, self._instead = False, None
+        self._changed, self._replacement_effects = False, None
         try:
             reply = spec.run(self, command)
         except Error as e:
@@ -111,9 +125,9 @@ class Call(Outcome):
         # The commands that a script called have already added their own effects.
         if spec.nested:
             return reply
-        instead: list[Command] | None = self._instead  # the command may have set it
-        if instead is not None:
-            self.effects += instead
+        replacement: list[Command] | None = self._replacement_effects  # the command may have set it
+        if replacement is not None:
+            self.effects += replacement
         elif self._changed:
             self.effects.append(command)
         return reply
@@ -127,20 +141,20 @@ class Call(Outcome):
         if state.expires and state.is_expired(key, self.time_ms):
             if not self.expiring:
                 return None if self.context.mask else state.values.get(key)
-            self._drop(key)
+            self._delete_stored_key(key)
             self.effects.append((b"DEL", key))
             if self.context.expired is not None:
                 self.context.expired()
         return state.values.get(key)
 
-    def look(self, key: bytes, kind: type) -> Any:
+    def lookup_typed(self, key: bytes, kind: type) -> Any:
         """Return a key's value, or None. Raises WRONGTYPE unless it is of type `kind`."""
         value = self.peek(key)
         if value is not None and type(value) is not kind:
             raise Error(WRONG_TYPE)
         return value
 
-    def awaited(self, key: bytes, kind: type) -> Any:
+    def lookup_for_blocking(self, key: bytes, kind: type) -> Any:
         """Return the value of a key that a blocking command waits on, or None.
 
         A value of the wrong type raises WRONGTYPE on the first attempt. For a client that has
@@ -149,7 +163,7 @@ class Call(Outcome):
         value = self.peek(key)
         if self.context.resumed and type(value) is not kind:
             return None
-        return self.look(key, kind)
+        return self.lookup_typed(key, kind)
 
     def put(self, key: bytes, value: Value, *, keep_ttl: bool = True) -> None:
         """Store a value."""
@@ -159,17 +173,21 @@ class Call(Outcome):
         self.writes[key] = None
         self._changed = True
 
-    def replace_all(self, keys: Sequence[bytes], values: Sequence[Value]) -> None:
+    def overwrite_keys(self, keys: Sequence[bytes], values: Sequence[Value]) -> None:
         """Store values and clear their TTLs.
 
         A fast path avoids a Python loop if no key has a TTL and nothing tracks individual keys.
         """
         state, pairs = self.state, zip(keys, values, strict=True)
-        if type(self) is Call and not state.scanned and state.expires.keys().isdisjoint(keys):
+        if (
+            type(self) is Call
+            and not state.has_scan_index
+            and state.expires.keys().isdisjoint(keys)
+        ):
             state.values.update(pairs)
-            named = dict.fromkeys(keys)
-            self.reads.update(named)
-            self.writes.update(named)
+            key_set = dict.fromkeys(keys)
+            self.reads.update(key_set)
+            self.writes.update(key_set)
             self._changed = True
             return
         for key, value in pairs:
@@ -181,21 +199,21 @@ class Call(Outcome):
         self.writes[key] = None
         self._changed = True
 
-    def settle(self, key: bytes, value: Any) -> None:
+    def touch_or_delete_empty(self, key: bytes, value: Any) -> None:
         """Record that a key's value was modified in place, and delete the key if it is empty."""
         self.touch(key)
         if not value:
-            self._drop(key)
+            self._delete_stored_key(key)
 
     def remove(self, key: bytes) -> bool:
         """Delete a key; return whether it existed."""
         existed = self.peek(key) is not None
         if existed:
-            self._drop(key)
+            self._delete_stored_key(key)
             self._changed = True
         return existed
 
-    def _drop(self, key: bytes) -> None:
+    def _delete_stored_key(self, key: bytes) -> None:
         self.state.drop(key)
         self.writes[key] = None
 
@@ -203,9 +221,9 @@ class Call(Outcome):
         """Record a published message."""
         self.messages = [*self.messages, message]
 
-    def instead(self, *effects: Command) -> None:
+    def propagate_instead(self, *effects: Command) -> None:
         """Propagate `effects` instead of the command itself."""
-        self._instead = list(effects)
+        self._replacement_effects = list(effects)
 
 
 Run = Callable[[Call, Command], Any]
@@ -216,6 +234,6 @@ def add_container(table: Commands, name: str) -> None:
     """Add a command that has subcommands; its HELP prints their usage."""
 
     def help_(call: Call, cmd: Command) -> Any:
-        return [Simple(line.encode()) for line in usage(name)]
+        return [Simple(line.encode()) for line in help_lines(name)]
 
     table.container(name, lambda call, cmd: None, help_)

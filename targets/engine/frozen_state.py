@@ -15,13 +15,22 @@ from typing import Final
 from sortedcontainers import SortedDict
 
 from targets.engine.state import State
-from targets.engine.values import Block, Group, Hash, Pending, Set, SortedSet, Stream, Value
+from targets.engine.values import (
+    ConsumerGroup,
+    Hash,
+    PendingEntry,
+    Set,
+    SortedSet,
+    Stream,
+    StreamBlock,
+    Value,
+)
 
 ITEM_BYTES: Final = 400  # per key and value, excluding elements
 ELEMENT_BYTES: Final = 100
 
 
-class Deadline(int):
+class UncertainExpiry(int):
     """An expiry time that is known only as an interval.
 
     The integer value is the latest possible time, and `earliest` is the earliest. Having its own
@@ -31,20 +40,20 @@ class Deadline(int):
     earliest: int
 
     @classmethod
-    def of(cls, earliest: int, latest: int) -> Deadline:
+    def from_interval(cls, earliest: int, latest: int) -> UncertainExpiry:
         result = cls(latest)
         result.earliest = earliest
         return result
 
 
-class Frozen:
+class FrozenValue:
     """A value that is no longer modified, and is compared and hashed by content."""
 
     __slots__ = ("_content", "_hash", "value")
 
     def __init__(self, value: Value) -> None:
         self.value = value
-        self._content = content = _content(value)
+        self._content = content = _hashable_content(value)
         self._hash = hash(content)
 
     def __hash__(self) -> int:
@@ -52,13 +61,13 @@ class Frozen:
 
     def __eq__(self, other: object) -> bool:
         return self is other or (
-            isinstance(other, Frozen)
+            isinstance(other, FrozenValue)
             and self._hash == other._hash
             and self._content == other._content
         )
 
 
-class Item:
+class FrozenEntry:
     """One key of a model state, with its value and expiry time.
 
     The hash is cached, because a search looks up states constantly.
@@ -69,7 +78,7 @@ class Item:
 
     __slots__ = ("_hash", "deadline", "key", "value")
 
-    def __init__(self, key: bytes, value: Frozen, deadline: tuple[int, int] | None) -> None:
+    def __init__(self, key: bytes, value: FrozenValue, deadline: tuple[int, int] | None) -> None:
         self.key = key
         self.value = value
         self.deadline = deadline
@@ -80,18 +89,22 @@ class Item:
 
     def __eq__(self, other: object) -> bool:
         return self is other or (
-            isinstance(other, Item)
+            isinstance(other, FrozenEntry)
             and self._hash == other._hash
             and (self.key, self.deadline, self.value) == (other.key, other.deadline, other.value)
         )
 
 
-Items = tuple[Item, ...]  # sorted by key
+FrozenEntries = tuple[FrozenEntry, ...]  # sorted by key
 _key: Final = attrgetter("key")
 
 
 def thaw(
-    state: State, items: Iterable[Item], *, changing: bool, words: Container[bytes] | None = None
+    state: State,
+    items: Iterable[FrozenEntry],
+    *,
+    changing: bool,
+    words: Container[bytes] | None = None,
 ) -> None:
     """Load the entries of a frozen state into an empty engine state.
 
@@ -104,14 +117,14 @@ def thaw(
         key, value, deadline = item.key, item.value.value, item.deadline
         # Even a read-only command removes the expired fields of a hash.
         shared = not changing and not (type(value) is Hash and value.ends)
-        state.values[key] = value if shared else copied(value, words)
+        state.values[key] = value if shared else copy_value(value, words)
         if deadline is not None:
-            state.expires[key] = Deadline.of(*deadline)
+            state.expires[key] = UncertainExpiry.from_interval(*deadline)
 
 
-def frozen(
-    state: State, before: Items, written: Container[bytes], lasted_ms: int, slack_ms: int
-) -> Items:
+def freeze_state(
+    state: State, before: FrozenEntries, written: Container[bytes], lasted_ms: int, slack_ms: int
+) -> FrozenEntries:
     """Return the frozen state after a command that wrote the keys in `written`.
 
     An expiry time that the command set becomes an interval, because the server executed the command
@@ -126,7 +139,11 @@ def frozen(
     for key, value in state.values.items():
         if key in written:
             items.append(
-                Item(key, Frozen(value), _deadline(state.expires, key, lasted_ms, slack_ms))
+                FrozenEntry(
+                    key,
+                    FrozenValue(value),
+                    _expiry_interval(state.expires, key, lasted_ms, slack_ms),
+                )
             )
     return tuple(sorted(items, key=_key))
 
@@ -138,18 +155,18 @@ def size_of(value: Value | None) -> int:
     return ITEM_BYTES + len(value) * (1 if isinstance(value, bytes) else ELEMENT_BYTES)
 
 
-def _deadline(
+def _expiry_interval(
     expires: Mapping[bytes, int], key: bytes, lasted_ms: int, slack_ms: int
 ) -> tuple[int, int] | None:
     end = expires.get(key)
     if end is None:
         return None
-    if isinstance(end, Deadline):
+    if isinstance(end, UncertainExpiry):
         return end.earliest, int(end)
     return end - slack_ms, end + lasted_ms + slack_ms
 
 
-def _content(value: Value) -> Hashable:
+def _hashable_content(value: Value) -> Hashable:
     """Return a hashable representation that is equal exactly for equal values."""
     if isinstance(value, bytes):
         return value
@@ -161,21 +178,21 @@ def _content(value: Value) -> Hashable:
         return type(value), frozenset(value.items()), frozenset(value.ends.items()), value.lapsed
     if isinstance(value, SortedSet):
         return "zset", frozenset(value.scores.items())
-    groups = tuple((name, _of_group(group)) for name, group in value.groups.items())
+    groups = tuple((name, _hashable_group(group)) for name, group in value.groups.items())
     return (
         tuple(value.entries.items()), value.last_id, value.max_deleted, value.added, groups,
         frozenset(value.unseen), value.trimmable, value.settings,
     )  # fmt: skip
 
 
-def _of_group(group: Group) -> Hashable:
+def _hashable_group(group: ConsumerGroup) -> Hashable:
     pending = tuple(
         (i, p.consumer, p.time_ms, p.count, p.count_varies) for i, p in group.pending.items()
     )
     return group.last_id, group.read, pending, tuple(group.consumers.items())
 
 
-def copied(value: Value, words: Container[bytes] | None = None) -> Value:
+def copy_value(value: Value, words: Container[bytes] | None = None) -> Value:
     """Return a mutable copy of a value.
 
     If `words` is set, only the consumer groups that it names are copied, and the rest are shared.
@@ -197,16 +214,16 @@ def copied(value: Value, words: Container[bytes] | None = None) -> Value:
         result = SortedSet()
         result.scores = value.scores.copy()
         return result
-    return _copied_stream(value, words)
+    return _copy_stream(value, words)
 
 
-def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
+def _copy_stream(stream: Stream, group_names: Container[bytes] | None) -> Stream:
     result = Stream()
     result.entries = stream.entries.copy()
     for block in stream.blocks:
-        copied = Block(block.first, block.fields, block.size)
-        copied.last, copied.live = block.last, block.live
-        result.blocks.append(copied)
+        block_copy = StreamBlock(block.first, block.fields, block.size)
+        block_copy.last, block_copy.live = block.last, block.live
+        result.blocks.append(block_copy)
     result.last_id, result.max_deleted, result.added = (
         stream.last_id,
         stream.max_deleted,
@@ -215,14 +232,14 @@ def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
     result.unseen, result.trimmable = stream.unseen.copy(), stream.trimmable
     result.settings = stream.settings
     for name, group in stream.groups.items():
-        if words is not None and name not in words:
+        if group_names is not None and name not in group_names:
             result.groups[name] = group
             continue
-        copied_group = result.groups[name] = Group(group.last_id, group.read)
+        copied_group = result.groups[name] = ConsumerGroup(group.last_id, group.read)
         copied_group.consumers = group.consumers.copy()
         copied_group.pending = SortedDict(
             {
-                i: Pending(p.consumer, p.time_ms, p.count, p.count_varies)
+                i: PendingEntry(p.consumer, p.time_ms, p.count, p.count_varies)
                 for i, p in group.pending.items()
             }
         )

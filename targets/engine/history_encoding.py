@@ -20,33 +20,35 @@ from typing import Any, Final
 Word = str | Sequence[Any]
 MAX_INLINE_CHARS: Final = 100  # longer strings in replies are shortened
 PREFIX_CHARS: Final = 16  # the prefix of a shortened string
-_SHORTENED: Final = re.compile(r"… \([0-9]+ bytes, sha256 [0-9a-f]{16}\)$")
+_SHORTENED_SUFFIX: Final = re.compile(r"… \([0-9]+ bytes, sha256 [0-9a-f]{16}\)$")
 # Matches the same suffix after it was stored on a server as UTF-8 and read back as Latin-1.
-_STORED: Final = re.compile(_SHORTENED.pattern.replace("…", "…".encode().decode("latin-1")))
+_STORED_SHORTENED_SUFFIX: Final = re.compile(
+    _SHORTENED_SUFFIX.pattern.replace("…", "…".encode().decode("latin-1"))
+)
 
 
-def encoded(words: Iterable[Word]) -> tuple[bytes, ...]:
+def command_bytes(words: Iterable[Word]) -> tuple[bytes, ...]:
     """Convert a command from its history form to the bytes that a server receives."""
-    return tuple([w.encode() if type(w) is str else bytes_of(w) for w in words])
+    return tuple([w.encode() if type(w) is str else argument_bytes(w) for w in words])
 
 
-def bytes_of(word: Word) -> bytes:
+def argument_bytes(word: Word) -> bytes:
     """Convert an argument from its history form to bytes."""
     if isinstance(word, str):
         return word.encode()
     if len(word) == 1:
         return str(word[0]).encode("latin-1")
-    return _numbered(str(word[0]), int(word[1]))
+    return _numbered_repetitions(str(word[0]), int(word[1]))
 
 
 @lru_cache(256)
-def _numbered(text: str, size: int) -> bytes:
+def _numbered_repetitions(text: str, size: int) -> bytes:
     part = text.encode("latin-1")
     copies = range(size // (len(part) + 1) + 1)
     return b"".join([b"%s%d" % (part, n) for n in copies])[:size]
 
 
-def word_of(content: bytes) -> Word | None:
+def to_history_argument(content: bytes) -> Word | None:
     """Convert bytes to their history form; None if they are too long."""
     if len(content) > MAX_INLINE_CHARS:
         return None
@@ -56,7 +58,7 @@ def word_of(content: bytes) -> Word | None:
         return (content.decode("latin-1"),)
 
 
-def shortened(text: str) -> str:
+def shorten_reply_string(text: str) -> str:
     """Convert a reply string, with one character per byte, to its history form.
 
     A history may also have a long value in shortened form in the command that stored it. The model
@@ -64,7 +66,7 @@ def shortened(text: str) -> str:
     shortened again.
     """
     if len(text) <= MAX_INLINE_CHARS:
-        already_shortened = text[-1:] == ")" and _STORED.search(text)
+        already_shortened = text[-1:] == ")" and _STORED_SHORTENED_SUFFIX.search(text)
         return text.encode("latin-1").decode("utf-8", "replace") if already_shortened else text
     digest = hashlib.sha256(text.encode("latin-1")).hexdigest()[:16]
     return f"{text[:PREFIX_CHARS]}… ({len(text)} bytes, sha256 {digest})"

@@ -19,7 +19,7 @@ from targets.engine.values import Stream, Value
 
 # The events of each class of `notify-keyspace-events`. An entry `event:A,B` means that the commands
 # A and B cause the event, in addition to the command that has the event's name.
-_CAUSES: Final = {
+_COMMANDS_BY_EVENT_CLASS: Final = {
     "$": "set:SETEX,PSETEX,SETNX,GETSET,MSET,MSETNX,BITOP append setrange incrbyfloat "
     "pfadd:PFMERGE incrby:INCR,DECR,DECRBY setbit:BITFIELD",
     "g": "expire:PEXPIRE,EXPIREAT,PEXPIREAT,GETEX persist restore copy_to:COPY",
@@ -31,17 +31,17 @@ _CAUSES: Final = {
     "georadiusstore:GEORADIUS,GEORADIUSBYMEMBER geosearchstore",
     "t": "xadd xtrim xdel xsetid xgroup-create xgroup-setid xgroup-destroy xgroup-delconsumer",
 }
-_EVENTS: Final = {
+_EVENT_BY_COMMAND: Final = {
     name: (kind, event.encode())
-    for kind, text in _CAUSES.items()
+    for kind, text in _COMMANDS_BY_EVENT_CLASS.items()
     for event, _, others in (each.partition(":") for each in text.split())
     for name in (event.upper().replace("-", "|"), *others.split(","))
 }
 # These events are suppressed if the key no longer exists afterwards.
-_REPLACING: Final = ("set", "expire", "restore")
+_OVERWRITE_EVENTS: Final = ("set", "expire", "restore")
 # These commands delete an existing destination key first, so they always cause a `new` event.
-_RENEWING: Final = ("COPY", "RENAME", "RENAMENX", "RESTORE")
-_EXPIRING: Final = ("SET", "SETEX", "PSETEX")
+_RECREATING_COMMANDS: Final = ("COPY", "RENAME", "RENAMENX", "RESTORE")
+_SET_WITH_TTL_COMMANDS: Final = ("SET", "SETEX", "PSETEX")
 
 
 def _events_for_key(name: str, command: Command, key: bytes) -> Iterator[tuple[str, bytes]]:
@@ -64,11 +64,11 @@ def _events_for_key(name: str, command: Command, key: bytes) -> Iterator[tuple[s
         yield "z", b"zincr"
     elif name == "GETEX" and command[-1].upper() == b"PERSIST":
         yield "g", b"persist"
-    elif name in _EVENTS:
-        yield _EVENTS[name]
+    elif name in _EVENT_BY_COMMAND:
+        yield _EVENT_BY_COMMAND[name]
 
 
-def _consumers(value: Value | None) -> int:
+def _consumer_count(value: Value | None) -> int:
     if not isinstance(value, Stream):
         return 0
     return sum(len(group.consumers) for group in value.groups.values())
@@ -92,7 +92,7 @@ class NotifyingCall(Call):
         if stored and key not in self.state.values:
             self.events.append(Event("x", b"expired", key))
         if key not in self._before:
-            self._before[key] = None if value is None else (len(value), _consumers(value))
+            self._before[key] = None if value is None else (len(value), _consumer_count(value))
         return value
 
     def put(self, key: bytes, value: Value, *, keep_ttl: bool = True) -> None:
@@ -128,26 +128,30 @@ class NotifyingCall(Call):
         if name.endswith(("LMOVE", "POPLPUSH")):
             # Redis notifies the push to the destination before the pop from the source.
             changed.sort(key=lambda key: key != command[2])
-        renews = name in _RENEWING and any(key in values for key in changed)
-        if renews:
+        recreates_key = name in _RECREATING_COMMANDS and any(key in values for key in changed)
+        if recreates_key:
             changed.sort(key=lambda key: key in values)
             yield Event("n", b"new", changed[-1])
         for key in changed:
-            value, was = values.get(key), before[key]
-            if was is None and not renews:
+            value, initial = values.get(key), before[key]
+            if initial is None and not recreates_key:
                 yield Event("n", b"new", key)
-            if _consumers(value) > (was[1] if was else 0) and name[0] == "X":
+            if _consumer_count(value) > (initial[1] if initial else 0) and name[0] == "X":
                 yield Event("t", b"xgroup-createconsumer", key)
             for kind, event in _events_for_key(name, command, key):
-                replaces = event.decode() in _REPLACING or event.endswith(b"store")
+                replaces = event.decode() in _OVERWRITE_EVENTS or event.endswith(b"store")
                 if value is not None or not replaces:
                     yield Event(kind, event, key)
             if value is None:
                 if not name.startswith("RENAME"):
                     yield Event("g", b"del", key)
-            elif name == "XADD" and len(value) <= (was[0] if was else 0):
+            elif name == "XADD" and len(value) <= (initial[0] if initial else 0):
                 yield Event("t", b"xtrim", key)
-            elif name in _EXPIRING and key in self.state.expires and not _keeps_ttl(command):
+            elif (
+                name in _SET_WITH_TTL_COMMANDS
+                and key in self.state.expires
+                and not _keeps_ttl(command)
+            ):
                 yield Event("g", b"expire", key)
 
 

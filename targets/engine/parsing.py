@@ -11,29 +11,29 @@ NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 NOT_A_FLOAT = "ERR value is not a valid float"
 
 
-def integer(arg: bytes, error: str = NOT_AN_INTEGER) -> int:
+def integer(word: bytes, error: str = NOT_AN_INTEGER) -> int:
     """Parse a signed 64-bit integer.
 
     Raises `Error(error)` for spaces, a plus sign, leading zeros, or a number out of range.
     """
-    digits = arg[1:] if arg[:1] == b"-" else arg
-    plain = (
+    digits = word[1:] if word[:1] == b"-" else word
+    is_canonical = (
         digits.isdigit()
         and len(digits) < 20
         and (digits == b"0" or digits[:1] != b"0")
-        and arg != b"-0"
+        and word != b"-0"
     )
-    if not plain or not -INT64 <= int(arg) < INT64:
+    if not is_canonical or not -INT64 <= int(word) < INT64:
         raise Error(error)
-    return int(arg)
+    return int(word)
 
 
-def floating(arg: bytes, error: str = NOT_A_FLOAT) -> float:
+def floating(word: bytes, error: str = NOT_A_FLOAT) -> float:
     """Parse a double: decimal, hexadecimal or infinite.
 
     Raises `Error(error)` for NaN, spaces, underscores, and numbers that a double cannot represent.
     """
-    text = arg.decode("latin-1")
+    text = word.decode("latin-1")
     try:
         if not text or text[0].isspace() or text[-1].isspace() or "_" in text:
             raise ValueError
@@ -49,6 +49,6 @@ def floating(arg: bytes, error: str = NOT_A_FLOAT) -> float:
     return value
 
 
-def printable(arg: bytes) -> str:
+def quote_for_error(arg: bytes) -> str:
     """Format an argument as error replies quote it: at most 128 bytes, up to the first NUL."""
     return arg[:128].partition(b"\0")[0].decode("utf-8", "surrogateescape")

@@ -55,12 +55,12 @@ NO_MESSAGES: list[Message] = []  # shared; never modified
 NO_EVENTS: list[Event] = []  # shared; never modified
 
 
-def no_audience(sharded: bool, channel: bytes) -> int:
+def no_subscribers(sharded: bool, channel: bytes) -> int:
     """Return 0 as the subscriber count of every channel. This is the default `Context.audience`."""
     return 0
 
 
-class Caller(Protocol):
+class ScriptHost(Protocol):
     """The server's side of a running script: it checks the script's commands, and can pause it."""
 
     def call(
@@ -74,7 +74,7 @@ class Caller(Protocol):
         """
         ...
 
-    def may(self, command: Command) -> bool:
+    def is_allowed(self, command: Command) -> bool:
         """Return whether the client may run a command. Raises `Error` for an unknown command."""
         ...
 
@@ -131,7 +131,7 @@ class Context:
         mask: bool = True,
         may_block: bool = False,
         room: int | None = None,
-        audience: Callable[[bool, bytes], int] = no_audience,
+        audience: Callable[[bool, bytes], int] = no_subscribers,
     ) -> None:
         self.time_ms = time_ms
         self.rng = rng
@@ -142,7 +142,7 @@ class Context:
         self.room = room
         self.audience = audience
         self.local: Callable[[bytes], bool] | None = None
-        self.caller: Caller | None = None
+        self.caller: ScriptHost | None = None
         self.expired: Callable[[], None] | None = None
 
     def __copy__(self) -> Context:
@@ -257,7 +257,7 @@ class Engine(Protocol):
 
 
 @runtime_checkable
-class Restorable(Protocol):
+class RdbLoadingEngine(Protocol):
     """An engine whose data can be replaced by that of an RDB file."""
 
     def load(self, file: bytes, at_once: int) -> Iterator[None]:
@@ -268,7 +268,7 @@ class Restorable(Protocol):
         ...
 
 
-class PlainEngine(Restorable, Protocol):
+class SynchronousEngine(RdbLoadingEngine, Protocol):
     """An engine whose methods return results directly, never awaitables."""
 
     keys: KeySpace
@@ -281,7 +281,7 @@ class PlainEngine(Restorable, Protocol):
 
 
 @runtime_checkable
-class PlainStrings(Protocol):
+class DirectStringAccess(Protocol):
     """An engine that exposes its strings directly, as a fast path for GET."""
 
     def strings(self) -> tuple[Mapping[bytes, Any], Container[bytes]]:
@@ -290,7 +290,7 @@ class PlainStrings(Protocol):
 
 
 @runtime_checkable
-class Estimating(Protocol):
+class CostEstimatingEngine(Protocol):
     """A synchronous engine that can predict which commands may take long.
 
     Attributes:
@@ -305,14 +305,14 @@ class Estimating(Protocol):
 
 
 @runtime_checkable
-class Movable(Protocol):
+class KeyMigrationEngine(Protocol):
     """A synchronous engine whose keys can be migrated to another engine of its kind."""
 
     def recreated(self, key: bytes) -> Command:
         """Return an effect that recreates a key's current state, or absence, on any engine."""
         ...
 
-    def staging(self) -> PlainEngine:
+    def staging(self) -> SynchronousEngine:
         """Return a new, empty engine for imported keys that must not be visible yet."""
         ...
 
@@ -326,7 +326,7 @@ class Movable(Protocol):
 
 
 @runtime_checkable
-class Adjustable(Protocol):
+class ConfigurableEngine(Protocol):
     """An engine that its server can configure."""
 
     def answer_as(self, version: Version) -> None:
@@ -342,7 +342,7 @@ class Adjustable(Protocol):
 
 
 @runtime_checkable
-class Scripted(Protocol):
+class ScriptingEngine(Protocol):
     """An engine with scripts and functions."""
 
     def may_write(self, command: Command) -> bool:
@@ -355,7 +355,7 @@ class Scripted(Protocol):
 
 
 @runtime_checkable
-class Digestible(Protocol):
+class DigestEngine(Protocol):
     """An engine with a digest of its data, by which engines can be compared."""
 
     def digest(self) -> bytes:

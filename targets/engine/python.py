@@ -9,17 +9,17 @@ from typing import Any
 
 from harness.redis.resp import Command, Error
 from targets.engine.commands import commands_of
-from targets.engine.cost_estimate import brief, work_of
+from targets.engine.cost_estimate import cheap_command_names, estimate_work
 from targets.engine.encodings import Encodings
 from targets.engine.execution import Call
 from targets.engine.keyspace_events import NotifyingCall
-from targets.engine.lua.eval_commands import flags_of
-from targets.engine.lua.functions import library_of
+from targets.engine.lua.eval_commands import parse_script_flags
+from targets.engine.lua.functions import find_library_with_function
 from targets.engine.lua.scripts import may_write
 from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
 from targets.engine.serialization import digest, rdb, rdb_file
-from targets.engine.serialization.aof_rewrite import rewritten
-from targets.engine.server_commands import served_by
+from targets.engine.serialization.aof_rewrite import rewrite_commands
+from targets.engine.server_commands import server_command_table
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
 from targets.engine.version import REFERENCE, Version
@@ -47,30 +47,32 @@ class PythonEngine:
         self.keys: KeySpace = self._state
         self._values, self._expires = self._state.values, self._state.expires
         self._replay_context = Context(NEVER_MS, random.Random(0))  # effects have no random choices
-        self._use(commands_of(version) if commands is None else commands, Call)
+        self._install_commands(commands_of(version) if commands is None else commands, Call)
         # Effects keep using this call when the engine later emulates another version, so that they
         # are applied identically in all versions.
-        self._applying = self._call
+        self._replay_call = self._call
 
-    def _use(self, commands: Mapping[bytes, CommandSpec[Any]], kind: type[Call]) -> None:
+    def _install_commands(
+        self, commands: Mapping[bytes, CommandSpec[Any]], call_class: type[Call]
+    ) -> None:
         self.commands = commands
-        self.brief = brief(commands)
-        self._call = kind(self._state, commands, self._replay_context)
+        self.brief = cheap_command_names(commands)
+        self._call = call_class(self._state, commands, self._replay_context)
 
     def answer_as(self, version: Version) -> None:
         """Emulate a server version's commands and replies. Call this before the first command."""
         if version != self._state.version:
             self._state.version = version
-            self._use(served_by(version), Call)
+            self._install_commands(server_command_table(version), Call)
 
     def adjust(self, encodings: Encodings, *, events: bool) -> None:
         """Set the encoding limits, and whether outcomes include keyspace notifications."""
         self._state.encodings = encodings
-        kind, before = NotifyingCall if events else Call, self._applying
-        if type(before) is not kind:
-            self._use(self.commands, kind)
-            self._applying = kind(self._state, before.table, self._replay_context)
-            self._applying.version = before.version
+        call_class, replay_call = NotifyingCall if events else Call, self._replay_call
+        if type(replay_call) is not call_class:
+            self._install_commands(self.commands, call_class)
+            self._replay_call = call_class(self._state, replay_call.table, self._replay_context)
+            self._replay_call.version = replay_call.version
 
     def may_write(self, command: Command) -> bool:
         """Return whether the flags of the script or function that `command` calls allow writes."""
@@ -78,11 +80,11 @@ class PythonEngine:
         if name.endswith(b"_RO"):
             return False
         if name == b"FCALL":
-            library = library_of(self._state.libraries, text)
+            library = find_library_with_function(self._state.libraries, text)
             return library is None or may_write(library.functions[text.lower()].flags)
         with suppress(Error):
             source = text if name == b"EVAL" else self._state.scripts.get(text.lower(), b"")
-            return may_write(flags_of(source)[0])
+            return may_write(parse_script_flags(source)[0])
         return True
 
     def scripts(self) -> tuple[int, int, int]:
@@ -106,7 +108,7 @@ class PythonEngine:
 
         The outcome's reply is None, or the `Error` of the failed effect.
         """
-        call = self._applying
+        call = self._replay_call
         call.begin(self._replay_context)
         call.reply = None
         for effect in effects:
@@ -134,7 +136,7 @@ class PythonEngine:
 
     def work(self, command: Command, spec: CommandSpec[Any]) -> int:
         """Return roughly how many elements a command may visit."""
-        return work_of(self._state, command, spec)
+        return estimate_work(self._state, command, spec)
 
     def clear(self) -> None:
         """Delete all keys and functions. Cached scripts remain, as in a Redis full resync."""
@@ -147,11 +149,11 @@ class PythonEngine:
 
     def rewritten(self) -> list[Command]:
         """Return the commands that rebuild this engine's data from an empty one."""
-        return rewritten(self._state)
+        return rewrite_commands(self._state)
 
     def rdb(self) -> bytes:
         """Return the data as the body of an RDB file, without auxiliary fields and checksum."""
-        return b"".join(rdb_file.body(self._state))
+        return b"".join(rdb_file.body_chunks(self._state))
 
     def recreated(self, key: bytes) -> Command:
         """Return an effect that recreates a key's current state, or absence, on any engine."""
@@ -163,7 +165,7 @@ class PythonEngine:
 
     def staging(self) -> PythonEngine:
         """Return a new, empty engine for imported keys that must not be visible yet."""
-        call = self._applying
+        call = self._replay_call
         return PythonEngine(sharded=self._state.sharded, commands=call.table, version=call.version)
 
     def forget(self, keys: Iterable[bytes]) -> None:
@@ -177,7 +179,7 @@ class PythonEngine:
         for key, value in staged._values.items():
             self._state.put(key, value)
         for key, end_ms in staged._expires.items():
-            self._state.expire(key, end_ms)
+            self._state.set_expiry(key, end_ms)
 
     def load(self, file: bytes, at_once: int) -> Iterator[None]:
         """Load an RDB file into an empty engine, yielding after every `at_once` keys.

@@ -29,7 +29,7 @@ def _script_show(call: Call, cmd: Command) -> Any:
 
 
 @lru_cache
-def served_by(version: Version) -> Commands:
+def server_command_table(version: Version) -> Commands:
     """Return the commands that a server of this version offers to clients."""
     table = merged([commands_of(version), functions.COMMANDS, hyperloglog.DEBUG_COMMANDS])
     if version.since(valkey=(8, 0)):
@@ -38,18 +38,18 @@ def served_by(version: Version) -> Commands:
     if version.since((7, 2), (7, 2)):
         for name, spec in table.items():
             if spec.nested or synopses().get(spec.name, ("", ""))[0] == "sorted-set":
-                table[name] = replace(spec, run=_with_short_doubles(spec.run))
+                table[name] = replace(spec, run=_with_shortest_doubles(spec.run))
     return table
 
 
-def _with_short_doubles(run: Run) -> Run:
-    return lambda call, cmd: _shortened(run(call, cmd))
+def _with_shortest_doubles(run: Run) -> Run:
+    return lambda call, cmd: _reformat_doubles(run(call, cmd))
 
 
-def _shortened(reply: Any) -> Any:
+def _reformat_doubles(reply: Any) -> Any:
     """Reformat the doubles in a reply with the shortest round-trip representation."""
     if type(reply) is Double:
         return Formatted(number_text(reply, shortest=True))
     if isinstance(reply, list) or type(reply) is tuple:
-        return type(reply)(map(_shortened, reply))
+        return type(reply)(map(_reformat_doubles, reply))
     return reply

@@ -42,9 +42,9 @@ class State:
     interpreters: list[Any] = field(default_factory=list)
     encodings: Encodings = DEFAULT
     # the index for SCAN, built on first use
-    _hashed: SortedKeyList[bytes] | None = None
+    _scan_index: SortedKeyList[bytes] | None = None
     # A heap of (expiry time, key). An entry is stale if `expires` no longer agrees with it.
-    _ends: list[tuple[int, bytes]] = field(default_factory=list)
+    _expiry_heap: list[tuple[int, bytes]] = field(default_factory=list)
 
     # --- the key space
 
@@ -70,52 +70,52 @@ class State:
     def due(self, time_ms: int, most: int) -> list[bytes]:
         """Return up to `most` expired keys, the earliest first."""
         keys: list[bytes] = []
-        while self._ends and self._ends[0][0] <= time_ms and len(keys) < most:
-            end, key = heapq.heappop(self._ends)
+        while self._expiry_heap and self._expiry_heap[0][0] <= time_ms and len(keys) < most:
+            end, key = heapq.heappop(self._expiry_heap)
             if self.expires.get(key) == end:
                 keys.append(key)
         for key in keys:  # An expired key must stay in the heap until the caller deletes it.
-            heapq.heappush(self._ends, (self.expires[key], key))
+            heapq.heappush(self._expiry_heap, (self.expires[key], key))
         return keys
 
     # --- changes
 
-    def expire(self, key: bytes, end_ms: int) -> None:
+    def set_expiry(self, key: bytes, end_ms: int) -> None:
         """Set when a key expires."""
         self.expires[key] = end_ms
-        heapq.heappush(self._ends, (end_ms, key))
+        heapq.heappush(self._expiry_heap, (end_ms, key))
         # Changing or clearing a TTL leaves a stale entry, so rebuild the heap when they dominate.
-        if len(self._ends) > 2 * len(self.expires) + MAX_STALE_HEAP_ENTRIES:
-            self._ends = [(end, key) for key, end in self.expires.items()]
-            heapq.heapify(self._ends)
+        if len(self._expiry_heap) > 2 * len(self.expires) + MAX_STALE_HEAP_ENTRIES:
+            self._expiry_heap = [(end, key) for key, end in self.expires.items()]
+            heapq.heapify(self._expiry_heap)
 
     def put(self, key: bytes, value: Value) -> None:
         """Store a value, preserving the key's TTL."""
-        if self._hashed is not None and key not in self.values:
-            self._hashed.add(key)
+        if self._scan_index is not None and key not in self.values:
+            self._scan_index.add(key)
         self.values[key] = value
 
     def drop(self, key: bytes) -> None:
         """Delete a key that is stored."""
         del self.values[key]
         self.expires.pop(key, None)
-        if self._hashed is not None:
-            self._hashed.remove(key)
+        if self._scan_index is not None:
+            self._scan_index.remove(key)
 
     @property
-    def scanned(self) -> bool:
+    def has_scan_index(self) -> bool:
         """Whether the index for SCAN has been built."""
-        return self._hashed is not None
+        return self._scan_index is not None
 
-    def by_hash(self) -> SortedKeyList[bytes]:
+    def keys_in_scan_order(self) -> SortedKeyList[bytes]:
         """Return the keys ordered by CRC-32. The index is built on first use, then maintained."""
-        if self._hashed is None:
-            self._hashed = SortedKeyList(self.values, key=crc32)
-        return self._hashed
+        if self._scan_index is None:
+            self._scan_index = SortedKeyList(self.values, key=crc32)
+        return self._scan_index
 
     def clear(self) -> None:
         """Delete all keys; scripts and functions stay."""
         self.values.clear()
         self.expires.clear()
-        self._ends.clear()
-        self._hashed = None
+        self._expiry_heap.clear()
+        self._scan_index = None

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from harness.redis.resp import Command, Error
-from targets.engine.parsing import integer, printable
+from targets.engine.parsing import integer, quote_for_error
 
 R = TypeVar("R", bound=Callable[..., object])
 KeyPositions = tuple[int, int, int]
@@ -55,11 +55,11 @@ class CommandSpec(Generic[R]):
     container: bool
 
     @property
-    def compound(self) -> bool:
+    def is_container_or_subcommand(self) -> bool:
         """Whether it is a container or a subcommand."""
         return self.container or "|" in self.name
 
-    def fits(self, command: Command) -> bool:
+    def has_valid_arity(self, command: Command) -> bool:
         """Return whether the number of arguments matches the arity."""
         arity = self.arity
         return len(command) == arity or (arity < 0 and len(command) >= -arity)
@@ -93,7 +93,7 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         """Register the decorated function. `flags` are those of COMMAND INFO, space-separated."""
 
         def add(run: R) -> R:
-            self._add(name, run, arity, flags, keys, movable)
+            self._register(name, run, arity, flags, keys, movable)
             return run
 
         return add
@@ -103,10 +103,10 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
 
         Calling it without a subcommand is an arity error, unless `command` also registers the name.
         """
-        self._add(name, run, -2, container=True)
-        self._add(f"{name}|HELP", help, 2, "loading stale")
+        self._register(name, run, -2, container=True)
+        self._register(f"{name}|HELP", help, 2, "loading stale")
 
-    def _add(
+    def _register(
         self,
         name: str,
         run: R,
@@ -130,13 +130,13 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
 
 def merged(tables: Iterable[Mapping[bytes, CommandSpec[R]]]) -> Table[R]:
     """Merge tables. Raises ValueError if a command is defined twice."""
-    whole: Table[R] = Table()
+    combined: Table[R] = Table()
     for table in tables:
-        duplicates = whole.keys() & table.keys()
+        duplicates = combined.keys() & table.keys()
         if duplicates:
             raise ValueError(f"{sorted(duplicates)[0].decode()} is defined twice")
-        whole.update(table)
-    return whole
+        combined.update(table)
+    return combined
 
 
 def find(table: Mapping[bytes, CommandSpec[R]], command: Command) -> CommandSpec[R] | None:
@@ -149,36 +149,39 @@ def find(table: Mapping[bytes, CommandSpec[R]], command: Command) -> CommandSpec
     return found
 
 
-def unknown(table: Mapping[bytes, CommandSpec[R]], command: Command) -> Error:
+def unknown_command_error(table: Mapping[bytes, CommandSpec[R]], command: Command) -> Error:
     """Return the error for a command that is not in the table."""
     found = table.get(command[0].upper())
     if found is not None and found.container and len(command) > 1:
         return Error(
-            f"ERR unknown subcommand '{printable(command[1])}'. Try {found.name.upper()} HELP."
+            f"ERR unknown subcommand '{quote_for_error(command[1])}'. "
+            f"Try {found.name.upper()} HELP."
         )
     args = ""
     for arg in command[1:]:
         if len(args) >= 128:
             break
-        args += f"'{printable(arg)[: 128 - len(args)]}' "
-    return Error(f"ERR unknown command '{printable(command[0])}', with args beginning with: {args}")
+        args += f"'{quote_for_error(arg)[: 128 - len(args)]}' "
+    return Error(
+        f"ERR unknown command '{quote_for_error(command[0])}', with args beginning with: {args}"
+    )
 
 
-def wrong_number(name: str) -> Error:
+def arity_error(name: str) -> Error:
     """Return the error for a number of arguments that does not match the arity."""
     return Error(f"ERR wrong number of arguments for '{name.lower()}' command")
 
 
 def wrong_subcommand_args(command: Command) -> Error:
     """Return the error for arguments that a subcommand does not take."""
-    name, part = (printable(arg) for arg in command[:2])
+    name, part = (quote_for_error(arg) for arg in command[:2])
     return Error(
         f"ERR unknown subcommand or wrong number of arguments for '{part}'. "
         f"Try {name.upper()} HELP."
     )
 
 
-def counted_keys(index: int) -> FindKeys:
+def numkeys_finder(index: int) -> FindKeys:
     """Return a key finder for commands with `numkeys` at `index`, followed by the keys."""
 
     def find_keys(command: Command) -> Sequence[bytes]:

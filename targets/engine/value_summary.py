@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from harness.redis.resp import number_text
 from targets.engine.datatypes.streams import id_text
-from targets.engine.frozen_state import Frozen, Item
-from targets.engine.history_encoding import Word, word_of
+from targets.engine.frozen_state import FrozenEntry, FrozenValue
+from targets.engine.history_encoding import Word, to_history_argument
 from targets.engine.values import Hash, Set, SortedSet
 
 HYPERLOGLOG = b"HYLL"
@@ -33,7 +33,7 @@ class GroupSummary(NamedTuple):
     waiting: bool
 
 
-class Contents(NamedTuple):
+class ValueSummary(NamedTuple):
     """A summary of a key's value.
 
     Attributes:
@@ -63,29 +63,33 @@ class Contents(NamedTuple):
         ]
         if self.kind == "string":
             return texts[0] if texts and texts[0] else f"a string of {self.length} bytes"
-        whole = (
+        is_listable = (
             len(texts) == self.length and sum(map(len, texts)) + len(texts) <= MAX_DESCRIPTION_CHARS
         )
         kind = self.kind.replace("-", " ")
-        return f"the {kind} [{', '.join(texts)}]" if whole else f"a {kind} of size {self.length}"
+        return (
+            f"the {kind} [{', '.join(texts)}]" if is_listable else f"a {kind} of size {self.length}"
+        )
 
 
 @lru_cache(10_000)
-def contents_of(frozen: Frozen) -> Contents:
+def summarize_value(frozen: FrozenValue) -> ValueSummary:
     """Summarize a frozen value."""
     value = frozen.value
     if isinstance(value, bytes):
         kind = "hyperloglog" if value.startswith(HYPERLOGLOG) else "string"
-        return Contents(kind, len(value), _words([value]))
+        return ValueSummary(kind, len(value), _history_arguments([value]))
     if isinstance(value, deque):
-        return Contents("list", len(value), _words(value))
+        return ValueSummary("list", len(value), _history_arguments(value))
     if isinstance(value, Hash):
-        return Contents("hash", len(value), _words(sorted(value)))
+        return ValueSummary("hash", len(value), _history_arguments(sorted(value)))
     if isinstance(value, Set):
-        return Contents("set", len(value), _words(sorted(value)))
+        return ValueSummary("set", len(value), _history_arguments(sorted(value)))
     if isinstance(value, SortedSet):
         scores = tuple(number_text(score).decode() for score, _ in value.order)
-        return Contents("sorted-set", len(value), _words(m for _, m in value.order), scores)
+        return ValueSummary(
+            "sorted-set", len(value), _history_arguments(m for _, m in value.order), scores
+        )
     groups = tuple(
         GroupSummary(
             name.decode(errors="replace"),
@@ -96,23 +100,23 @@ def contents_of(frozen: Frozen) -> Contents:
         for name, group in value.groups.items()
     )
     ids = tuple(id_text(i).decode() for i in value.entries)
-    return Contents("stream", len(value), ids, (), value.last_id, groups)
+    return ValueSummary("stream", len(value), ids, (), value.last_id, groups)
 
 
-def describe_states(states: Iterable[Sequence[Item]]) -> str:
+def describe_states(states: Iterable[Sequence[FrozenEntry]]) -> str:
     """Describe a set of alternative states."""
     return " or ".join(sorted(map(_describe_state, states))[:MAX_DESCRIBED])
 
 
-def _describe_state(state: Sequence[Item]) -> str:
+def _describe_state(state: Sequence[FrozenEntry]) -> str:
     keys = [
-        f"{item.key.decode(errors='backslashreplace')}: {contents_of(item.value).describe()}"
+        f"{item.key.decode(errors='backslashreplace')}: {summarize_value(item.value).describe()}"
         for item in state[:MAX_DESCRIBED]
     ]
     more = [f"{len(state) - MAX_DESCRIBED} more keys"] * (len(state) > MAX_DESCRIBED)
     return "; ".join([*keys, *more]) or "nothing"
 
 
-def _words(contents: Iterable[bytes]) -> tuple[Word, ...]:
+def _history_arguments(contents: Iterable[bytes]) -> tuple[Word, ...]:
     """Convert strings to their history form, omitting those that are too long."""
-    return tuple(word for word in map(word_of, contents) if word is not None)
+    return tuple(word for word in map(to_history_argument, contents) if word is not None)

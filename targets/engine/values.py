@@ -101,7 +101,7 @@ COUNT_MAX: Final = 2**63 - 1
 ENTRIES_READ_UNKNOWN: Final = -1  # a group's entries-read counter is unknown
 
 
-class Pending:
+class PendingEntry:
     """An entry that was delivered but not acknowledged.
 
     Attributes:
@@ -119,7 +119,7 @@ class Pending:
         self.count_varies = varies
 
 
-class Group:
+class ConsumerGroup:
     """A consumer group.
 
     Attributes:
@@ -131,14 +131,14 @@ class Group:
     def __init__(self, last_id: StreamId, read: int) -> None:
         self.last_id = last_id
         self.read = read
-        self.pending: SortedDict[StreamId, Pending] = SortedDict()
+        self.pending: SortedDict[StreamId, PendingEntry] = SortedDict()
         self.consumers: SortedDict[bytes, int] = SortedDict()
 
     def pending_of(self, consumer: bytes) -> list[StreamId]:
         return [i for i, pending in self.pending.items() if pending.consumer == consumer]
 
 
-class Block:
+class StreamBlock:
     """The entries in one node of Redis's radix tree. Trimming with `~` removes whole blocks.
 
     Attributes:
@@ -170,11 +170,11 @@ class Stream:
 
     def __init__(self) -> None:
         self.entries: SortedDict[StreamId, tuple[bytes, ...]] = SortedDict()
-        self.blocks: list[Block] = []
+        self.blocks: list[StreamBlock] = []
         self.last_id = FIRST_ID
         self.max_deleted = FIRST_ID
         self.added = 0
-        self.groups: SortedDict[bytes, Group] = SortedDict()
+        self.groups: SortedDict[bytes, ConsumerGroup] = SortedDict()
         self.unseen: set[StreamId] = set()
         self.trimmable = FIRST_ID
         self.settings: tuple[tuple[str, int], ...] = ()

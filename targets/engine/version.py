@@ -5,16 +5,18 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-Number = tuple[int, int]
+VersionNumber = tuple[int, int]
 
 
 class Version(NamedTuple):
     """A server version. `kind` is `redis` or `valkey`, which are numbered separately."""
 
     kind: str
-    number: Number
+    number: VersionNumber
 
-    def since(self, redis: Number | None = None, valkey: Number | None = None) -> bool:
+    def since(
+        self, redis: VersionNumber | None = None, valkey: VersionNumber | None = None
+    ) -> bool:
         """Return whether this version is at least the minimum given for its kind of server.
 
         A minimum of None means that no version of that kind qualifies.
@@ -27,24 +29,24 @@ OLDEST: Final = (6, 2)  # older versions are not modelled
 # The newest versions whose replies the engine has been compared with.
 NEWEST: Final = {"redis": (8, 2), "valkey": (9, 1)}
 REFERENCE: Final = Version("redis", (7, 0))
-_NAMED: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORECASE)
+_VERSION_PATTERN: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORECASE)
 
 
-def version_named(text: str) -> Version:
+def parse_version(text: str) -> Version:
     """Parse the version in a text such as `Valkey 9.1.2`; REFERENCE if there is none."""
-    found = _NAMED.search(text)
+    found = _VERSION_PATTERN.search(text)
     if found is None:
         return REFERENCE
     kind, major, minor = found.groups()
     return Version(kind.lower(), (int(major), int(minor)))
 
 
-def names_version(text: str) -> bool:
+def contains_version(text: str) -> bool:
     """Return whether a text names a version of Redis or Valkey."""
-    return _NAMED.search(text) is not None
+    return _VERSION_PATTERN.search(text) is not None
 
 
-def unjudged(version: Version) -> list[str]:
+def model_coverage_warnings(version: Version) -> list[str]:
     """Return warnings about the features of a server that the model does not cover."""
     newest, name = NEWEST[version.kind], version.kind.capitalize()
     found = []
@@ -60,7 +62,7 @@ def unjudged(version: Version) -> list[str]:
     return found
 
 
-def compatible_with(version: Version) -> tuple[int, int, int]:
+def reported_redis_version(version: Version) -> tuple[int, int, int]:
     """Return the `redis_version` that a server of this version reports."""
     # Valkey always reports the Redis version that it was forked from.
     if version.kind == "valkey":

@@ -22,15 +22,15 @@ from pathlib import Path
 from typing import Any
 
 from harness.host import Host, RealHost, run_real
-from targets.bugs import BugHitLogger, plant
+from targets.bugs import BugHitLogger, enable_bug
 from targets.memorydb_py.arguments import is_loopback, parse_arguments
 from targets.memorydb_py.bugs import BUGS
-from targets.memorydb_py.node.context import NodeContext, Usage
+from targets.memorydb_py.node.context import NodeContext, ResourceUsage
 from targets.memorydb_py.processes import Parts
-from targets.memorydb_py.snapshots.objects import (
-    Directory,
+from targets.memorydb_py.snapshots.object_store import (
+    DirectoryObjectStore,
     ObjectStore,
-    RemoteStore,
+    RemoteObjectStore,
     ShardObjectStore,
     serve_objects,
 )
@@ -39,11 +39,11 @@ from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 PROBE_BYTES = 4096
 # The threshold of the youngest GC generation. It is high, so that the objects of a batch of
 # commands are freed before a collection starts.
-YOUNG_OBJECTS = 20_000
+GC_THRESHOLD_OBJECTS = 20_000
 BACKLOG = 511  # Redis's default tcp-backlog
 
 
-def resource_usage() -> Usage:
+def resource_usage() -> ResourceUsage:
     """Return the resource usage of this process."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     # ru_maxrss is in bytes on macOS, and in kilobytes on Linux.
@@ -52,10 +52,10 @@ def resource_usage() -> Usage:
     with contextlib.suppress(OSError):  # /proc is not available everywhere
         pages = int(Path("/proc/self/statm").read_text().split()[1])
         memory = pages * resource.getpagesize()
-    return Usage(os.getpid(), memory, max(peak, memory), used.ru_utime, used.ru_stime)
+    return ResourceUsage(os.getpid(), memory, max(peak, memory), used.ru_utime, used.ru_stime)
 
 
-class ThisMachine(RealHost):
+class ServerProcessHost(RealHost):
     """The real host, with optional TLS. Exits with a one-line message if it cannot listen."""
 
     tls: ssl.SSLContext | None = None
@@ -95,16 +95,18 @@ def main(parts: Parts | None = None) -> None:
     ensure_directory("--dir", given.dir, writes=given.role == "az")  # only an AZ writes there
     if given.snapshots is not None:
         ensure_directory("--snapshots", given.snapshots, writes=given.role != "node")
-    host = ThisMachine(given.name, given.listen, given.azs, given.dir)
+    host = ServerProcessHost(given.name, given.listen, given.azs, given.dir)
     host.tls = given.tls
     if given.bug is not None:
-        plant(BUGS[given.bug], BugHitLogger(given.bug, host.log))
+        enable_bug(BUGS[given.bug], BugHitLogger(given.bug, host.log))
     gc.freeze()  # exclude imported objects from garbage collection
-    gc.set_threshold(YOUNG_OBJECTS)
-    run(process(given, parts, host), given.dial_from)
+    gc.set_threshold(GC_THRESHOLD_OBJECTS)
+    run(role_coroutine(given, parts, host), given.dial_from)
 
 
-def process(given: argparse.Namespace, parts: Parts, host: Host) -> Coroutine[Any, Any, None]:
+def role_coroutine(
+    given: argparse.Namespace, parts: Parts, host: Host
+) -> Coroutine[Any, Any, None]:
     """Return the main coroutine for the process's role."""
     azs, version = list(given.azs), given.settings.engine_version
     if given.role == "az":
@@ -112,11 +114,11 @@ def process(given: argparse.Namespace, parts: Parts, host: Host) -> Coroutine[An
         return parts.az(host, sorted(azs), given.shard, create=given.create, folder=folder)
     objects: ObjectStore | None = None
     if given.snapshots is not None:
-        objects = Directory(given.snapshots)
+        objects = DirectoryObjectStore(given.snapshots)
     elif given.objects is not None:
-        objects = RemoteStore(lambda: given.objects, parts.secret)
+        objects = RemoteObjectStore(lambda: given.objects, parts.secret)
     if given.role == "node":
-        return node(given, parts, host, objects)
+        return run_node(given, parts, host, objects)
     assert objects is not None
     if given.role == "objects":
         return serve_objects(host, objects, parts.secret)
@@ -124,7 +126,7 @@ def process(given: argparse.Namespace, parts: Parts, host: Host) -> Coroutine[An
     return parts.snapshotter(host, azs, given.shard, objects, settings)
 
 
-async def node(
+async def run_node(
     given: argparse.Namespace, parts: Parts, host: Host, objects: ObjectStore | None
 ) -> None:
     shard = given.shard[0]
@@ -143,15 +145,15 @@ async def node(
 def run(main: Coroutine[Any, Any, None], dials: tuple[int, int] | None) -> None:
     """Run a server like `run_real`, without asyncio's traceback when a task exits the process."""
 
-    def tell(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def handle_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if not isinstance(context.get("exception"), SystemExit):
             loop.default_exception_handler(context)
 
-    async def quietly() -> None:
-        asyncio.get_running_loop().set_exception_handler(tell)
+    async def main_with_handler() -> None:
+        asyncio.get_running_loop().set_exception_handler(handle_exception)
         await main
 
-    run_real(quietly(), dials)
+    run_real(main_with_handler(), dials)
 
 
 if __name__ == "__main__":

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.host import Address
-from targets.engine.server_commands import served_by
+from targets.engine.server_commands import server_command_table
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.commands import own_commands
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.processes import PASSWORD, SECRET
-from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text, to_text
+from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR
+from targets.memorydb_py.slots.ownership import EVERY_SLOT, format_slot_ranges, parse_slot_ranges
 
 ABOUT = (
     "Run one process of the MemoryDB reference implementation: a database node (node), a replica "
@@ -26,7 +26,7 @@ ABOUT = (
 )
 
 
-def address(text: str) -> Address:
+def parse_address(text: str) -> Address:
     host, _, port = text.rpartition(":")
     if not host or not port.isdecimal():
         raise argparse.ArgumentTypeError(
@@ -62,7 +62,7 @@ def read_secret(given: Path | None, variable: str) -> str:
 
 
 def parse_named_addresses(texts: list[str]) -> dict[str, Address]:
-    return {name: address(at) for name, _, at in (text.partition("=") for text in texts)}
+    return {name: parse_address(at) for name, _, at in (text.partition("=") for text in texts)}
 
 
 def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
@@ -73,7 +73,8 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     # fmt: off
     add("role", choices=["node", "az", "snapshotter", "objects"], help="the kind of process to run")
     add("--name", required=True, help="name of this process, as used in --az and --node")
-    add("--listen", type=address, required=True, metavar="HOST:PORT", help="address to listen on")
+    add("--listen", type=parse_address, required=True, metavar="HOST:PORT",
+        help="address to listen on")
     add("--az", action="append", default=[], metavar="NAME=HOST:PORT",
         help="address of a transaction log replica; repeat for all three, nearest first")
     add("--node", action="append", default=[], metavar="NAME=HOST:PORT",
@@ -81,22 +82,23 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     add("--shard", action="append", default=[], metavar="NAME",
         help="shard that this node belongs to; for a log replica or a snapshotter, repeat for "
         f"every shard [{FIRST_SHARD}]")
-    add("--slots", default=to_text(EVERY_SLOT), metavar="FIRST-LAST ...",
+    add("--slots", default=format_slot_ranges(EVERY_SLOT), metavar="FIRST-LAST ...",
         help="hash slots that a new shard initially owns [%(default)s]")
     add("--option", action="append", default=[], metavar="NAME=VALUE",
         help="set a node option, such as lease-ms=600; can be repeated")
     add("--dir", type=Path, default=Path(), help="data directory [the current directory]")
     add("--snapshots", type=Path, metavar="FOLDER",
         help="directory that stores the snapshots from which nodes recover")
-    add("--objects", type=address, metavar="HOST:PORT",
+    add("--objects", type=parse_address, metavar="HOST:PORT",
         help="address of the object store process, to use instead of --snapshots")
     add("--every", type=int, default=100_000, metavar="ENTRIES",
         help="number of log entries between snapshots [%(default)s]")
     add("--secret-file", type=Path, metavar="FILE",
         help="file with the shared secret that authenticates connections to the transaction log "
-        f"and the object store [the environment variable {SECRET}]")
+        f"and the object store [the environment variable {SECRET_ENV_VAR}]")
     add("--password-file", type=Path, metavar="FILE",
-        help=f"file with the password that clients must send [the environment variable {PASSWORD}]")
+        help="file with the password that clients must send "
+        f"[the environment variable {PASSWORD_ENV_VAR}]")
     add("--acl-file", type=Path, metavar="FILE",
         help="file with a node's ACL users, one per line in the format of ACL LIST")
     add("--tls-cert", type=Path, metavar="FILE",
@@ -113,7 +115,7 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     # fmt: on
     given = parser.parse_args(argv)
     try:
-        check(given)
+        validate_arguments(given)
     except ValueError as e:
         parser.error(str(e))
     return given
@@ -145,7 +147,7 @@ def create_tls_context(given: argparse.Namespace) -> ssl.SSLContext | None:
     return context
 
 
-def _settings(given: argparse.Namespace) -> Settings:
+def _parse_settings(given: argparse.Namespace) -> Settings:
     options = dict(o.partition("=")[::2] for o in given.option)
     if "requirepass" in options:
         raise ValueError(
@@ -160,42 +162,46 @@ def _settings(given: argparse.Namespace) -> Settings:
         raise ValueError(f"--option {e}") from e
 
 
-def _users(given: argparse.Namespace) -> Users:
+def _parse_users(given: argparse.Namespace) -> Users:
     version = given.settings.version
     try:
-        return Users({**served_by(version), **own_commands(version)}, given.password, given.users)
+        return Users(
+            {**server_command_table(version), **own_commands(version)}, given.password, given.users
+        )
     except ValueError as e:
         raise ValueError(f"--acl-file {given.acl_file}: {e}") from e
 
 
-def check(given: argparse.Namespace) -> None:
+def validate_arguments(given: argparse.Namespace) -> None:
     """Validate the arguments; raise ValueError for an invalid or insecure configuration.
 
     Adds the derived attributes `azs`, `nodes`, `secret`, `password`, `users`, `tls` and `settings`.
     """
     try:
         given.azs, given.nodes = parse_named_addresses(given.az), parse_named_addresses(given.node)
-        given.secret = read_secret(given.secret_file, SECRET)
-        given.password = read_secret(given.password_file, PASSWORD) if given.role == "node" else ""
+        given.secret = read_secret(given.secret_file, SECRET_ENV_VAR)
+        given.password = (
+            read_secret(given.password_file, PASSWORD_ENV_VAR) if given.role == "node" else ""
+        )
         given.users = b"" if given.acl_file is None else given.acl_file.read_bytes()
         given.tls = create_tls_context(given)
     except argparse.ArgumentTypeError as e:
         raise ValueError(str(e)) from e
     except OSError as e:
         raise ValueError(f"{e.filename}: {e.strerror}") from e
-    given.settings = _settings(given)
-    closed = given.role == "node" and not _users(given).allow_anonymous
-    needs = {"node": ("--password-file", closed), "az": ("--secret-file", given.secret),
+    given.settings = _parse_settings(given)
+    requires_login = given.role == "node" and not _parse_users(given).allow_anonymous
+    needs = {"node": ("--password-file", requires_login), "az": ("--secret-file", given.secret),
              "objects": ("--secret-file", given.secret)}  # fmt: skip
-    option, has = needs.get(given.role, ("", "none needed"))
-    if not has and not is_loopback(given.listen[0]):
+    option, is_protected = needs.get(given.role, ("", "none needed"))
+    if not is_protected and not is_loopback(given.listen[0]):
         raise ValueError(
             f"--listen {given.listen[0]}: other machines can reach this address, so {option} is "
             "required"
         )
     given.shard = given.shard or [FIRST_SHARD]
     try:
-        given.slots = from_text(given.slots)
+        given.slots = parse_slot_ranges(given.slots)
     except ValueError as e:
         raise ValueError(f"--slots {e}") from e
     if given.role == "az" and given.name not in given.azs:

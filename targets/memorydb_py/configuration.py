@@ -8,16 +8,16 @@ from typing import NamedTuple
 from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.inputs.suggestions import Suggestion
-from targets.memorydb_py.node.settings import MARGIN_MS, Settings
+from targets.memorydb_py.node.settings import BACKOFF_MARGIN_MS, Settings
 from targets.servers.options import describe_options
 
-SNAPSHOTS = 1000  # the default number of log entries between snapshots
+DEFAULT_SNAPSHOT_INTERVAL_ENTRIES = 1000  # the default number of log entries between snapshots
 SHORT_LEASE_MS = 100  # shorter leases cannot be halved, because the minimum is 50 ms
 
-DESCRIBED: Mapping[str, str] = {
+OPTION_DESCRIPTIONS: Mapping[str, str] = {
     **{name: text for name, text in describe_options(Settings).items() if name != "requirepass"},
     "snapshots": "number of transaction log entries between snapshots; 0 disables snapshots "
-    f"[{SNAPSHOTS}]",
+    f"[{DEFAULT_SNAPSHOT_INTERVAL_ENTRIES}]",
     "shards": "number of shards, each with its own transaction log; nodes are assigned to them "
     "round-robin [1]",
 }
@@ -40,7 +40,7 @@ class Configuration(NamedTuple):
 
 
 def parse_configuration(
-    options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS
+    options: TargetOptions, *, nodes: int, snapshots: int = DEFAULT_SNAPSHOT_INTERVAL_ENTRIES
 ) -> Configuration:
     """Parse the options; `snapshots` is the default interval. Raises `UsageError`."""
     given = dict(options.options)
@@ -49,8 +49,8 @@ def parse_configuration(
             "--option requirepass is not allowed; set the password in the HARNESS_PASSWORD "
             "environment variable"
         )
-    every = _number("snapshots", given.pop("snapshots", str(snapshots)), 0, 2**40)
-    shards = _number("shards", given.pop("shards", "1"), 1, nodes)
+    every = _parse_int_option("snapshots", given.pop("snapshots", str(snapshots)), 0, 2**40)
+    shards = _parse_int_option("shards", given.pop("shards", "1"), 1, nodes)
     if options.credentials.password:
         given["requirepass"] = options.credentials.password
     try:
@@ -67,11 +67,14 @@ def suggest_faster_failover(settings: Settings) -> str:
         f"A failover starts only {settings.backoff_ms} ms after the primary last renewed its "
         "lease. For faster failovers, halve this timeout, at the risk of losing the lease when "
         f"the transaction log is slow: {{options}}",
-        {"lease-ms": settings.lease_ms // 2, "backoff-ms": settings.backoff_ms // 2 + MARGIN_MS},
+        {
+            "lease-ms": settings.lease_ms // 2,
+            "backoff-ms": settings.backoff_ms // 2 + BACKOFF_MARGIN_MS,
+        },
     )
 
 
-def _number(name: str, text: str, least: int, most: int) -> int:
+def _parse_int_option(name: str, text: str, least: int, most: int) -> int:
     if not text.isdecimal() or not least <= int(text) <= most:
         raise UsageError(f"--option {name}={text}: expected a whole number from {least} to {most}")
     return int(text)

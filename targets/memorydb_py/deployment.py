@@ -1,6 +1,6 @@
 """The processes of a run: how the harness starts them, or attaches to running ones.
 
-`Deployment` and `Attachment` have the same interface, so callers need not distinguish them.
+`Deployment` and `AttachedDeployment` have the same interface, so callers need not distinguish them.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from targets.control import ControlPath, parse_info_fields
 from targets.memorydb_py.configuration import Configuration
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.processes import PASSWORD, SECRET, Parts
-from targets.memorydb_py.slots.ownership import to_text
-from targets.memorydb_py.snapshots.objects import (
-    Directory,
+from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, Parts
+from targets.memorydb_py.slots.ownership import format_slot_ranges
+from targets.memorydb_py.snapshots.object_store import (
+    DirectoryObjectStore,
     DiskObjectStore,
     ObjectStore,
-    RemoteStore,
+    RemoteObjectStore,
     ShardObjectStore,
     serve_objects,
 )
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
-from targets.memorydb_py.topology import Shards
+from targets.memorydb_py.topology import TopologyMonitor
 
 # Each process is specified twice: by the coroutine that a simulation runs, and by the command line
 # of `__main__` for a real process. The two stand side by side so that differences are visible.
@@ -61,7 +61,7 @@ class ProcessSpecs:
         configuration: Configuration,
         *,
         azs: Sequence[str],
-        shards: Shards,
+        shards: TopologyMonitor,
         logs: Collection[str],
         bug: Sequence[str],
     ) -> None:
@@ -76,60 +76,64 @@ class ProcessSpecs:
         self.settings = configuration.settings
         self._env = env
         self._parts = parts
-        self._given = configuration.given
-        self._every = configuration.snapshots
+        self._user_options = configuration.given
+        self._snapshot_interval = configuration.snapshots
         self._azs = azs
         self._shards = shards
         self._logs = logs
         self._python = env.program("python", None) if isinstance(env, Remote) else sys.executable
-        self._command = module, bug
-        self._created: dict[str, None] = {}
+        self._module_and_bug = module, bug
+        self._started_azs: dict[str, None] = {}
         self.simulated: dict[str, Node] = {}
 
-    def of(self, process: str) -> ProcessSpec:
+    def spec_for(self, process: str) -> ProcessSpec:
         """Return how to start a node, an AZ, the snapshotter or the object store."""
         if process == SNAPSHOTTER:
-            return self._snapshotter()
+            return self._snapshotter_spec()
         if process == OBJECTS:
-            return self._object_store()
+            return self._object_store_spec()
         return self._az_spec(process) if process in self._azs else self._node_spec(process)
 
-    def addresses(self) -> Mapping[str, Address]:
+    def node_addresses(self) -> Mapping[str, Address]:
         """Return the addresses of the nodes as clients and other nodes know them."""
         env = self._env
-        known = env.public_address if isinstance(env, ServesApplications) else env.control_address
-        nodes = {node: known(node) for node in env.nodes}
+        address_of = (
+            env.public_address if isinstance(env, ServesApplications) else env.control_address
+        )
+        nodes = {node: address_of(node) for node in env.nodes}
         if self._env.simulated:
             return {node: (node, port) for node, (_, port) in nodes.items()}
         return nodes
 
     @property
-    def folder(self) -> PurePath:
+    def snapshot_dir(self) -> PurePath:
         """The directory in which real processes store snapshots."""
         return PurePath(self._env.data_dir(SNAPSHOTTER)).parent / "snapshots"
 
-    def _snapshotter(self) -> ProcessSpec:
-        node, objects = self._env.processes[SNAPSHOTTER], self._objects(SNAPSHOTTER)
-        near, version = self._azs_nearest_first(node), self.settings.engine_version
-        settings = SnapshotSettings(every=self._every, version=version)
+    def _snapshotter_spec(self) -> ProcessSpec:
+        node, objects = self._env.processes[SNAPSHOTTER], self._object_store_client(SNAPSHOTTER)
+        nearest_azs, version = self._azs_nearest_first(node), self.settings.engine_version
+        settings = SnapshotSettings(every=self._snapshot_interval, version=version)
 
         async def main(host: Host) -> None:
             assert objects is not None
-            await self._parts.snapshotter(host, near, list(self._logs), objects, settings)
+            await self._parts.snapshotter(host, nearest_azs, list(self._logs), objects, settings)
 
-        argv = self._argv("snapshotter", SNAPSHOTTER, near) + self._log_args()
-        argv += ["--every", str(self._every), "--option", f"engine-version={version}"]
-        return ProcessSpec(name=SNAPSHOTTER, node=node, argv=argv, main=main, env=self._secret())
+        argv = self._common_argv("snapshotter", SNAPSHOTTER, nearest_azs) + self._shard_args()
+        argv += ["--every", str(self._snapshot_interval), "--option", f"engine-version={version}"]
+        return ProcessSpec(
+            name=SNAPSHOTTER, node=node, argv=argv, main=main, env=self._secret_env()
+        )
 
-    def _object_store(self) -> ProcessSpec:
+    def _object_store_spec(self) -> ProcessSpec:
         node = self._env.processes[OBJECTS]
 
         async def main(host: Host) -> None:
             await serve_objects(host, DiskObjectStore(host.disk), self._parts.secret)
 
-        argv = self._argv("objects", OBJECTS, [])
-        argv += ["--snapshots", str(self.folder)]
-        return ProcessSpec(name=OBJECTS, node=node, argv=argv, main=main, env=self._secret())
+        argv = self._common_argv("objects", OBJECTS, [])
+        argv += ["--snapshots", str(self.snapshot_dir)]
+        return ProcessSpec(name=OBJECTS, node=node, argv=argv, main=main, env=self._secret_env())
 
     def _az_spec(self, name: str) -> ProcessSpec:
         """Return how to start an AZ. Only its first start passes `--create`.
@@ -137,46 +141,53 @@ class ProcessSpecs:
         A wiped AZ that restarted as an original member would vote without the entries that it had
         acknowledged, and those entries could be lost.
         """
-        create, logs = name not in self._created, list(self._logs)
-        self._created.setdefault(name)
+        create, logs = name not in self._started_azs, list(self._logs)
+        self._started_azs.setdefault(name)
 
         async def main(host: Host) -> None:
             await self._parts.az(host, self._azs, logs, create=create)
 
-        argv = self._argv("az", name, [name, *(az for az in self._azs if az != name)])
-        argv += self._log_args()
+        argv = self._common_argv("az", name, [name, *(az for az in self._azs if az != name)])
+        argv += self._shard_args()
         if create:
             argv.append("--create")
         node = self._env.processes[name]
-        return ProcessSpec(name=name, node=node, argv=argv, main=main, env=self._secret())
+        return ProcessSpec(name=name, node=node, argv=argv, main=main, env=self._secret_env())
 
     def _node_spec(self, name: str) -> ProcessSpec:
-        near, settings, objects = self._azs_nearest_first(name), self.settings, self._objects(name)
-        shard = self._shards.of(name).seen()
-        nodes = {n: at for n, at in self.addresses().items() if n in shard.nodes}
+        nearest_azs, settings, objects = (
+            self._azs_nearest_first(name),
+            self.settings,
+            self._object_store_client(name),
+        )
+        shard = self._shards.shard_of(name).as_shard()
+        nodes = {n: at for n, at in self.node_addresses().items() if n in shard.nodes}
         slots = [(first, last, 0) for first, last in shard.slots]
         context = NodeContext(
             nodes=nodes, shard=shard.name, slots=slots,
             objects=None if objects is None else ShardObjectStore(objects, shard.name),
             # The harness must find deliberate bugs from outside, so the server's own check is off.
-            checks_replies=self._env.simulated and not self._command[1],
+            checks_replies=self._env.simulated and not self._module_and_bug[1],
         )  # fmt: skip
 
         async def main(host: Host) -> None:
-            self.simulated[name] = self._parts.node(host, near, settings, context)
+            self.simulated[name] = self._parts.node(host, nearest_azs, settings, context)
             await self.simulated[name].run()
 
-        argv = self._argv("node", name, near)
-        argv += ["--shard", shard.name, "--slots", to_text(slots)]
+        argv = self._common_argv("node", name, nearest_azs)
+        argv += ["--shard", shard.name, "--slots", format_slot_ranges(slots)]
         for node, (host, port) in nodes.items():
             argv += ["--node", f"{node}={host}:{port}"]
-        for option, value in {**self._given, "engine-version": settings.engine_version}.items():
+        for option, value in {
+            **self._user_options,
+            "engine-version": settings.engine_version,
+        }.items():
             # The password goes into the environment, because every user can see a command line.
             if option != "requirepass":
                 argv += ["--option", f"{option}={value}"]
-        env = self._secret()
+        env = self._secret_env()
         if settings.requirepass:
-            env[PASSWORD] = settings.requirepass
+            env[PASSWORD_ENV_VAR] = settings.requirepass
         return ProcessSpec(name=name, node=name, argv=argv, main=main, env=env)
 
     # --- helpers for all kinds of process
@@ -185,23 +196,23 @@ class ProcessSpecs:
         """Return the AZs in order of preference, starting with the AZ that runs on `host`."""
         return sorted(self._azs, key=lambda az: (self._env.processes[az] != host, az))
 
-    def _objects(self, process: str) -> ObjectStore | None:
+    def _object_store_client(self, process: str) -> ObjectStore | None:
         """Return the object store as a simulated process sees it; None without snapshots."""
-        if not self._every:
+        if not self._snapshot_interval:
             return None
         address = partial(self._env.address, OBJECTS, seen_from=process)
-        return RemoteStore(address, self._parts.secret)
+        return RemoteObjectStore(address, self._parts.secret)
 
-    def _secret(self) -> dict[str, str]:
+    def _secret_env(self) -> dict[str, str]:
         """Return the log's secret as an environment variable, because command lines are public."""
-        return {SECRET: self._parts.secret.decode()}
+        return {SECRET_ENV_VAR: self._parts.secret.decode()}
 
-    def _log_args(self) -> list[str]:
-        return [word for shard in self._logs for word in ("--shard", shard)]
+    def _shard_args(self) -> list[str]:
+        return [arg for shard in self._logs for arg in ("--shard", shard)]
 
-    def _argv(self, role: str, name: str, azs: Sequence[str]) -> list[str]:
+    def _common_argv(self, role: str, name: str, azs: Sequence[str]) -> list[str]:
         """Return the arguments that every role takes: name, addresses and snapshot location."""
-        env, (module, bug) = self._env, self._command
+        env, (module, bug) = self._env, self._module_and_bug
         host, port = env.control_address(name)
         argv = [*python_command(module, role, "--name", name, python=self._python), *bug]
         argv += ["--listen", f"{host}:{port}"]
@@ -210,12 +221,12 @@ class ProcessSpecs:
         for az in azs:
             host, port = env.control_address(az) if az == name else env.address(az, seen_from=name)
             argv += ["--az", f"{az}={host}:{port}"]
-        if self._every and role in ("node", "snapshotter"):
+        if self._snapshot_interval and role in ("node", "snapshotter"):
             if OBJECTS in env.processes:
                 host, port = env.address(OBJECTS, seen_from=name)
                 argv += ["--objects", f"{host}:{port}"]
             else:
-                argv += ["--snapshots", str(self.folder)]
+                argv += ["--snapshots", str(self.snapshot_dir)]
         return argv
 
 
@@ -236,8 +247,8 @@ def declare_auxiliary_processes(env: CanStart, azs: Sequence[str], *, snapshots:
 async def query_log_position(control: ControlPath, node: str) -> int | None:
     """Return a node's log position from INFO replication, or None if the query fails."""
     try:
-        said = parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
-        return int(said["master_repl_offset"])
+        info = parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
+        return int(info["master_repl_offset"])
     except (EnvironmentFailed, KeyError, ValueError):
         return None
 
@@ -264,7 +275,7 @@ class Deployment:
         Args:
             spec_of: Returns how to start a process. The default asks `specs`.
         """
-        self._spec_of = spec_of or specs.of
+        self._spec_of = spec_of or specs.spec_for
         self.store = OBJECTS if OBJECTS in env.processes else None
         self.trims = SNAPSHOTTER in env.processes
         self._env = env
@@ -286,12 +297,12 @@ class Deployment:
     def objects(self) -> ObjectStore | None:
         """Return the object store as the harness sees it, None without snapshots."""
         if self.store is not None:
-            return RemoteStore(partial(self._env.control_address, self.store), self._secret)
-        return Directory(Path(self._specs.folder)) if self.trims else None
+            return RemoteObjectStore(partial(self._env.control_address, self.store), self._secret)
+        return DirectoryObjectStore(Path(self._specs.snapshot_dir)) if self.trims else None
 
     async def known_as(self, node: str, other: str) -> Address:
         """Return the address under which the node `other` knows `node`."""
-        return self._specs.addresses()[node]
+        return self._specs.node_addresses()[node]
 
     async def entries(self, node: str) -> int | None:
         """Return a node's log position, or None if it is unavailable."""
@@ -315,7 +326,7 @@ class Deployment:
         return str(settings.engine_version)
 
 
-class Attachment:
+class AttachedDeployment:
     """The counterpart of `Deployment` for processes that were running before the run.
 
     Each AZ must run in a container that has the AZ's name.
@@ -337,8 +348,8 @@ class Attachment:
     async def begin(self) -> None:
         if not self._secret:
             raise UsageError(
-                f"set the {SECRET} environment variable to the shared secret of the running "
-                "transaction log"
+                f"set the {SECRET_ENV_VAR} environment variable "
+                "to the shared secret of the running transaction log"
             )
 
     async def start(self, process: str) -> None:
@@ -349,11 +360,11 @@ class Attachment:
 
     async def known_as(self, node: str, other: str) -> Address:
         """Return the address of `node` in the CLUSTER NODES reply of the node `other`."""
-        own = str(await self._control.ask(node, "CLUSTER", "MYID"))
+        node_id = str(await self._control.ask(node, "CLUSTER", "MYID"))
         for line in str(await self._control.ask(other, "CLUSTER", "NODES")).splitlines():
-            name, at, *_ = line.split()
-            if name == own:
-                host, _, port = at.partition("@")[0].rpartition(":")
+            name, address, *_ = line.split()
+            if name == node_id:
+                host, _, port = address.partition("@")[0].rpartition(":")
                 return host, int(port)
         raise EnvironmentFailed(f"{other} does not list {node} in CLUSTER NODES")
 

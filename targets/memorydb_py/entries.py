@@ -128,19 +128,19 @@ class Drop(NamedTuple):
 Effects = Sequence[Sequence[bytes]]
 # A piece of migrated data: (whether the effects recreate copied keys, the effects). Effects that do
 # not recreate keys are forwarded writes.
-Part = tuple[bool, Effects]
-Leadership = Leader | Renew | Release
-Moving = Export | Copied | Commit | Abort | Closed | Import | Received | Own | Drop
-Control = Leadership | Moving
-Entry = Effects | Control
+MigratedPart = tuple[bool, Effects]
+LeadershipEntry = Leader | Renew | Release
+MigrationEntry = Export | Copied | Commit | Abort | Closed | Import | Received | Own | Drop
+ControlEntry = LeadershipEntry | MigrationEntry
+Entry = Effects | ControlEntry
 # An entry's index in this tuple is its type number in the log, so the order must never change.
-_TYPES: tuple[type[Control], ...] = (
+_CONTROL_TYPES: tuple[type[ControlEntry], ...] = (
     Leader, Renew, Release, Export, Copied, Commit, Abort, Closed, Import, Received, Own, Drop,
 )  # fmt: skip
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[list[list[bytes] | int | str | None]])
-_command = msgspec.msgpack.Decoder(list[bytes])
-_part = msgspec.msgpack.Decoder(tuple[bool, list[list[bytes]]])
+_command_decoder = msgspec.msgpack.Decoder(list[bytes])
+_part_decoder = msgspec.msgpack.Decoder(tuple[bool, list[list[bytes]]])
 
 
 class UndecodableBatch(Exception):
@@ -152,14 +152,14 @@ def encode(entries: Sequence[Sequence[Any]]) -> bytes:
     return _encoder.encode(entries)
 
 
-def fields(entry: Control) -> list[Any]:
+def control_fields(entry: ControlEntry) -> list[Any]:
     """Return the log representation of a control entry: its type number, then its fields."""
-    return [_TYPES.index(type(entry)), *entry]
+    return [_CONTROL_TYPES.index(type(entry)), *entry]
 
 
-def encode_control(entry: Control) -> bytes:
+def encode_control(entry: ControlEntry) -> bytes:
     """Encode a batch that consists of one control entry."""
-    return _encoder.encode([fields(entry)])
+    return _encoder.encode([control_fields(entry)])
 
 
 def encode_commands(commands: Effects) -> list[bytes]:
@@ -169,17 +169,17 @@ def encode_commands(commands: Effects) -> list[bytes]:
 
 def decode_commands(encoded: Sequence[bytes]) -> Effects:
     """Decode the `commands` field of a `Copied` entry."""
-    return [_command.decode(each) for each in encoded]
+    return [_command_decoder.decode(each) for each in encoded]
 
 
-def encode_parts(parts: Sequence[Part]) -> list[bytes]:
+def encode_parts(parts: Sequence[MigratedPart]) -> list[bytes]:
     """Encode copied keys and forwarded writes for the `parts` field of a `Received` entry."""
     return [_encoder.encode(part) for part in parts]
 
 
-def decode_parts(encoded: Sequence[bytes]) -> Sequence[Part]:
+def decode_parts(encoded: Sequence[bytes]) -> Sequence[MigratedPart]:
     """Decode the `parts` field of a `Received` entry."""
-    return [_part.decode(each) for each in encoded]
+    return [_part_decoder.decode(each) for each in encoded]
 
 
 def decode(payload: bytes) -> list[Entry]:
@@ -200,12 +200,14 @@ def _decode_entry(fields: list[Any]) -> Entry:
     return _decode_control(fields)
 
 
-def _decode_control(fields: list[Any]) -> Control:
+def _decode_control(fields: list[Any]) -> ControlEntry:
     kind, *values = fields
-    if not isinstance(kind, int) or not 0 <= kind < len(_TYPES):
+    if not isinstance(kind, int) or not 0 <= kind < len(_CONTROL_TYPES):
         raise ValueError(f"unknown entry type {kind!r}")
-    known = _TYPES[kind]
-    return msgspec.convert(values[: len(known._fields)], known)  # later versions may add fields
+    entry_type = _CONTROL_TYPES[kind]
+    return msgspec.convert(
+        values[: len(entry_type._fields)], entry_type
+    )  # later versions may add fields
 
 
 # Replay checks that each entry can be applied, and verifies the running checksum. An AZ's checksum
@@ -218,14 +220,14 @@ class InapplicableEntry(Exception):
     """An entry of the log that can't be applied to the data."""
 
 
-def check(outcome: Outcome) -> Outcome:
+def check_applied(outcome: Outcome) -> Outcome:
     """Return the outcome of applying an entry, or raise `InapplicableEntry` if it failed."""
     if isinstance(outcome.reply, Error):
         raise InapplicableEntry(f"an effect can't be applied: {outcome.reply}")
     return outcome
 
 
-def checksum(batch: Batch, before: int) -> int:
+def running_checksum(batch: Batch, before: int) -> int:
     """Extend the running checksum `before`, a CRC-32, with a batch."""
     head = b"%d %d %d " % (batch.epoch, batch.first, batch.last)
     return zlib.crc32(batch.payload, zlib.crc32(head, before))

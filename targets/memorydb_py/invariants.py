@@ -11,11 +11,11 @@ The checks also run in real processes, so each must be as cheap as a comparison.
 
 from __future__ import annotations
 
-BROKEN = "invariant: "  # prefix of the last log line after a violation
+VIOLATION_PREFIX = "invariant: "  # prefix of the last log line after a violation
 
 
-class Broken(SystemExit):
+class InvariantViolation(SystemExit):
     """An invariant violation. Exits with status 1, with the message as the last log line."""
 
     def __init__(self, sentence: str) -> None:
-        super().__init__(BROKEN + sentence)
+        super().__init__(VIOLATION_PREFIX + sentence)

@@ -16,24 +16,24 @@ from harness.redis.client.replies import role as role_name
 from harness.redis.database import RedisDatabase
 from targets.control import ControlPath
 from targets.memorydb_py.audit.auditor import Auditor
-from targets.memorydb_py.deployment import SNAPSHOTTER, Attachment, Deployment
+from targets.memorydb_py.deployment import SNAPSHOTTER, AttachedDeployment, Deployment
 from targets.memorydb_py.log.inspect import LogCreator
 from targets.memorydb_py.log.interface import Unreachable
 from targets.memorydb_py.node.commands.cluster import node_id
 from targets.memorydb_py.node.moving.jobs import FINAL_STATES
-from targets.memorydb_py.topology import ASK_TIMEOUT_S, Roles, Shards
+from targets.memorydb_py.topology import POLL_TIMEOUT_S, ShardRoles, TopologyMonitor
 
-HAND_OVER_NS = 3 * 10**9
-FOUND_NS = 5 * 10**9  # how long a new shard may be without a primary
-FORGET_NS = 10**9  # how long a stopped node may still appear connected
+FAILOVER_TIMEOUT_NS = 3 * 10**9
+FIRST_PRIMARY_TIMEOUT_NS = 5 * 10**9  # how long a new shard may be without a primary
+FORGET_TIMEOUT_NS = 10**9  # how long a stopped node may still appear connected
 
 
 class OperatorCommands(RedisDatabase):
     """The administrative methods of the `MemoryDB` target, which inherits from this class."""
 
     control: ControlPath
-    shards: Shards
-    deployment: Deployment | Attachment
+    shards: TopologyMonitor
+    deployment: Deployment | AttachedDeployment
     auditor: Auditor
     new_logs: LogCreator
 
@@ -55,32 +55,34 @@ class OperatorCommands(RedisDatabase):
         The primary stops serving, then appends a `Release`. If that fails or the chosen node cannot
         campaign, some node takes over after the backoff.
         """
-        deadline = self.env.now() + HAND_OVER_NS
-        roles = self.shards.of(node)
-        await self.shards.ask()
+        deadline = self.env.now() + FAILOVER_TIMEOUT_NS
+        roles = self.shards.shard_of(node)
+        await self.shards.poll_now()
         while (old := roles.primary) is None or not roles.answers:
             if self.env.now() > deadline:
                 raise EnvironmentFailed("no node is the primary")
             await asyncio.sleep(0.01)
-            await self.shards.ask()
-        nobody = {"old": old, "new": None, "new_offset": None, "old_offset": None}
+            await self.shards.poll_now()
+        no_new_primary = {"old": old, "new": None, "new_offset": None, "old_offset": None}
         if node == old:  # the chosen node has become the primary meanwhile
             node = next((n for n in roles.nodes if n != old), old)
         if node == old:  # the shard has no other node to promote
-            return nobody
+            return no_new_primary
         host, port = await self.deployment.known_as(node, old)
         await self.control.ask(old, "FAILOVER", "TO", host, port)
         stopped = False
         while self.env.now() < deadline:
-            role, of_old = await asyncio.gather(self.shards.role(node), self.shards.role(old))
+            role, old_role = await asyncio.gather(
+                self.shards.query_role(node), self.shards.query_role(old)
+            )
             if role is not None and role_name(role) == "primary":
-                self.shards.promoted(node)
+                self.shards.record_promotion(node)
                 return {"old": old, "new": node, "new_offset": role[1], "old_offset": None}
-            stopped = stopped or (of_old is not None and role_name(of_old) != "primary")
+            stopped = stopped or (old_role is not None and role_name(old_role) != "primary")
             await asyncio.sleep(0.01)
         if not stopped:
             raise EnvironmentFailed(f"{old} did not hand over to {node}")
-        return nobody
+        return no_new_primary
 
     async def repoint(self, nodes: Sequence[str]) -> list[str]:
         """Do nothing: nodes learn the primary from the log."""
@@ -89,37 +91,41 @@ class OperatorCommands(RedisDatabase):
     # --- slots
 
     async def move_slots(self, first: int, last: int, shard: str) -> None:
-        owner = self.shards.owner(first)
+        owner = self.shards.slot_owner(first)
         if owner.primary is None:
             raise EnvironmentFailed("no node is known to be the primary")
-        its = self.shards.by_name.get(shard)
-        if its is None or not its.nodes:
+        target_shard = self.shards.by_name.get(shard)
+        if target_shard is None or not target_shard.nodes:
             raise EnvironmentFailed(f"there is no shard {shard} now")
-        target = await self.control.ask(its.primary or its.nodes[0], "CLUSTER", "MYID")
+        target = await self.control.ask(
+            target_shard.primary or target_shard.nodes[0], "CLUSTER", "MYID"
+        )
         await self.control.ask(owner.primary, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last,
                                "NODE", target)  # fmt: skip
 
     async def moves_under_way(self) -> list[str]:
         """Describe the unfinished migrations. An unreachable primary counts as having one."""
-        under_way = []
+        unfinished = []
         primaries = {shard: roles.primary for shard, roles in self.shards.by_name.items()}
         for shard, primary in primaries.items():
             try:
                 if primary is None:
                     raise EnvironmentFailed(f"{shard} has no primary")
                 jobs = await self.control.ask(
-                    primary, "CLUSTER", "GETSLOTMIGRATIONS", timeout_s=ASK_TIMEOUT_S
+                    primary, "CLUSTER", "GETSLOTMIGRATIONS", timeout_s=POLL_TIMEOUT_S
                 )
             except EnvironmentFailed:
-                under_way.append(
+                unfinished.append(
                     f"possible slot migrations of {shard}, whose primary is unreachable"
                 )
                 continue
             for job in jobs:
-                its = dict(zip(job[::2], job[1::2], strict=True)) if isinstance(job, list) else job
-                if its["state"] not in FINAL_STATES:
-                    under_way.append(f"{its['slot_ranges']} of {shard}")
-        return under_way
+                job_fields = (
+                    dict(zip(job[::2], job[1::2], strict=True)) if isinstance(job, list) else job
+                )
+                if job_fields["state"] not in FINAL_STATES:
+                    unfinished.append(f"{job_fields['slot_ranges']} of {shard}")
+        return unfinished
 
     async def owners(self, node: str) -> list[tuple[int, int, str]]:
         nodes = [(each, s) for s, roles in self.shards.by_name.items() for each in roles.nodes]
@@ -130,26 +136,26 @@ class OperatorCommands(RedisDatabase):
         ]
 
     async def keys_in(self, node: str, slots: Sequence[int]) -> int:
-        asked = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
-        return sum(map(int, asked))
+        counts = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
+        return sum(map(int, counts))
 
     # --- adding and removing nodes and shards
 
     async def leave(self, node: str) -> None:
-        roles = self.shards.of(node)
-        roles.remove(node)
-        others = [n for n in self.env.nodes if n != node and await self.control.may_run(n)]
-        await asyncio.gather(*(self._forget(node, other) for other in others))
+        roles = self.shards.shard_of(node)
+        roles.remove_node(node)
+        others = [n for n in self.env.nodes if n != node and await self.control.may_be_running(n)]
+        await asyncio.gather(*(self._send_cluster_forget(node, other) for other in others))
         if not roles.nodes:
-            self.shards.remove(roles)
+            self.shards.remove_shard(roles)
 
-    async def _forget(self, node: str, by: str) -> None:
+    async def _send_cluster_forget(self, node: str, by: str) -> None:
         """Send CLUSTER FORGET for `node` to the node `by`, retrying until a timeout.
 
         The command is refused until the log notices that `node` has stopped. If `by` never replies,
         it keeps listing `node` as failed.
         """
-        deadline = self.env.now() + FORGET_NS
+        deadline = self.env.now() + FORGET_TIMEOUT_NS
         while self.env.now() < deadline:
             try:
                 await self.control.ask(by, "CLUSTER", "FORGET", node_id(node), timeout_s=0.5)
@@ -158,29 +164,29 @@ class OperatorCommands(RedisDatabase):
                 await asyncio.sleep(0.1)
 
     async def join(self, node: str, shard: str | None) -> str:
-        founds = shard is None
+        creates_shard = shard is None
         if shard is None:
-            shard = await self._new_shard(node)
+            shard = await self._create_shard(node)
         else:
-            self.shards.by_name[shard].add(node)
+            self.shards.by_name[shard].add_node(node)
         await self.restart(node)
-        deadline = self.env.now() + FOUND_NS
-        while founds and self.shards.by_name[shard].primary is None:
+        deadline = self.env.now() + FIRST_PRIMARY_TIMEOUT_NS
+        while creates_shard and self.shards.by_name[shard].primary is None:
             if self.env.now() > deadline:
                 raise EnvironmentFailed(f"{shard} has no primary")
             await asyncio.sleep(0.05)
-            await self.shards.ask()
+            await self.shards.poll_now()
         return shard
 
-    async def _new_shard(self, node: str) -> str:
+    async def _create_shard(self, node: str) -> str:
         """Create a shard that has one node and no slots; return the shard's name."""
-        name = self.shards.new_name()
+        name = self.shards.new_shard_name()
         try:
             await self.new_logs.create(name)
         except Unreachable as e:
             raise EnvironmentFailed(str(e)) from e
-        self.auditor.add(name)
-        self.shards.add(Roles(name, [node], []))
+        self.auditor.add_shard(name)
+        self.shards.add_shard(ShardRoles(name, [node], []))
         if SNAPSHOTTER in self.env.processes and await self.env.state(SNAPSHOTTER) == "running":
             assert isinstance(self.env, CanKill)
             await self.env.kill(SNAPSHOTTER)

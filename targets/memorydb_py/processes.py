@@ -8,7 +8,7 @@ from functools import partial
 from harness.host import Host
 from targets.engine.protocol import Engine
 from targets.engine.python import PythonEngine
-from targets.engine.server_commands import served_by
+from targets.engine.server_commands import server_command_table
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import TransactionLog
@@ -18,12 +18,12 @@ from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import Tracker
-from targets.memorydb_py.snapshots.objects import ObjectStore
+from targets.memorydb_py.snapshots.object_store import ObjectStore
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, serve_snapshotters
 
 # Environment variables of real processes.
-PASSWORD = "HARNESS_PASSWORD"  # the password that clients must send
-SECRET = "HARNESS_LOG_SECRET"  # the shared secret of the log
+PASSWORD_ENV_VAR = "HARNESS_PASSWORD"  # the password that clients must send
+SECRET_ENV_VAR = "HARNESS_LOG_SECRET"  # the shared secret of the log
 
 
 class Parts:
@@ -36,7 +36,9 @@ class Parts:
 
     def engine(self, host: Host) -> Engine:
         """Return a new, empty engine for a node, the snapshotter or the audit."""
-        return PythonEngine(sharded=True, commands=served_by(REFERENCE), clock=host.spent_ns)
+        return PythonEngine(
+            sharded=True, commands=server_command_table(REFERENCE), clock=host.spent_ns
+        )
 
     def log(
         self, host: Host, azs: Sequence[str], shard: str, name: str | None = None

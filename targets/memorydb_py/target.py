@@ -30,29 +30,29 @@ from targets.bugs import ActiveBug
 from targets.control import ControlPath
 from targets.engine.protocol import Engine
 from targets.memorydb_py.audit.auditor import Auditor
-from targets.memorydb_py.audit.differences import NodeData
+from targets.memorydb_py.audit.differences import NodeDataReader
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.bugs.hunting import HUNTING
 from targets.memorydb_py.configuration import (
-    DESCRIBED,
+    OPTION_DESCRIPTIONS,
     Configuration,
     parse_configuration,
     suggest_faster_failover,
 )
 from targets.memorydb_py.deployment import (
     SNAPSHOTTER,
-    Attachment,
+    AttachedDeployment,
     Deployment,
     ProcessSpecs,
     declare_auxiliary_processes,
 )
-from targets.memorydb_py.invariants import BROKEN
-from targets.memorydb_py.log.inspect import AzCopies, LogCreator
+from targets.memorydb_py.invariants import VIOLATION_PREFIX
+from targets.memorydb_py.log.inspect import AzLogReplicas, LogCreator
 from targets.memorydb_py.log.interface import LogCopies
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
-from targets.memorydb_py.processes import SECRET, Parts
-from targets.memorydb_py.topology import Roles, Shards
+from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
+from targets.memorydb_py.topology import ShardRoles, TopologyMonitor
 
 AZS: Sequence[str] = ("az1", "az2", "az3")
 START_TIMEOUT_S = 20.0
@@ -88,11 +88,11 @@ class MemoryDB(OperatorCommands):
         "the store is set aside",
         "may have acknowledged",
     )
-    broken_invariant = BROKEN
+    broken_invariant = VIOLATION_PREFIX
     clock_error_ms = 10
     lag_unit = "entries"
 
-    settings = DESCRIBED
+    settings = OPTION_DESCRIPTIONS
     bugs = BUGS.descriptions()
     hunting = HUNTING
     parts = Parts()
@@ -103,11 +103,11 @@ class MemoryDB(OperatorCommands):
             raise UsageError(
                 "--binary cannot be used with target memorydb, which is built into the harness"
             )
-        options = _with_password(options, env)
+        options = _with_password_if_remote(options, env)
         super().__init__(env, options)
         self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
         self.parts = copy.copy(self.parts)  # a copy per run, because it holds the run's secret
-        self._planted = ActiveBug(BUGS, options.bug, simulated=env.simulated)
+        self._active_bug = ActiveBug(BUGS, options.bug, simulated=env.simulated)
         self.control = ControlPath(env, options.credentials, keep=True)
         if isinstance(env, CanStart):
             configuration = parse_configuration(options, nodes=len(env.nodes))
@@ -116,7 +116,7 @@ class MemoryDB(OperatorCommands):
             declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)
         else:
             configuration = _attached_configuration(options, env)
-            self.parts.secret = os.environ.get(SECRET, "").encode(errors="surrogateescape")
+            self.parts.secret = os.environ.get(SECRET_ENV_VAR, "").encode(errors="surrogateescape")
         self.lease_ms = configuration.settings.lease_ms
         self.takeover_ms = configuration.settings.backoff_ms
         self.sooner = (
@@ -124,23 +124,23 @@ class MemoryDB(OperatorCommands):
         )
         # Assign nodes to shards round-robin, so that each shard spans several machines.
         count = configuration.shards
-        self.shards = Shards(env, self.control, [
-            Roles(f"s{i + 1}", env.nodes[i::count], [slots])
+        self.shards = TopologyMonitor(env, self.control, [
+            ShardRoles(f"s{i + 1}", env.nodes[i::count], [slots])
             for i, slots in enumerate(split_slots(count))
         ])  # fmt: skip
-        self.auditor = Auditor(self.shards.by_name, self.copies, self._engine)
+        self.auditor = Auditor(self.shards.by_name, self.copies, self._new_audit_engine)
         self.new_logs = LogCreator(self.azs, env.control_address, self.parts.secret)
         self.deployment = self._create_deployment(configuration)
         self.store = self.deployment.store
 
-    def _create_deployment(self, configuration: Configuration) -> Deployment | Attachment:
+    def _create_deployment(self, configuration: Configuration) -> Deployment | AttachedDeployment:
         env, secret = self.env, self.parts.secret
         if not isinstance(env, CanStart):
             assert isinstance(env, CanAdopt)
-            return Attachment(env, self.control, self.azs, secret)
+            return AttachedDeployment(env, self.control, self.azs, secret)
         self._specs = specs = ProcessSpecs(
             env, self.parts, self.module, configuration, azs=self.azs, shards=self.shards,
-            logs=self.auditor.logs, bug=self._planted.argv,
+            logs=self.auditor.logs, bug=self._active_bug.argv,
         )  # fmt: skip
         return Deployment(env, self.control, specs, self.azs, secret, self.spec)
 
@@ -151,16 +151,16 @@ class MemoryDB(OperatorCommands):
         environment variables.
         """
         assert self.starter is not None, "the harness does not start processes that already run"
-        return self._specs.of(process)
+        return self._specs.spec_for(process)
 
     def copies(self, shard: str) -> LogCopies:
         """Return direct access to each replica of a shard's log, for the audit."""
-        return AzCopies(self.azs, self.env.control_address, self.parts.secret, shard)
+        return AzLogReplicas(self.azs, self.env.control_address, self.parts.secret, shard)
 
-    def _engine(self) -> Engine:
+    def _new_audit_engine(self) -> Engine:
         """Return a new engine for the audit, which has neither an address nor a disk."""
-        here = RealHost("audit", ("", 0), {}, Path(os.devnull), seed="audit")
-        return self.parts.engine(here)
+        audit_host = RealHost("audit", ("", 0), {}, Path(os.devnull), seed="audit")
+        return self.parts.engine(audit_host)
 
     @staticmethod
     def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | None:
@@ -181,15 +181,15 @@ class MemoryDB(OperatorCommands):
         )
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int:
-        return self._planted.hits(logs.values())
+        return self._active_bug.hits(logs.values())
 
     # --- lifecycle
 
     async def start(self) -> None:
-        self._planted.open()
+        self._active_bug.open()
         await self.deployment.begin()
         if self.deployment.trims:
-            self.auditor.collect()
+            self.auditor.start_collecting()
         await self.settle(START_TIMEOUT_S)
 
     async def settle(self, timeout_s: float) -> None:
@@ -208,7 +208,7 @@ class MemoryDB(OperatorCommands):
                 await asyncio.sleep(0.02)
         for node in self.env.nodes:
             await self.control.wait(node, self.control.is_responsive, "is not ready", timeout_s)
-        while not await self._settled():
+        while not await self._is_healthy():
             for process in self.env.processes:
                 if await self.env.state(process) == "dead":
                     raise EnvironmentFailed(f"{process} exited: {await self.env.log_tail(process)}")
@@ -219,13 +219,13 @@ class MemoryDB(OperatorCommands):
                 )
             await asyncio.sleep(0.05)
 
-    async def _settled(self) -> bool:
-        if not await self.shards.settled():
+    async def _is_healthy(self) -> bool:
+        if not await self.shards.all_healthy():
             return False
         return all(await asyncio.gather(*(self.readmitted(az) for az in self.azs)))
 
     async def close(self) -> None:
-        self._planted.close()
+        self._active_bug.close()
         await self.auditor.close()
         await self.shards.close()
         await self.control.close()
@@ -233,7 +233,7 @@ class MemoryDB(OperatorCommands):
     # --- clients
 
     def topology(self) -> Topology:
-        return self.shards.now()
+        return self.shards.current_topology()
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
         return RedisConnection(
@@ -280,16 +280,16 @@ class MemoryDB(OperatorCommands):
 
     async def readmitted(self, process: str) -> bool:
         # Readmission needs both other AZs, so they must have every log.
-        await self.new_logs.complete()
-        return await self.auditor.have_voter(process, self.shards.by_name)
+        await self.new_logs.retry_pending()
+        return await self.auditor.is_voter_in_all(process, self.shards.by_name)
 
     async def audit(self) -> tuple[list[LogEntry], list[Digests]]:
         """Audit the logs after clients have stopped writing. Keys may still expire meanwhile."""
-        nodes = NodeData(self.env, self.control, self.options.credentials, self.shards)
-        return await self.auditor.read(self.deployment.objects(), nodes)
+        nodes = NodeDataReader(self.env, self.control, self.options.credentials, self.shards)
+        return await self.auditor.audit_all(self.deployment.objects(), nodes)
 
 
-def _with_password(options: TargetOptions, env: Environment) -> TargetOptions:
+def _with_password_if_remote(options: TargetOptions, env: Environment) -> TargetOptions:
     """Add a random password to the options if the nodes are remote and have no password.
 
     Other people may be able to reach the addresses of remote nodes.

@@ -19,11 +19,11 @@ from harness.redis.client.replies import role as role_name
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue
 
-ASK_EVERY_NS = 50_000_000
-ASK_TIMEOUT_S = 0.3
+POLL_INTERVAL_NS = 50_000_000
+POLL_TIMEOUT_S = 0.3
 
 
-class Roles:
+class ShardRoles:
     """The nodes of one shard and their roles.
 
     Attributes:
@@ -36,9 +36,9 @@ class Roles:
         self.nodes = list(nodes)
         self.primary: str | None = None
         self.answers = False
-        self._rival: str | None = None
+        self._stale_primary: str | None = None
         self._claims: list[str] = []  # nodes that claim to be the primary, in order of their claims
-        self._seen = Shard(name=shard, slots=slots, nodes=list(nodes), primary=None)
+        self._cached_shard = Shard(name=shard, slots=slots, nodes=list(nodes), primary=None)
 
     def update_from_replies(self, roles: Mapping[str, list[Any] | None]) -> None:
         """Update from the running nodes' replies to ROLE, where None means no reply.
@@ -46,67 +46,72 @@ class Roles:
         If no node claims the role there is no primary, unless the last primary is running but did
         not reply: it may still be the primary.
         """
-        answers = {node: role for node, role in roles.items() if role is not None}
-        claims = [node for node, role in answers.items() if role_name(role) == "primary"]
-        before = [node for node in self._claims if node in claims or node not in answers]
-        self._claims = [*before, *(node for node in claims if node not in before)]
-        self._rival, self.answers = None, bool(claims)
+        replies = {node: role for node, role in roles.items() if role is not None}
+        claims = [node for node, role in replies.items() if role_name(role) == "primary"]
+        earlier_claims = [node for node in self._claims if node in claims or node not in replies]
+        self._claims = [*earlier_claims, *(node for node in claims if node not in earlier_claims)]
+        self._stale_primary, self.answers = None, bool(claims)
         if claims:
             *others, self.primary = sorted(claims, key=self._claims.index)
-            self._rival = others[-1] if others else None
-        elif self.primary in answers or self.primary not in roles:
+            self._stale_primary = others[-1] if others else None
+        elif self.primary in replies or self.primary not in roles:
             self.primary = None
 
-    def settled(self, roles: Mapping[str, list[Any] | None]) -> bool:
+    def is_healthy(self, roles: Mapping[str, list[Any] | None]) -> bool:
         """Return whether the ROLE replies show one primary, and all replicas following the log."""
         known = [role for node in self.nodes if (role := roles[node]) is not None]
         replicas = [role for role in known if role_name(role) != "primary"]
         linked = sum(role[3] == "connected" for role in replicas)
         return len(known) - len(replicas) == 1 and linked == len(self.nodes) - 1
 
-    def add(self, node: str) -> None:
+    def add_node(self, node: str) -> None:
         self.nodes.append(node)
-        self._seen = replace(self._seen, nodes=list(self.nodes))
+        self._cached_shard = replace(self._cached_shard, nodes=list(self.nodes))
 
-    def remove(self, node: str) -> None:
+    def remove_node(self, node: str) -> None:
         self.nodes.remove(node)
         if self.primary == node:
             self.primary = None
-        self._seen = replace(self._seen, nodes=list(self.nodes))
+        self._cached_shard = replace(self._cached_shard, nodes=list(self.nodes))
 
     def set_slots(self, slots: Sequence[tuple[int, int]]) -> None:
         """Record the slot ranges that the shard owns."""
-        if slots != self._seen.slots:
-            self._seen = replace(self._seen, slots=slots)
+        if slots != self._cached_shard.slots:
+            self._cached_shard = replace(self._cached_shard, slots=slots)
 
-    def seen(self) -> Shard:
+    def as_shard(self) -> Shard:
         """Return the shard's last known state. The object is reused until the state changes."""
-        if (self._seen.primary, self._seen.rival) != (self.primary, self._rival):
-            self._seen = replace(self._seen, primary=self.primary, rival=self._rival)
-        return self._seen
+        if (self._cached_shard.primary, self._cached_shard.rival) != (
+            self.primary,
+            self._stale_primary,
+        ):
+            self._cached_shard = replace(
+                self._cached_shard, primary=self.primary, rival=self._stale_primary
+            )
+        return self._cached_shard
 
 
-class Owners:
+class SlotOwners:
     """The owner of each slot, as reported by the primaries."""
 
-    def __init__(self, shards: Sequence[Roles]) -> None:
+    def __init__(self, shards: Sequence[ShardRoles]) -> None:
         self._shards = list(shards)
-        self._said: Mapping[str, Sequence[tuple[int, int]]] = {}
+        self._last_reports: Mapping[str, Sequence[tuple[int, int]]] = {}
         self._owners = [
             roles
             for roles in shards
-            for first, last in roles.seen().slots
+            for first, last in roles.as_shard().slots
             for _ in range(first, last + 1)
         ]
 
-    def add(self, shard: Roles) -> None:
+    def add_shard(self, shard: ShardRoles) -> None:
         self._shards.append(shard)
 
-    def remove(self, shard: Roles) -> None:
+    def remove_shard(self, shard: ShardRoles) -> None:
         """Remove a shard that owns no slots."""
         self._shards.remove(shard)
 
-    def of(self, slot: int) -> Roles:
+    def owner_of(self, slot: int) -> ShardRoles:
         return self._owners[slot]
 
     def update_from_reports(self, said: Mapping[str, Sequence[tuple[int, int]]]) -> None:
@@ -115,124 +120,128 @@ class Owners:
         A slot that no primary claims is being migrated. It stays with its last owner, because
         clients can wait there.
         """
-        if said == self._said:
+        if said == self._last_reports:
             return
-        self._said = said
+        self._last_reports = said
         for roles in self._shards:
             for first, last in said.get(roles.primary or "", ()):
                 self._owners[first : last + 1] = [roles] * (last + 1 - first)
         slots: dict[int, list[tuple[int, int]]] = {id(roles): [] for roles in self._shards}
         first = 0
-        for roles, its in itertools.groupby(self._owners):
-            count = sum(1 for _ in its)
+        for roles, slot_run in itertools.groupby(self._owners):
+            count = sum(1 for _ in slot_run)
             slots[id(roles)].append((first, first + count - 1))
             first += count
         for roles in self._shards:
             roles.set_slots(slots[id(roles)])
 
 
-class Shards:
+class TopologyMonitor:
     """Polls the nodes in the background for each shard's primary and slots.
 
     Attributes:
         by_name: The shards that currently exist.
     """
 
-    def __init__(self, env: Environment, control: ControlPath, shards: Sequence[Roles]) -> None:
+    def __init__(
+        self, env: Environment, control: ControlPath, shards: Sequence[ShardRoles]
+    ) -> None:
         self.by_name = {roles.shard: roles for roles in shards}
         self._env = env
         self._control = control
-        self._named = len(shards)
-        self._owners = Owners(shards)
-        self._seen = Topology(tuple(roles.seen() for roles in shards))
-        self._answers = PolledValue(env, self._ask_all, ASK_EVERY_NS)
+        self._shards_created = len(shards)
+        self._owners = SlotOwners(shards)
+        self._cached_topology = Topology(tuple(roles.as_shard() for roles in shards))
+        self._poller = PolledValue(env, self._poll_nodes, POLL_INTERVAL_NS)
 
-    def now(self) -> Topology:
+    def current_topology(self) -> Topology:
         """Return the last known topology. The object is reused until the topology changes."""
-        self._answers.refresh()
-        shards = tuple(roles.seen() for roles in self.by_name.values())
-        if list(map(id, shards)) != list(map(id, self._seen.shards)):
-            self._seen = Topology(shards)
-        return self._seen
+        self._poller.refresh()
+        shards = tuple(roles.as_shard() for roles in self.by_name.values())
+        if list(map(id, shards)) != list(map(id, self._cached_topology.shards)):
+            self._cached_topology = Topology(shards)
+        return self._cached_topology
 
-    def of(self, node: str) -> Roles:
+    def shard_of(self, node: str) -> ShardRoles:
         """Return the shard of a node. Raises `EnvironmentFailed`."""
         for roles in self.by_name.values():
             if node in roles.nodes:
                 return roles
         raise EnvironmentFailed(f"{node} belongs to no shard now")
 
-    def owner(self, slot: int) -> Roles:
+    def slot_owner(self, slot: int) -> ShardRoles:
         """Return the shard that owns a slot."""
-        return self._owners.of(slot)
+        return self._owners.owner_of(slot)
 
-    def new_name(self) -> str:
+    def new_shard_name(self) -> str:
         """Return a shard name that has not been used in this run."""
-        self._named += 1
-        return f"s{self._named}"
+        self._shards_created += 1
+        return f"s{self._shards_created}"
 
-    def add(self, roles: Roles) -> None:
+    def add_shard(self, roles: ShardRoles) -> None:
         """Add a shard, which owns no slots yet."""
         self.by_name[roles.shard] = roles
-        self._owners.add(roles)
+        self._owners.add_shard(roles)
 
-    def remove(self, roles: Roles) -> None:
+    def remove_shard(self, roles: ShardRoles) -> None:
         """Remove a shard that owns no slots."""
         del self.by_name[roles.shard]
-        self._owners.remove(roles)
+        self._owners.remove_shard(roles)
 
-    def promoted(self, node: str) -> None:
+    def record_promotion(self, node: str) -> None:
         """Note that a node has become the primary of its shard."""
-        self.of(node).primary = node
-        self._answers.invalidate()
+        self.shard_of(node).primary = node
+        self._poller.invalidate()
 
-    async def ask(self) -> None:
+    async def poll_now(self) -> None:
         """Poll all nodes now."""
-        await self._answers.now()
+        await self._poller.now()
 
-    async def role(self, node: str) -> list[Any] | None:
+    async def query_role(self, node: str) -> list[Any] | None:
         """Return a node's reply to ROLE, or None if the node does not reply in time."""
-        return await self._control.role(node, ASK_TIMEOUT_S)
+        return await self._control.role(node, POLL_TIMEOUT_S)
 
-    async def settled(self) -> bool:
+    async def all_healthy(self) -> bool:
         """Return whether each shard has one primary, and its other nodes follow the log."""
-        await self.ask()
+        await self.poll_now()
         if any(roles.primary is None for roles in self.by_name.values()):
             return False
         nodes = tuple(self._env.nodes)  # a copy, because nodes may join or leave during the awaits
-        replies = await asyncio.gather(*map(self.role, nodes))
-        answers = dict(zip(nodes, replies, strict=True))
-        return all(roles.settled(answers) for roles in self.by_name.values())
+        replies = await asyncio.gather(*map(self.query_role, nodes))
+        replies_by_node = dict(zip(nodes, replies, strict=True))
+        return all(roles.is_healthy(replies_by_node) for roles in self.by_name.values())
 
-    async def _ask_all(self) -> Callable[[], None]:
+    async def _poll_nodes(self) -> Callable[[], None]:
         """Query the running nodes; return a function that applies their replies to the topology."""
-        up = [n for n in self._env.nodes if await self._control.may_run(n)]
-        answers = dict(zip(up, await asyncio.gather(*map(self.role, up)), strict=True))
-        primaries = [n for n, role in answers.items() if role and role_name(role) == "primary"]
+        up = [n for n in self._env.nodes if await self._control.may_be_running(n)]
+        replies = dict(zip(up, await asyncio.gather(*map(self.query_role, up)), strict=True))
+        primaries = [n for n, role in replies.items() if role and role_name(role) == "primary"]
         if len(self.by_name) == 1:
             primaries = []  # a single shard owns all slots, so there is nothing to query
         owned = dict(
-            zip(primaries, await asyncio.gather(*map(self._slots, primaries)), strict=True)
+            zip(primaries, await asyncio.gather(*map(self._query_slots, primaries)), strict=True)
         )
 
-        def keep() -> None:
+        def apply_replies() -> None:
             for roles in self.by_name.values():
                 roles.update_from_replies(
-                    {node: answers[node] for node in roles.nodes if node in answers}
+                    {node: replies[node] for node in roles.nodes if node in replies}
                 )
             self._owners.update_from_reports(owned)
 
-        return keep
+        return apply_replies
 
-    async def _slots(self, node: str) -> list[tuple[int, int]]:
+    async def _query_slots(self, node: str) -> list[tuple[int, int]]:
         """Return the (first, last) slot ranges that a primary reports; empty without a reply."""
         try:
-            said = str(await self._control.ask(node, "CLUSTER", "NODES", timeout_s=ASK_TIMEOUT_S))
+            cluster_nodes = str(
+                await self._control.ask(node, "CLUSTER", "NODES", timeout_s=POLL_TIMEOUT_S)
+            )
         except EnvironmentFailed:
             return []
-        own = next(line for line in said.splitlines() if "myself" in line)
-        ranges = (text.partition("-") for text in own.split()[8:])
+        own_line = next(line for line in cluster_nodes.splitlines() if "myself" in line)
+        ranges = (text.partition("-") for text in own_line.split()[8:])
         return [(int(first), int(last or first)) for first, _, last in ranges]
 
     async def close(self) -> None:
-        await self._answers.close()
+        await self._poller.close()

@@ -18,8 +18,13 @@ from harness.inputs.credentials import Credentials
 from harness.redis.client import diagnose_tls
 from harness.topology import Shard, Topology
 from targets.control import POLL_S, ControlPath, PolledValue, parse_info_fields
-from targets.replicated.discovery import find_unchecked_replicas, mode_of
-from targets.replicated.replication_state import Claim, KnownTopology, Lineage, replication_info
+from targets.replicated.discovery import find_unchecked_replicas, server_mode
+from targets.replicated.replication_state import (
+    KnownTopology,
+    PrimaryClaim,
+    PrimaryLineage,
+    query_replication_info,
+)
 
 POLL_INTERVAL_NS = 10**9
 REPLICA_LIST_POLLS, REPLICA_LIST_POLL_S = 4, 0.5
@@ -47,18 +52,18 @@ class AttachedServers:
             known: The topology, whose primaries this object updates.
             topology: Returns `known.current`, and starts a refresh if it is out of date.
         """
-        self.claims = PolledValue(env, self._query_claims, POLL_INTERVAL_NS)
+        self.claims = PolledValue(env, self._query_primary_claims, POLL_INTERVAL_NS)
         self.first_primaries: dict[str, str] = {}
         self._env = env
         self._control = control
         self._credentials = credentials
         self._known = known
         self._topology = topology
-        self._lineages: dict[str, Lineage] = defaultdict(Lineage)  # by shard
-        self._reached: dict[str, None] = {}  # nodes that have replied at least once
+        self._lineages: dict[str, PrimaryLineage] = defaultdict(PrimaryLineage)  # by shard
+        self._responsive_nodes: dict[str, None] = {}  # nodes that have replied at least once
         self._problems: dict[str, None] = {}
 
-    async def identify(self, note_version: Callable[[Mapping[str, str]], None]) -> None:
+    async def identify_servers(self, note_version: Callable[[Mapping[str, str]], None]) -> None:
         """Identify the servers and find the primaries. Raises `UsageError` or `Unreachable`.
 
         Args:
@@ -72,8 +77,8 @@ class AttachedServers:
             except EnvironmentFailed as e:
                 error = e
                 continue
-            self._reached.setdefault(node)
-            _reject_other_modes(node, mode_of(info))
+            self._responsive_nodes.setdefault(node)
+            _reject_cluster_or_sentinel(node, server_mode(info))
             note_version(info)
             run_id = info.get("run_id", "")
             if run_id and run_id in servers:
@@ -82,9 +87,9 @@ class AttachedServers:
                     "list each server only once"
                 )
             servers[run_id] = node
-        if not self._reached:
-            address, given = self._env.control_address(self._env.nodes[0]), self._credentials
-            if cause := await asyncio.to_thread(diagnose_tls, address, given):
+        if not self._responsive_nodes:
+            address, credentials = self._env.control_address(self._env.nodes[0]), self._credentials
+            if cause := await asyncio.to_thread(diagnose_tls, address, credentials):
                 raise Unreachable(f"--nodes: {cause}")
             raise Unreachable(f"--nodes: {error}")
         self._note_split_brain(await self.claims.now(), "at the start of the run")
@@ -93,19 +98,19 @@ class AttachedServers:
         }
         if not self._known.current.primaries:
             replies = await asyncio.gather(
-                *(replication_info(self._control, n) for n in self._env.nodes)
+                *(query_replication_info(self._control, n) for n in self._env.nodes)
             )
             followed = dict.fromkeys(
                 format_server_address((info["master_host"], int(info["master_port"])))
                 for info in replies
                 if "master_host" in info
             )
-            them = (
+            hint = (
                 f"; they replicate from {', '.join(followed)}, so add that to --nodes"
                 if followed
                 else ""
             )
-            raise UsageError(f"--nodes: none of these servers is a primary{them}")
+            raise UsageError(f"--nodes: none of these servers is a primary{hint}")
 
     async def wait_for_primaries(self, timeout_s: float) -> None:
         """Wait until each shard has a node that claims to be its primary."""
@@ -129,9 +134,9 @@ class AttachedServers:
         except EnvironmentFailed as e:
             for claims in await self.claims.now():
                 if len(claims) > 1:
-                    both = " and ".join(claim.node for claim in claims)
+                    claimants = " and ".join(claim.node for claim in claims)
                     raise EnvironmentFailed(
-                        f"{both} each claim to be the primary (split brain), and {e}"
+                        f"{claimants} each claim to be the primary (split brain), and {e}"
                     ) from e
             raise
 
@@ -145,14 +150,17 @@ class AttachedServers:
         # Query the primary each time too: after a restart, it starts a new replication history
         # when its first replica reconnects.
         primary = shard.primary if shard is not None else None
-        now = await replication_info(self._control, primary) if primary is not None else {}
-        own = await replication_info(self._control, node)
-        if own.get("role") == "master" or now.get("role") == "slave":
+        primary_info = (
+            await query_replication_info(self._control, primary) if primary is not None else {}
+        )
+        replica_info = await query_replication_info(self._control, node)
+        if replica_info.get("role") == "master" or primary_info.get("role") == "slave":
             return True
         return (
-            own.get("master_link_status") == "up"
-            and own.get("master_replid", "") == now.get("master_replid")
-            and int(own.get("slave_repl_offset", 0)) >= int(now.get("master_repl_offset", 0))
+            replica_info.get("master_link_status") == "up"
+            and replica_info.get("master_replid", "") == primary_info.get("master_replid")
+            and int(replica_info.get("slave_repl_offset", 0))
+            >= int(primary_info.get("master_repl_offset", 0))
         )
 
     async def repl_timeout_s(self, node: str) -> float:
@@ -166,10 +174,10 @@ class AttachedServers:
 
     def record_promotion(self, shard: Shard, node: str) -> None:
         """Record that the harness has promoted a node, and discard the queries in flight."""
-        self._lineages[shard.name].promoted(node)
+        self._lineages[shard.name].record_promotion(node)
         self.claims.invalidate()
 
-    async def problems(self) -> list[str]:
+    async def invalidity_reasons(self) -> list[str]:
         """Return the reasons why the run cannot be valid.
 
         These are split brain, a node that never replied, and a replica that is not among the nodes.
@@ -177,7 +185,7 @@ class AttachedServers:
         await self._note_unchecked_replicas()
         self._note_split_brain(await self.claims.now(), "at the end of the run")
         for node in self._env.nodes:
-            if node not in self._reached:
+            if node not in self._responsive_nodes:
                 self._problems.setdefault(f"the harness could never connect to {node}")
         return list(self._problems)
 
@@ -188,56 +196,62 @@ class AttachedServers:
         link.
         """
         for _ in range(REPLICA_LIST_POLLS):
-            info = {node: await replication_info(self._control, node) for node in self._env.nodes}
-            left = find_unchecked_replicas(
+            info = {
+                node: await query_replication_info(self._control, node) for node in self._env.nodes
+            }
+            unchecked = find_unchecked_replicas(
                 info, {node: self._env.control_address(node) for node in info}
             )
-            if not left:
+            if not unchecked:
                 return
             await asyncio.sleep(REPLICA_LIST_POLL_S)
-        for address, node in left.items():
-            what = (
+        for address, node in unchecked.items():
+            problem = (
                 f"{format_server_address(address)}, a replica of {node}, was not checked; "
                 "add an address for it "
                 "to --nodes that is reachable from this machine"
             )
-            self._problems.setdefault(what)
+            self._problems.setdefault(problem)
 
-    def _note_split_brain(self, claims: Sequence[Sequence[Claim]], when: str) -> None:
+    def _note_split_brain(self, claims: Sequence[Sequence[PrimaryClaim]], when: str) -> None:
         """Note shards in which several nodes claim to be the primary."""
-        for of_shard in claims:
-            if len(of_shard) > 1:
-                both = " and ".join(claim.node for claim in of_shard)
+        for shard_claims in claims:
+            if len(shard_claims) > 1:
+                claimants = " and ".join(claim.node for claim in shard_claims)
                 self._problems.setdefault(
-                    f"{both} each claimed to be the primary {when} (split brain)"
+                    f"{claimants} each claimed to be the primary {when} (split brain)"
                 )
 
-    async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
+    async def _query_primary_claims(self) -> Callable[[], Sequence[Sequence[PrimaryClaim]]]:
         """Query which nodes claim to be primaries.
 
         Returns a function that applies the result, as `PolledValue` expects.
         """
-        replies = await asyncio.gather(*map(self._claim, self._env.nodes))
-        return partial(self._follow, {each.node: each for each in replies if each is not None})
+        replies = await asyncio.gather(*map(self._query_primary_claim, self._env.nodes))
+        return partial(
+            self._adopt_newest_primaries, {each.node: each for each in replies if each is not None}
+        )
 
-    def _follow(self, claims: Mapping[str, Claim]) -> Sequence[Sequence[Claim]]:
+    def _adopt_newest_primaries(
+        self, claims: Mapping[str, PrimaryClaim]
+    ) -> Sequence[Sequence[PrimaryClaim]]:
         """Record the newest claimant as each shard's primary; return the claims by shard."""
         by_shard = []
         for shard in self._known.current.shards:
-            of_shard = [claims[node] for node in shard.nodes if node in claims]
-            self._known.set_primary(shard, self._lineages[shard.name].newest(of_shard))
-            by_shard.append(of_shard)
+            shard_claims = [claims[node] for node in shard.nodes if node in claims]
+            self._known.set_primary(shard, self._lineages[shard.name].choose_primary(shard_claims))
+            by_shard.append(shard_claims)
         return by_shard
 
-    async def _claim(self, node: str) -> Claim | None:
+    async def _query_primary_claim(self, node: str) -> PrimaryClaim | None:
         """Return a node's claim to be a primary; None if it does not reply or is a replica."""
-        info = await replication_info(self._control, node)
+        info = await query_replication_info(self._control, node)
         if info:
-            self._reached.setdefault(node)
+            self._responsive_nodes.setdefault(node)
         if info.get("role") != "master":
             return None
         offset = info.get("master_repl_offset", "0")
-        return Claim(
+        return PrimaryClaim(
             node,
             info.get("master_replid", ""),
             info.get("master_replid2", ""),
@@ -245,7 +259,7 @@ class AttachedServers:
         )
 
 
-def _reject_other_modes(node: str, mode: str) -> None:
+def _reject_cluster_or_sentinel(node: str, mode: str) -> None:
     """Raise `UsageError` for servers that need another target."""
     if mode in ("cluster", "sentinel"):
         what = "a cluster node" if mode == "cluster" else "a Sentinel"

@@ -27,7 +27,7 @@ HEALTH_CHECK_OPTIONS: Final = "check inter 200ms fall 2 rise 2"
 QUERY_TIMEOUT_S: Final = 1.0
 
 
-class Balancer:
+class HAProxyBalancer:
     """Configures the HAProxy process. `kind` is `role` or `sentinels`. Raises `UsageError`."""
 
     def __init__(self, env: CanStart, kind: str) -> None:
@@ -50,8 +50,8 @@ class Balancer:
         `name` is the name under which Sentinels monitor the primary.
         """
         env = self._env
-        at = {p: env.address(p, seen_from=PROCESS) for p in (*env.nodes, *sentinels)}
-        login = [] if not password else _exchange(("AUTH", password), "string +OK")
+        addresses = {p: env.address(p, seen_from=PROCESS) for p in (*env.nodes, *sentinels)}
+        login = [] if not password else _tcp_check_lines(("AUTH", password), "string +OK")
         lines = [
             "global", "nbthread 1", "maxconn 400",
             "defaults", "mode tcp", "timeout connect 1s", "timeout check 1s",
@@ -59,45 +59,52 @@ class Balancer:
             "listen primary", "bind {}:{}".format(*env.control_address(PROCESS)),
         ]  # fmt: skip
         if self._kind == "role":
-            probe = _exchange(("INFO", "replication"), "string role:master")
+            probe = _tcp_check_lines(("INFO", "replication"), "string role:master")
             lines += ["option tcp-check", *login, *probe]
             lines += [
-                f"server {node} {_format_address(at[node])} {HEALTH_CHECK_OPTIONS}"
+                f"server {node} {_format_address(addresses[node])} {HEALTH_CHECK_OPTIONS}"
                 for node in env.nodes
             ]
         else:
-            lines += self._by_sentinels(at, sentinels, name, login)
+            lines += self._sentinel_routing_config(addresses, sentinels, name, login)
         path = f"{env.data_dir(PROCESS)}/haproxy.cfg"
         files = {"haproxy.cfg": "\n".join([*lines, ""]).encode()}
         argv = [self._program, "-db", "-f", path]
         return ProcessSpec(name=PROCESS, node=PROCESS, argv=argv, files=files)
 
-    def _by_sentinels(
-        self, at: Mapping[str, Address], sentinels: Sequence[str], name: str, login: list[str]
+    def _sentinel_routing_config(
+        self,
+        addresses: Mapping[str, Address],
+        sentinels: Sequence[str],
+        name: str,
+        login: list[str],
     ) -> list[str]:
         """Return the HAProxy lines that route to the node that a majority of Sentinels name."""
         nodes, quorum = self._env.nodes, len(sentinels) // 2 + 1
         lines = [
             "option tcp-check",
             *login,
-            *_exchange(("INFO", "replication"), "string role:master"),
+            *_tcp_check_lines(("INFO", "replication"), "string role:master"),
         ]
         # Each node has a backend whose servers are the Sentinels. A Sentinel counts as up while it
         # names that node, so `nbsrv` counts the node's votes.
         lines += [f"use-server {node} if {{ nbsrv(named-{node}) ge {quorum} }}" for node in nodes]
-        closes = "on-marked-down shutdown-sessions"
+        close_sessions = "on-marked-down shutdown-sessions"
         # Weight 0 disables ordinary load balancing, so that only the `use-server` rules route.
         lines += [
-            f"server {n} {_format_address(at[n])} weight 0 {HEALTH_CHECK_OPTIONS} {closes}"
+            f"server {n} {_format_address(addresses[n])} weight 0 "
+            f"{HEALTH_CHECK_OPTIONS} {close_sessions}"
             for n in nodes
         ]
         for node in nodes:
             host, port = self._env.address(node, seen_from=node)
             reply = (encode(host.encode()) + encode(b"%d" % port)).hex()
-            probe = _exchange(("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}")
+            probe = _tcp_check_lines(
+                ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}"
+            )
             lines += [f"backend named-{node}", "option tcp-check", *login, *probe]
             lines += [
-                f"server {each} {_format_address(at[each])} {HEALTH_CHECK_OPTIONS}"
+                f"server {each} {_format_address(addresses[each])} {HEALTH_CHECK_OPTIONS}"
                 for each in sentinels
             ]
         return lines
@@ -107,13 +114,13 @@ def _format_address(address: Address) -> str:
     return "{}:{}".format(*address)
 
 
-def _exchange(command: Sequence[str], expected: str) -> list[str]:
+def _tcp_check_lines(command: Sequence[str], expected: str) -> list[str]:
     """Return the HAProxy health check lines that send a command and expect a reply."""
     sent = pack(argument.encode(errors="surrogateescape") for argument in command)
     return [f"tcp-check send-binary {sent.hex()}", f"tcp-check expect {expected}"]
 
 
-class BalancedGuide:
+class LoadBalancerDiscovery:
     """Routes a client through the load balancer, reconnecting after each failure.
 
     The history records node names, so each new connection queries which node it has reached.

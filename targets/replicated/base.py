@@ -17,7 +17,7 @@ from harness.redis.database import RedisDatabase
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
-from targets.replicated.replication_state import KnownTopology, lag_bytes, replication_info
+from targets.replicated.replication_state import KnownTopology, lag_bytes, query_replication_info
 
 START_TIMEOUT_S = 20.0
 
@@ -74,7 +74,7 @@ class ReplicatedDatabase(RedisDatabase):
 
     async def start(self) -> None:
         if self._attached is not None:
-            await self._attached.identify(self._note_version)
+            await self._attached.identify_servers(self._record_version)
             return
         assert self.starter is not None
         for shard in self._known.current.shards:
@@ -85,7 +85,7 @@ class ReplicatedDatabase(RedisDatabase):
             await self.joined(self.env.nodes)
             await self.settle(START_TIMEOUT_S)
             info = parse_info_fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
-            self._note_version(info)
+            self._record_version(info)
         except EnvironmentFailed as e:
             for node in self.env.nodes:
                 if await self.env.state(node) == "dead":
@@ -159,7 +159,7 @@ class ReplicatedDatabase(RedisDatabase):
             min_acks = 1 if self.chained else len(shard.nodes) - 1
         return len(acknowledged) >= min_acks and all(acknowledged)
 
-    def _note_version(self, info: Mapping[str, str]) -> None:
+    def _record_version(self, info: Mapping[str, str]) -> None:
         """Take the version from the reply to INFO, if it was not known before."""
         for name in ("valkey_version", "redis_version"):
             if name in info and self.version == "unknown":
@@ -179,7 +179,9 @@ class ReplicatedDatabase(RedisDatabase):
 
     async def roles(self) -> list[NodeRole]:
         nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
-        replies = await asyncio.gather(*(replication_info(self.control, node) for node in nodes))
+        replies = await asyncio.gather(
+            *(query_replication_info(self.control, node) for node in nodes)
+        )
         self._replication = dict(zip(nodes, replies, strict=True))
         names = {"master": "primary", "slave": "replica"}
         return [
@@ -193,18 +195,18 @@ class ReplicatedDatabase(RedisDatabase):
         ]
 
     async def lag(self) -> dict[str, int]:
-        found = {}
+        lag_by_node = {}
         for shard in self.topology().shards:
             primary = self._replication.get(shard.primary or "", {})
             for node in shard.nodes:
                 count = lag_bytes(primary, self._replication.get(node, {}))
                 if count is not None:
-                    found[node] = count
-        return found
+                    lag_by_node[node] = count
+        return lag_by_node
 
     async def doubts(self) -> list[str]:
         """Return the reasons why the run cannot be valid."""
-        return [] if self._attached is None else await self._attached.problems()
+        return [] if self._attached is None else await self._attached.invalidity_reasons()
 
     # --- clients and links
 

@@ -9,10 +9,10 @@ from pathlib import Path, PurePath
 from harness.errors import UsageError
 from harness.redis.binaries import version_of
 
-Find = Callable[[str | None], PurePath]
+BinaryResolver = Callable[[str | None], PurePath]
 
 
-class Binaries:
+class NodeBinaries:
     """Resolves the binary of each node. Raises `UsageError`.
 
     Args:
@@ -21,15 +21,17 @@ class Binaries:
         find: Resolves a path, or None for the installed binary.
     """
 
-    def __init__(self, given: str | None, later: str, nodes: Sequence[str], find: Find) -> None:
-        by_node = _by_node(given, nodes) if given is not None and "=" in given else {}
+    def __init__(
+        self, given: str | None, later: str, nodes: Sequence[str], find: BinaryResolver
+    ) -> None:
+        by_node = _parse_paths_by_node(given, nodes) if given is not None and "=" in given else {}
         default = find(None if by_node else given) if len(by_node) < len(nodes) else None
         self._binary_by_node = {
             node: find(by_node[node]) if node in by_node else default for node in nodes
         }
         self._upgrades = [find(path) for path in later.split(",") if path]
 
-    def of(self, node: str) -> PurePath:
+    def binary_for(self, node: str) -> PurePath:
         """Return a node's binary. Auxiliary processes use the first node's."""
         binary = self._binary_by_node.get(node) or next(iter(self._binary_by_node.values()))
         assert binary is not None
@@ -37,7 +39,7 @@ class Binaries:
 
     def version(self, node: str) -> str:
         """Return the version of a node's binary; "" if it is not on this machine."""
-        return _version(self.of(node))
+        return _local_binary_version(self.binary_for(node))
 
     @property
     def can_upgrade(self) -> bool:
@@ -50,14 +52,14 @@ class Binaries:
         return binary
 
 
-def refuses_debug(version: str) -> bool:
+def needs_enable_debug_command(version: str) -> bool:
     """Return whether a server needs `enable-debug-command`, as Redis 7.0 and later do."""
     product, _, number = version.partition(" ")
     return product == "Valkey" or (product == "Redis" and int(number.partition(".")[0]) >= 7)
 
 
 @cache
-def _version(binary: PurePath) -> str:
+def _local_binary_version(binary: PurePath) -> str:
     """Return the version of a binary, or "" if it is not on this machine."""
     try:
         return version_of(Path(binary)) if binary.is_absolute() else ""
@@ -65,14 +67,14 @@ def _version(binary: PurePath) -> str:
         return ""
 
 
-def _by_node(given: str, nodes: Sequence[str]) -> dict[str, str]:
+def _parse_paths_by_node(text: str, nodes: Sequence[str]) -> dict[str, str]:
     """Return the paths in `n1=PATH,n2=PATH`. Raises `UsageError`."""
-    found = {}
-    for part in given.split(","):
+    paths = {}
+    for part in text.split(","):
         node, equals, path = part.strip().partition("=")
         if not equals or not path or node not in nodes:
             raise UsageError(
                 f"--binary {part}: expected a path, or one path per node as in n1=PATH,n2=PATH"
             )
-        found[node] = path
-    return found
+        paths[node] = path
+    return paths

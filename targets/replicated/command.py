@@ -24,26 +24,26 @@ from targets.replicated.base import START_TIMEOUT_S
 from targets.replicated.operator import OperatorFailover
 from targets.replicated.promises import data_loss_reason_of_nodes, query_persistence_settings
 
-PASSWORD = "HARNESS_PASSWORD"
+PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
 COMMON_PLACEHOLDERS = ("host", "port", "dir", "node")
 REPLICA_PLACEHOLDERS = ("primary", "primary_host", "primary_port")
 # Matches only brackets around whole arguments. Others are literal, as in [{host}]:{port}.
-_FOR_REPLICAS = re.compile(r"(?<!\S)\[((?:[^\[\]]|\[[^\[\]]*\])*)\](?!\S)")
-_NAME = re.compile(r"\{(\w*)\}")
+_REPLICA_ARGUMENTS = re.compile(r"(?<!\S)\[((?:[^\[\]]|\[[^\[\]]*\])*)\](?!\S)")
+_PLACEHOLDER = re.compile(r"\{(\w*)\}")
 
 
-class Template:
+class CommandTemplate:
     """A command line with per-node placeholders. Raises `UsageError`."""
 
     def __init__(self, text: str) -> None:
-        self.replicates = _FOR_REPLICAS.search(text) is not None
-        self._primary = _split_command(_FOR_REPLICAS.sub("", text))
-        self._replica = _split_command(_FOR_REPLICAS.sub(r"\1", text))
+        self.replicates = _REPLICA_ARGUMENTS.search(text) is not None
+        self._primary = _split_command(_REPLICA_ARGUMENTS.sub("", text))
+        self._replica = _split_command(_REPLICA_ARGUMENTS.sub(r"\1", text))
         if not self._primary:
             raise UsageError(
                 "--command must start with a program, as in 'mydb --listen {host}:{port}'"
             )
-        for name in _NAME.findall(text):
+        for name in _PLACEHOLDER.findall(text):
             if name not in (*COMMON_PLACEHOLDERS, *REPLICA_PLACEHOLDERS):
                 known = " ".join(
                     f"{{{each}}}" for each in (*COMMON_PLACEHOLDERS, *REPLICA_PLACEHOLDERS)
@@ -51,7 +51,7 @@ class Template:
                 raise UsageError(
                     f"--command: unknown placeholder {{{name}}}; available placeholders: {known}"
                 )
-        for name in _NAME.findall(" ".join(self._primary)):
+        for name in _PLACEHOLDER.findall(" ".join(self._primary)):
             if name in REPLICA_PLACEHOLDERS:
                 raise UsageError(
                     f"--command: {{{name}}} applies only to replicas; put the argument in square "
@@ -62,29 +62,36 @@ class Template:
                 "--command must contain {port}, the placeholder for the port that the server "
                 "listens on"
             )
-        program = _program(self._primary[0])
+        program = _resolve_program_path(self._primary[0])
         self._primary[0] = self._replica[0] = program
         self.name = Path(program).name
 
     def argv(self, values: Mapping[str, str]) -> list[str]:
         """Return a node's command line; a replica's if `values` contains `primary`."""
-        words = self._replica if "primary" in values else self._primary
-        return [_NAME.sub(lambda found: values[found[1]], word) for word in words]
+        arguments = self._replica if "primary" in values else self._primary
+        return [
+            _PLACEHOLDER.sub(lambda found: values[found[1]], argument) for argument in arguments
+        ]
 
 
 def _split_command(text: str) -> list[str]:
     """Split a command and make file paths absolute, as each node runs in its own directory."""
     try:
-        words = shlex.split(text)
+        arguments = shlex.split(text)
     except ValueError as e:
         raise UsageError(f"--command: {e}") from e
-    return [str(Path(word).absolute()) if Path(word).is_file() else word for word in words]
+    return [
+        str(Path(argument).absolute()) if Path(argument).is_file() else argument
+        for argument in arguments
+    ]
 
 
-def _program(word: str) -> str:
-    found = shutil.which(word)
+def _resolve_program_path(argument: str) -> str:
+    found = shutil.which(argument)
     if found is None:
-        raise UsageError(f"--command: {word!r} is neither a program on PATH nor an executable file")
+        raise UsageError(
+            f"--command: {argument!r} is neither a program on PATH nor an executable file"
+        )
     return str(Path(found).absolute())
 
 
@@ -111,7 +118,7 @@ class CustomCommandTarget(OperatorFailover):
                 "--option and --binary cannot be used with --command; put the program and its "
                 "options in --command"
             )
-        self._template = Template(options.program)
+        self._template = CommandTemplate(options.program)
         self.name = self.version = self._template.name
         self.found_settings: dict[str, dict[str, str]] = {}
 
@@ -136,7 +143,7 @@ class CustomCommandTarget(OperatorFailover):
                 "primary_port": str(port),
             }
         password = self.options.credentials.password
-        env = {PASSWORD: password} if password else {}
+        env = {PASSWORD_ENV_VAR: password} if password else {}
         return ProcessSpec(name=node, node=node, argv=self._template.argv(values), env=env)
 
     def remedies(self, faults: Collection[str]) -> list[str]:
@@ -151,7 +158,7 @@ class CustomCommandTarget(OperatorFailover):
             if not self._template.replicates:
                 await self.repoint([node])
 
-    def _note_version(self, info: Mapping[str, str]) -> None:
+    def _record_version(self, info: Mapping[str, str]) -> None:
         """Append the version to the name, if the server reports one."""
         versions = [text for field, text in info.items() if field.endswith("_version")]
         self.version = " ".join([self.name, *versions[:1]])

@@ -23,10 +23,10 @@ from targets.control import parse_info_fields
 
 DISCOVERY_TIMEOUT_S = 2.0
 UNREACHABLE_FLAGS = frozenset({"noaddr", "handshake", "fail"})  # flags of unreachable members
-Ask = Callable[..., Any]
+QueryFunction = Callable[..., Any]
 
 
-class Member(NamedTuple):
+class ClusterMember(NamedTuple):
     """A line of CLUSTER NODES.
 
     Attributes:
@@ -44,12 +44,12 @@ class Member(NamedTuple):
     linked: bool = True
 
     @property
-    def serves(self) -> bool:
+    def is_reachable_primary(self) -> bool:
         """Whether the queried node sees this member as a reachable primary."""
         return self.id == self.primary and self.linked and not {"fail", "fail?"} & set(self.flags)
 
 
-def members(reply: str, *, by_name: bool = False) -> Iterator[Member]:
+def parse_cluster_nodes(reply: str, *, by_name: bool = False) -> Iterator[ClusterMember]:
     """Parse CLUSTER NODES. With `by_name`, prefer announced host names, which TLS verifies."""
     for line in reply.splitlines():
         id, at, flags, primary, _, _, epoch, link, *slots = line.split()
@@ -58,7 +58,7 @@ def members(reply: str, *, by_name: bool = False) -> Iterator[Member]:
         host = (bus.split(",")[1] if by_name and "," in bus else "") or host
         # Entries in brackets describe slots that are being imported or migrated.
         ranges = (text.partition("-") for text in slots if not text.startswith("["))
-        yield Member(
+        yield ClusterMember(
             id, (host, int(port)), flags.split(","), id if primary == "-" else primary, int(epoch),
             [(int(first), int(last or first)) for first, _, last in ranges], link == "connected",
         )  # fmt: skip
@@ -77,24 +77,24 @@ class MonitoredPrimary(NamedTuple):
     name: str
     login: Credentials
     down_after_ms: int
-    ask: Ask
+    ask: QueryFunction
 
 
-def cluster_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
+def discover_cluster_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
     """Return the addresses of all nodes of a cluster, given some seed nodes.
 
     Raises `UsageError` if the seeds are not nodes of one cluster, or `Unreachable`.
     """
     if any(map(is_socket, given)):
         raise UsageError("--nodes: cluster nodes must be given as host:port, not as Unix sockets")
-    address, _, ask = _first_responsive_seed(given, credentials)
-    if "cluster_enabled:1" not in ask("INFO", "cluster"):
+    address, _, query = _first_responsive_seed(given, credentials)
+    if "cluster_enabled:1" not in query("INFO", "cluster"):
         raise UsageError(
             f"--nodes: {format_server_address(address)} is not running in cluster mode"
         )
     found = {
         member.id: (member.address[0] or address[0], member.address[1])
-        for member in members(ask("CLUSTER", "NODES"), by_name=credentials.tls)
+        for member in parse_cluster_nodes(query("CLUSTER", "NODES"), by_name=credentials.tls)
         if not UNREACHABLE_FLAGS & set(member.flags)
     }
     for other in given:
@@ -124,10 +124,10 @@ def _require_same_cluster(
 
 def find_monitored_primary(given: Sequence[Address], credentials: Credentials) -> MonitoredPrimary:
     """Return the one primary that Sentinels monitor. Raises `UsageError` or `Unreachable`."""
-    address, login, ask = _first_responsive_seed(given, credentials)
-    if mode_of(parse_info_fields(ask("INFO", "server"))) != "sentinel":
+    address, login, query = _first_responsive_seed(given, credentials)
+    if server_mode(parse_info_fields(query("INFO", "server"))) != "sentinel":
         raise UsageError(f"--nodes: {format_server_address(address)} is not a Sentinel")
-    primaries = [fields_of(each) for each in ask("SENTINEL", "MASTERS")]
+    primaries = [pairs_to_dict(each) for each in query("SENTINEL", "MASTERS")]
     names = [each["name"] for each in primaries]
     if len(names) != 1:
         raise UsageError(
@@ -136,33 +136,33 @@ def find_monitored_primary(given: Sequence[Address], credentials: Credentials) -
         )
     for other in given:
         if other != address:
-            _refuse_another_primary(other, address, primaries[0], login)
-    return MonitoredPrimary(names[0], login, int(primaries[0]["down-after-milliseconds"]), ask)
+            _require_same_primary(other, address, primaries[0], login)
+    return MonitoredPrimary(names[0], login, int(primaries[0]["down-after-milliseconds"]), query)
 
 
-def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
+def discover_sentinel_nodes(given: Sequence[Address], credentials: Credentials) -> list[Address]:
     """Return the addresses of the Sentinels' primary and of its replicas that are not down.
 
     Raises `UsageError` or `Unreachable`.
     """
-    name, _, _, ask = find_monitored_primary(given, credentials)
-    host, port = ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
-    others = []
-    for each in map(fields_of, ask("SENTINEL", "REPLICAS", name)):
-        at = each["ip"], int(each["port"])
+    name, _, _, query = find_monitored_primary(given, credentials)
+    host, port = query("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
+    replicas = []
+    for each in map(pairs_to_dict, query("SENTINEL", "REPLICAS", name)):
+        address = each["ip"], int(each["port"])
         if "s_down" in each["flags"].split(","):  # Sentinel never forgets a removed replica
             echo(
-                f"skipping the replica {format_server_address(at)}, which the "
+                f"skipping the replica {format_server_address(address)}, which the "
                 "Sentinels report as down",
                 err=True,
             )
         else:
-            others.append(at)
-    return [(host, int(port)), *sorted(others)]
+            replicas.append(address)
+    return [(host, int(port)), *sorted(replicas)]
 
 
-def _refuse_another_primary(
-    other: Address, address: Address, its: Mapping[str, str], login: Credentials
+def _require_same_primary(
+    other: Address, address: Address, primary: Mapping[str, str], login: Credentials
 ) -> None:
     """Raise `UsageError` unless the Sentinel `other` monitors `primary`.
 
@@ -173,12 +173,14 @@ def _refuse_another_primary(
         primary: The primary's fields in the reply to SENTINEL MASTERS.
     """
     try:
-        primaries = list(map(fields_of, make_query_function(other, login)("SENTINEL", "MASTERS")))
+        primaries = list(
+            map(pairs_to_dict, make_query_function(other, login)("SENTINEL", "MASTERS"))
+        )
     except Unreachable:
         return  # the harness later waits for a Sentinel that is down
     for each in primaries:
-        same = [each.get(name) == its.get(name) for name in ("runid", "port")]
-        if each["name"] == its["name"] and any(same):
+        same = [each.get(name) == primary.get(name) for name in ("runid", "port")]
+        if each["name"] == primary["name"] and any(same):
             return
     raise UsageError(
         f"--nodes: the Sentinels {format_server_address(other)} and "
@@ -187,53 +189,56 @@ def _refuse_another_primary(
     )
 
 
-def mode_of(info: Mapping[str, str]) -> str:
+def server_mode(info: Mapping[str, str]) -> str:
     """Return `standalone`, `cluster` or `sentinel` from INFO; Valkey renamed the field."""
     return info.get("server_mode") or info.get("redis_mode", "standalone")
 
 
-def fields_of(reply: Sequence[str]) -> dict[str, str]:
+def pairs_to_dict(reply: Sequence[str]) -> dict[str, str]:
     """Convert a flat reply of alternating names and values to a dict."""
     return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
 def _first_responsive_seed(
-    given: Sequence[Address], credentials: Credentials
-) -> tuple[Address, Credentials, Ask]:
+    seeds: Sequence[Address], credentials: Credentials
+) -> tuple[Address, Credentials, QueryFunction]:
     """Return (address, credentials, query function) for the first seed that replies.
 
     Each seed is also tried without a password: Sentinels often need none although their servers do.
     """
     error: Exception | None = None
-    for address in given:
+    for address in seeds:
         for each in dict.fromkeys(
             (credentials, replace(credentials, username=None, password=None))
         ):
-            ask = make_query_function(address, each)
+            query = make_query_function(address, each)
             try:
-                ask("PING")
+                query("PING")
             except (UsageError, Unreachable) as e:
                 error = error or e
                 continue
-            return address, each, ask
+            return address, each, query
     assert error is not None, "an address was given"
-    if cause := diagnose_tls(given[0], credentials):
+    if cause := diagnose_tls(seeds[0], credentials):
         raise Unreachable(f"--nodes: {cause}")
     raise error
 
 
-def make_query_function(address: Address, credentials: Credentials) -> Ask:
+def make_query_function(address: Address, credentials: Credentials) -> QueryFunction:
     """Return a function that sends a command on a connection of its own, and returns the reply."""
-    kind: Any = redis.connection.Connection
-    where: dict[str, Any] = {"host": address[0], "port": address[1]}
+    connection_class: Any = redis.connection.Connection
+    endpoint: dict[str, Any] = {"host": address[0], "port": address[1]}
     if is_socket(address):
-        kind, where = redis.connection.UnixDomainSocketConnection, {"path": address[0]}
+        connection_class, endpoint = (
+            redis.connection.UnixDomainSocketConnection,
+            {"path": address[0]},
+        )
     elif credentials.tls:
-        kind = redis.connection.SSLConnection
-        where |= tls_arguments(credentials)
+        connection_class = redis.connection.SSLConnection
+        endpoint |= tls_arguments(credentials)
     username, password = credentials.encoded()
-    connection = kind(
-        **where,
+    connection = connection_class(
+        **endpoint,
         username=username,
         password=password,
         decode_responses=True,
@@ -246,7 +251,7 @@ def make_query_function(address: Address, credentials: Credentials) -> Ask:
         encoding_errors="replace",
     )
 
-    def ask(*command: Any) -> Any:
+    def query(*command: Any) -> Any:
         try:
             connection.send_command(*command)
             return connection.read_response()
@@ -261,7 +266,7 @@ def make_query_function(address: Address, credentials: Credentials) -> Ask:
                 f"--nodes: {format_server_address(address)} is unreachable: {e}"
             ) from e
 
-    return ask
+    return query
 
 
 # Discovery of replicas that a primary lists but the user did not name. The address of a primary
@@ -269,21 +274,21 @@ def make_query_function(address: Address, credentials: Credentials) -> Ask:
 # So replicas are checked too if they are reachable at the addresses that the primary lists. The run
 # reports the unreachable replicas as not checked.
 
-Said = Mapping[str, str]  # fields of INFO
-_REPLICA = re.compile(r"slave\d+")
+InfoFields = Mapping[str, str]  # fields of INFO
+_REPLICA_FIELD = re.compile(r"slave\d+")
 
 
-def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Address]:
+def discover_replicas(given: Sequence[Address], credentials: Credentials) -> list[Address]:
     """Return the given addresses and those of all their direct and chained replicas."""
-    found = {address: _info(address, credentials) for address in given}
-    runs = {info["run_id"] for info in found.values() if "run_id" in info}
+    found = {address: _query_info_fields(address, credentials) for address in given}
+    run_ids = {info["run_id"] for info in found.values() if "run_id" in info}
     queue = list(found)
     while queue:
         upstream = queue.pop(0)
-        for address in replicas_of(found[upstream]):
-            info = {} if address in found else _info(address, credentials)
-            same = info.get("master_replid", "") == found[upstream].get("master_replid")
-            if info.get("role") != "slave" or not same or info.get("run_id") in runs:
+        for address in listed_replica_addresses(found[upstream]):
+            info = {} if address in found else _query_info_fields(address, credentials)
+            same_history = info.get("master_replid", "") == found[upstream].get("master_replid")
+            if info.get("role") != "slave" or not same_history or info.get("run_id") in run_ids:
                 continue  # a duplicate, or an unrelated server at that address
             echo(
                 f"also testing {format_server_address(address)}, a replica of "
@@ -291,22 +296,22 @@ def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Ad
                 err=True,
             )
             found[address] = info
-            runs.add(info.get("run_id", ""))
+            run_ids.add(info.get("run_id", ""))
             queue.append(address)
     return list(found)
 
 
-def replicas_of(info: Said) -> Iterator[Address]:
+def listed_replica_addresses(info: InfoFields) -> Iterator[Address]:
     """Yield the addresses of a server's replicas, skipping stream consumers without a port."""
     for name, text in info.items():
-        if _REPLICA.fullmatch(name):
+        if _REPLICA_FIELD.fullmatch(name):
             replica = dict(part.partition("=")[::2] for part in text.split(","))
             if replica.get("state") == "online" and replica.get("port", "0") != "0":
                 yield replica["ip"], int(replica["port"])
 
 
 def find_unchecked_replicas(
-    said: Mapping[str, Said], addresses: Mapping[str, Address]
+    said: Mapping[str, InfoFields], addresses: Mapping[str, Address]
 ) -> dict[Address, str]:
     """Return the replicas that the run does not check, each with the node that lists it.
 
@@ -315,8 +320,13 @@ def find_unchecked_replicas(
         addresses: The nodes' addresses for the harness, which may differ from the listed ones.
     """
     known = set(addresses.values())
-    left = {a: node for node, info in said.items() for a in replicas_of(info) if a not in known}
-    listed = {a for info in said.values() for a in replicas_of(info)}
+    unchecked = {
+        a: node
+        for node, info in said.items()
+        for a in listed_replica_addresses(info)
+        if a not in known
+    }
+    listed = {a for info in said.values() for a in listed_replica_addresses(info)}
     histories = {
         info.get("master_replid") for info in said.values() if info.get("role") == "master"
     }
@@ -325,21 +335,21 @@ def find_unchecked_replicas(
         linked = info.get("master_link_status") == "up" and info.get("master_replid") in histories
         # A linked replica that is not listed under its own address must be one of the unknown
         # addresses, for example behind a port mapping.
-        if linked and follows not in left and addresses[node] not in listed and left:
-            left.pop(_guess_listed_address(left, addresses[node]))
-    return left
+        if linked and follows not in unchecked and addresses[node] not in listed and unchecked:
+            unchecked.pop(_guess_listed_address(unchecked, addresses[node]))
+    return unchecked
 
 
-def _guess_listed_address(left: Mapping[Address, str], own: Address) -> Address:
+def _guess_listed_address(candidates: Mapping[Address, str], own: Address) -> Address:
     """Guess under which address a primary lists a node: prefer the node's own port."""
-    return next((address for address in left if address[1] == own[1]), next(iter(left)))
+    return next((address for address in candidates if address[1] == own[1]), next(iter(candidates)))
 
 
-def _info(address: Address, credentials: Credentials) -> dict[str, str]:
+def _query_info_fields(address: Address, credentials: Credentials) -> dict[str, str]:
     """Return a server's INFO fields; empty if it does not reply."""
     with contextlib.suppress(Unreachable, UsageError):
-        ask = make_query_function(address, credentials)
-        return parse_info_fields(ask("INFO", "server")) | parse_info_fields(
-            ask("INFO", "replication")
+        query = make_query_function(address, credentials)
+        return parse_info_fields(query("INFO", "server")) | parse_info_fields(
+            query("INFO", "replication")
         )
     return {}

@@ -25,17 +25,17 @@ from targets.replicated.base import ReplicatedDatabase
 RESTORE_TIMEOUT_S = 8.0
 PROMOTION_TIMEOUT_NS = 5 * 10**9
 
-ASYNCHRONOUS = Suggestion(
+ASYNC_REPLICATION_ADVICE = Suggestion(
     "Replication is asynchronous, so a promoted replica is missing any writes that had not "
     "reached it. WAIT reports how many replicas have received a write; a write that all replicas "
     "have received survives a failover."
 )
-SYNCED = Suggestion(
+FSYNC_ALWAYS_ADVICE = Suggestion(
     "With {options}, a write is synced to disk before it is acknowledged. With the default, "
     "everysec, a node that loses power can lose the last one or two seconds of writes.",
     {"appendfsync": "always"},
 )
-BOUNDED = Suggestion(
+MIN_REPLICAS_ADVICE = Suggestion(
     "With {options}, a primary that has lost all its replicas rejects writes after "
     "min-replicas-max-lag seconds (the harness sets 2), which limits data loss to that period.",
     {"min-replicas-to-write": 1},
@@ -55,8 +55,14 @@ class OperatorFailover(ReplicatedDatabase):
         """Return advice on how to lose fewer writes in a failover."""
         if "failover" not in faults and not (self.elects and faults):
             return []
-        bounds = self.starter is not None and "min-replicas-to-write" not in self.options.options
-        return [ASYNCHRONOUS, BOUNDED] if bounds else [ASYNCHRONOUS]
+        suggest_min_replicas = (
+            self.starter is not None and "min-replicas-to-write" not in self.options.options
+        )
+        return (
+            [ASYNC_REPLICATION_ADVICE, MIN_REPLICAS_ADVICE]
+            if suggest_min_replicas
+            else [ASYNC_REPLICATION_ADVICE]
+        )
 
     async def promote(self, node: str) -> dict[str, Any]:
         shard = self._known.current.of_node(node)
@@ -128,28 +134,34 @@ class OperatorFailover(ReplicatedDatabase):
         self._unconfirmed.setdefault(node)
         await super().restart(node)
         if self.starter is None:
-            await self._demote(node)
+            await self._demote_if_superseded(node)
         else:
             self._unconfirmed.pop(node, None)
 
-    async def _demote(self, node: str) -> None:
+    async def _demote_if_superseded(self, node: str) -> None:
         """Demote a restarted primary if another node was promoted while it was down."""
         promoted = self._promoted.get(node, node)
-        claims = promoted != node and await self.control.is_primary(node)
-        if claims:
+        is_stale_primary = promoted != node and await self.control.is_primary(node)
+        if is_stale_primary:
             await self.repoint([node])
-        elif claims is not None:  # None means no reply, and then `settle` queries the node again
+        elif (
+            is_stale_primary is not None
+        ):  # None means no reply, and then `settle` queries the node again
             self._unconfirmed.pop(node, None)
 
     async def settle(self, timeout_s: float) -> None:
         try:
             await super().settle(timeout_s)
         except EnvironmentFailed as e:
-            silent = [node for node in self.env.nodes if not await self.control.is_responsive(node)]
-            if silent or not self._unconfirmed:
+            unresponsive = [
+                node for node in self.env.nodes if not await self.control.is_responsive(node)
+            ]
+            if unresponsive or not self._unconfirmed:
                 raise
-            left = ", ".join(self._unconfirmed)
-            raise StepIncomplete(f"{left} did not reply to a role change command: {e}") from e
+            unconfirmed = ", ".join(self._unconfirmed)
+            raise StepIncomplete(
+                f"{unconfirmed} did not reply to a role change command: {e}"
+            ) from e
 
     async def _has_expected_role(self, node: str) -> bool:
         if node in self._unconfirmed:
@@ -168,13 +180,13 @@ class OperatorFailover(ReplicatedDatabase):
         if shard is None or shard.primary is None:
             return
         primary = shard.primary
-        claims = await self.control.is_primary(primary)
-        if claims is False:
+        is_still_primary = await self.control.is_primary(primary)
+        if is_still_primary is False:
             new = [other for other in shard.replicas if await self.control.is_primary(other)]
             if len(new) != 1:
                 return  # `settle` polls again
             primary = new[0]
-        elif claims is None:
+        elif is_still_primary is None:
             return
         self._unconfirmed.pop(primary, None)
         if primary != shard.primary or (self.starter is None and node == primary):
@@ -191,23 +203,29 @@ class OperatorFailover(ReplicatedDatabase):
                 async with asyncio.timeout(RESTORE_TIMEOUT_S):
                     await self._restore_primaries(self._attached)
             except (EnvironmentFailed, TimeoutError) as e:
-                first = ", ".join(self._attached.first_primaries.values())
-                echo(f"could not restore {first} as the primary: {e}", err=True)
+                original_primary = ", ".join(self._attached.first_primaries.values())
+                echo(f"could not restore {original_primary} as the primary: {e}", err=True)
         await super().close()
 
     async def _restore_primaries(self, attached: AttachedServers) -> None:
         """Promote the original primaries again. The clients have stopped, so no write is lost."""
         for shard in self._known.current.shards:
-            first = attached.first_primaries.get(shard.name)
-            if first is None or first == shard.primary or shard.primary is None:
+            original_primary = attached.first_primaries.get(shard.name)
+            if (
+                original_primary is None
+                or original_primary == shard.primary
+                or shard.primary is None
+            ):
                 continue
-            if await self.control.is_primary(first):
-                raise EnvironmentFailed(f"{first} and {shard.primary} both claim to be the primary")
+            if await self.control.is_primary(original_primary):
+                raise EnvironmentFailed(
+                    f"{original_primary} and {shard.primary} both claim to be the primary"
+                )
             await self.control.wait(
-                first,
+                original_primary,
                 attached.has_caught_up,
                 "has not caught up with its primary",
                 RESTORE_TIMEOUT_S,
             )
-            await self.promote(first)
-            await self.repoint([node for node in shard.nodes if node != first])
+            await self.promote(original_primary)
+            await self.repoint([node for node in shard.nodes if node != original_primary])

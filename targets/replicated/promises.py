@@ -17,17 +17,17 @@ from harness.history.record import Promise
 from harness.hunting import Hunting, HuntScenario, Weakness
 from targets.control import ControlPath
 
-_SYNCED: Final = Promise(
+_FSYNC_PROMISE: Final = Promise(
     "with appendfsync always, no acknowledged write is lost; with everysec, about one second of "
     "writes can be lost, or two seconds if the disk is busy"
 )
-_EXPIRY: Final = Promise(
+_EXPIRY_PROMISE: Final = Promise(
     "keys expire according to the primary's wall clock, even if that clock is wrong"
 )
-_STALLED: Final = Promise(
+_STALL_PROMISE: Final = Promise(
     "a stalled server keeps its data, and keeps its role unless a failover replaces it"
 )
-BY_FAULT: Final[Mapping[str, Promise]] = {
+PROMISE_BY_FAULT: Final[Mapping[str, Promise]] = {
     "failing-sync": Promise(
         "after a failed fsync a server exits or rejects writes, but it trusts the next "
         "successful fsync, so data can be lost",
@@ -38,15 +38,15 @@ BY_FAULT: Final[Mapping[str, Promise]] = {
         "always, the server exits"
     ),
     "unreadable-disk": Promise("a server that cannot read its append-only file does not start"),
-    "slow-disk": _SYNCED,
-    "stalled-disk": _SYNCED,
+    "slow-disk": _FSYNC_PROMISE,
+    "stalled-disk": _FSYNC_PROMISE,
     "rewrite": Promise(
         "a rewrite of the append-only file loses no data, even if it is interrupted"
     ),
     # These faults only stall a server, so the guarantees about restarts and failovers do not apply.
-    "pause": _STALLED,
-    "client-pause": _STALLED,
-    "debug-sleep": _STALLED,
+    "pause": _STALL_PROMISE,
+    "client-pause": _STALL_PROMISE,
+    "debug-sleep": _STALL_PROMISE,
     "config-set": Promise(
         "a server may reject writes or delay fsync, but it keeps its existing data"
     ),
@@ -57,9 +57,9 @@ BY_FAULT: Final[Mapping[str, Promise]] = {
         "a replica discards its own data and copies the data of its new primary"
     ),
 }
-BY_DISTURBANCE: Final[Mapping[Disturbance, Promise]] = {
-    "wall-clock": _EXPIRY,
-    "disks": _SYNCED,
+PROMISE_BY_DISTURBANCE: Final[Mapping[Disturbance, Promise]] = {
+    "wall-clock": _EXPIRY_PROMISE,
+    "disks": _FSYNC_PROMISE,
     "roles": Promise(
         "replication is asynchronous, so a new primary may be missing acknowledged writes"
     ),
@@ -79,8 +79,12 @@ def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | No
     A fault without an entry of its own gets the guarantee of the first thing that it disturbs, in
     the order of `PROMISE_BY_DISTURBANCE`.
     """
-    by_kind = (promise for what, promise in BY_DISTURBANCE.items() if what in disturbs)
-    return BY_FAULT.get(fault) or next(by_kind, None)
+    by_kind = (
+        promise
+        for disturbance, promise in PROMISE_BY_DISTURBANCE.items()
+        if disturbance in disturbs
+    )
+    return PROMISE_BY_FAULT.get(fault) or next(by_kind, None)
 
 
 # The properties that hold even if acknowledged writes are lost.
@@ -91,7 +95,7 @@ TERMINATING_FAULTS: Final = frozenset({
     "kill", "restart", "cut-and-kill", "pause-and-kill", "move-and-kill", "power", "power-all",
     "full-disk", "failing-sync", "unreadable-disk", "upgrade", "membership",
 })  # fmt: skip
-DURABLE: Final = {"appendonly": "yes", "appendfsync": "always"}
+DURABLE_OPTIONS: Final = {"appendonly": "yes", "appendfsync": "always"}
 HUNTING: Final = Hunting(
     workloads=("commands", "stream", "list-append", "queue", "ttl"),
     trials=(
@@ -102,7 +106,7 @@ HUNTING: Final = Hunting(
         HuntScenario(nemesis="rewrite,full-disk"),
     ),
     first=0,
-    options=DURABLE,
+    options=DURABLE_OPTIONS,
     domains={
         "repl-diskless-sync": ("no",),
         "repl-diskless-load": ("swapdb", "on-empty-db"),
@@ -115,7 +119,7 @@ HUNTING: Final = Hunting(
     },
     weaknesses=(
         Weakness(faults=frozenset({"failover", "takeover"}), keeps=GUARANTEED_CHECKS),
-        Weakness(faults=TERMINATING_FAULTS, keeps=GUARANTEED_CHECKS, unless=DURABLE),
+        Weakness(faults=TERMINATING_FAULTS, keeps=GUARANTEED_CHECKS, unless=DURABLE_OPTIONS),
         # This fault may make a node delay its fsyncs.
         Weakness(faults=frozenset({"config-set"}), keeps=GUARANTEED_CHECKS),
     ),
@@ -169,7 +173,7 @@ async def query_persistence_settings(
     Servers without a valid reply are omitted: managed services and compatible servers may not
     support CONFIG GET.
     """
-    found = {}
+    settings_by_node = {}
     for node in nodes:
         with contextlib.suppress(EnvironmentFailed, TypeError, ValueError):
             pairs = await control.ask_all(
@@ -177,8 +181,8 @@ async def query_persistence_settings(
             )
             settings = {str(name): str(value) for name, value in pairs}
             if settings.keys() >= set(PERSISTENCE_SETTINGS):
-                found[node] = settings
-    return found
+                settings_by_node[node] = settings
+    return settings_by_node
 
 
 def data_loss_reason_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | None:
@@ -186,12 +190,13 @@ def data_loss_reason_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | N
 
     `found` is the result of `query_persistence_settings`.
     """
-    weak = {node: why for node, its in found.items() if (why := data_loss_reason(its))}
-    if not weak:
+    reasons = {node: reason for node, value in found.items() if (reason := data_loss_reason(value))}
+    if not reasons:
         return None
-    why = next(iter(weak.values()))
-    alike = [node for node, its in weak.items() if its == why]
-    nodes, run = ", ".join(alike), "run" if alike[1:] else "runs"
+    reason = next(iter(reasons.values()))
+    affected = [node for node, value in reasons.items() if value == reason]
+    nodes, verb = ", ".join(affected), "run" if affected[1:] else "runs"
     return (
-        f"{nodes} {run} {why}; set appendonly yes and appendfsync always to prevent this data loss"
+        f"{nodes} {verb} {reason}; "
+        "set appendonly yes and appendfsync always to prevent this data loss"
     )

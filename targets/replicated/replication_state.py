@@ -24,7 +24,7 @@ class KnownTopology:
         )
 
 
-async def replication_info(control: ControlPath, node: str) -> dict[str, str]:
+async def query_replication_info(control: ControlPath, node: str) -> dict[str, str]:
     """Return a node's INFO REPLICATION, or no fields if it does not reply."""
     try:
         return parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
@@ -39,15 +39,16 @@ def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | N
     """
     if replica.get("role") != "slave" or primary.get("role") != "master":
         return None
-    at = int(replica.get("slave_repl_offset", replica["master_repl_offset"]))
+    replica_offset = int(replica.get("slave_repl_offset", replica["master_repl_offset"]))
     history = replica["master_replid"]
     if history != primary["master_replid"] and (
         history != primary.get("master_replid2")
-        or at >= int(primary.get("second_repl_offset", -1))  # the first byte of the new history
+        or replica_offset
+        >= int(primary.get("second_repl_offset", -1))  # the first byte of the new history
     ):
         return None
     # The replica may have been queried later than the primary, and so appear to be ahead.
-    return max(0, int(primary["master_repl_offset"]) - at)
+    return max(0, int(primary["master_repl_offset"]) - replica_offset)
 
 
 # `PrimaryLineage` decides which of several nodes that claim to be the primary is the newest. A
@@ -61,7 +62,7 @@ POLLS_BEFORE_FAILBACK: Final = 5  # polls before clients return to a primary tha
 
 
 @dataclass(frozen=True)
-class Claim:
+class PrimaryClaim:
     """A node that claims to be a primary, with its replication ids ("" if not reported)."""
 
     node: str
@@ -70,7 +71,7 @@ class Claim:
     offset: int
 
 
-class Lineage:
+class PrimaryLineage:
     """The replication histories that clients have followed.
 
     Clients never return to a history that a promotion has superseded. They return to another
@@ -84,32 +85,34 @@ class Lineage:
         self._abandoned_ids: dict[str, None] = {}  # ids abandoned without a promotion
         self._polls_waited = 0
 
-    def promoted(self, node: str) -> None:
+    def record_promotion(self, node: str) -> None:
         """Record that an operator has promoted `node`, superseding the history followed so far."""
         if self._id and node != self._node:
             self._superseded_ids.setdefault(self._id)
 
-    def newest(self, claims: Sequence[Claim]) -> str | None:
+    def choose_primary(self, claims: Sequence[PrimaryClaim]) -> str | None:
         """Return the primary to follow, or None if every claimant is out of date."""
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
                 self._superseded_ids.setdefault(claim.id)
         eligible = [claim for claim in claims if claim.id not in self._superseded_ids]
-        fresh = [claim for claim in eligible if claim.id not in self._abandoned_ids]
-        if eligible and not fresh:
+        candidates = [claim for claim in eligible if claim.id not in self._abandoned_ids]
+        if eligible and not candidates:
             self._polls_waited += 1
             if self._polls_waited < POLLS_BEFORE_FAILBACK:
                 return None
-            fresh = eligible
+            candidates = eligible
         self._polls_waited = 0
-        if not fresh:
+        if not candidates:
             return None
-        same = [claim for claim in fresh if claim.id and claim.id == self._id]
+        current = [claim for claim in candidates if claim.id and claim.id == self._id]
         # Stay with the current history if possible; otherwise prefer the most data.
-        newest = same[0] if same else max(fresh, key=lambda claim: claim.offset)
+        newest = current[0] if current else max(candidates, key=lambda claim: claim.offset)
         if self._id and newest.id != self._id:
-            known = self._superseded_ids if newest.second_id == self._id else self._abandoned_ids
-            known.setdefault(self._id)
+            retired_ids = (
+                self._superseded_ids if newest.second_id == self._id else self._abandoned_ids
+            )
+            retired_ids.setdefault(self._id)
         self._abandoned_ids.pop(newest.id, None)
         self._id, self._node = newest.id or self._id, newest.node
         return newest.node

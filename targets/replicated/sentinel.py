@@ -27,7 +27,7 @@ from harness.environments.protocol import (
     Environment,
     HasMonitors,
     ProcessSpec,
-    ReachesOthers,
+    ProxiesOtherServers,
 )
 from harness.errors import EnvironmentFailed, NotExecuted, UsageError
 from harness.history.events import NodeRole
@@ -38,13 +38,17 @@ from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.topology import Topology
 from targets.control import PolledValue, suppress_unless_refused
 from targets.replicated.attached import AttachedServers
-from targets.replicated.balancer import PROCESS, BalancedGuide, Balancer
-from targets.replicated.discovery import fields_of, find_monitored_primary, watched_nodes
-from targets.replicated.guides import QueryCoalescer, SentinelGuide
-from targets.replicated.replication_state import Claim
+from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
+from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery
+from targets.replicated.discovery import (
+    discover_sentinel_nodes,
+    find_monitored_primary,
+    pairs_to_dict,
+)
+from targets.replicated.replication_state import PrimaryClaim
 from targets.replicated.vanilla import Vanilla
 
-NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
+PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 POLL_INTERVAL_NS = 200_000_000
 # A Sentinel that missed a replica at startup discovers it with its next INFO, after 10 s.
 READY_TIMEOUT_S = 30.0
@@ -77,16 +81,16 @@ class _MonitoredServers(AttachedServers):
         """
         return not await self._control.is_primary(node) and await super().has_caught_up(node)
 
-    async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
-        apply_claims = await super()._query_claims()
+    async def _query_primary_claims(self) -> Callable[[], Sequence[Sequence[PrimaryClaim]]]:
+        apply_claims = await super()._query_primary_claims()
         apply_reports = await self._query_sentinels()
 
-        def apply() -> Sequence[Sequence[Claim]]:
+        def apply_claims_and_reports() -> Sequence[Sequence[PrimaryClaim]]:
             claims = apply_claims()
             apply_reports()  # last, so that the Sentinels overrule the nodes
             return claims
 
-        return apply
+        return apply_claims_and_reports
 
 
 class Sentinel(Vanilla):
@@ -107,30 +111,36 @@ class Sentinel(Vanilla):
     }
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
-        given = dict(options.options)
+        remaining_options = dict(options.options)
         self._sentinel_options = {
-            name: _number(name, given.pop(name, _default(name))) for name in SENTINEL_TARGET_OPTIONS
+            name: _parse_sentinel_option(name, remaining_options.pop(name, _option_default(name)))
+            for name in SENTINEL_TARGET_OPTIONS
         }
-        how, balancer = given.pop("failover", "forced"), given.pop("balancer", None)
-        if how not in ("forced", "coordinated"):
-            raise UsageError(f"--option failover={how}: expected forced or coordinated")
-        self._failover_args = ["COORDINATED"] if how == "coordinated" else []
-        self._balancer: Balancer | None = None
-        super().__init__(env, replace(options, options=given))
-        self._name, self._running = NAME, dict[str, Address]()
-        self._login = self.options.credentials  # credentials for the Sentinels
-        self._watching = False
-        self._questions: dict[str, QueryCoalescer] = {}  # clients' discovery queries, by host
+        failover_mode, balancer = (
+            remaining_options.pop("failover", "forced"),
+            remaining_options.pop("balancer", None),
+        )
+        if failover_mode not in ("forced", "coordinated"):
+            raise UsageError(f"--option failover={failover_mode}: expected forced or coordinated")
+        self._failover_args = ["COORDINATED"] if failover_mode == "coordinated" else []
+        self._balancer: HAProxyBalancer | None = None
+        super().__init__(env, replace(options, options=remaining_options))
+        self._primary_name, self._attached_sentinel_addresses = PRIMARY_NAME, dict[str, Address]()
+        self._sentinel_credentials = self.options.credentials  # credentials for the Sentinels
+        self._sentinels_started = False
+        self._query_coalescers: dict[
+            str, QueryCoalescer
+        ] = {}  # clients' discovery queries, by host
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists
-        self._sentinel_poll = PolledValue(env, self._ask_sentinels, POLL_INTERVAL_NS)
+        self._sentinel_poll = PolledValue(env, self._query_sentinels, POLL_INTERVAL_NS)
         if self.starter is None:
             self._attached = _MonitoredServers(
-                self._ask_sentinels, env, self.control, options.credentials, self._known,
+                self._query_sentinels, env, self.control, options.credentials, self._known,
                 self.topology,
             )  # fmt: skip
-            self._attach(options)
+            self._attach_to_sentinels(options)
             return
         if not isinstance(env, CanAnnounce):
             raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
@@ -146,13 +156,13 @@ class Sentinel(Vanilla):
                 "--option failover=coordinated requires Valkey 9 or later, but found "
                 f"{self.version}"
             )
-        self._balancer = None if balancer is None else Balancer(env, balancer)
+        self._balancer = None if balancer is None else HAProxyBalancer(env, balancer)
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
-        return watched_nodes(given, credentials)
+        return discover_sentinel_nodes(given, credentials)
 
-    def _attach(self, options: TargetOptions) -> None:
+    def _attach_to_sentinels(self, options: TargetOptions) -> None:
         """Attach to running Sentinels."""
         if options.options:
             raise UsageError(
@@ -167,26 +177,30 @@ class Sentinel(Vanilla):
             self.sentinels = list(self.env.monitors)
             for sentinel in self.sentinels:
                 self.env.adopt(sentinel)
-            given: Sequence[Address] = [self.env.control_address(each) for each in self.sentinels]
+            addresses: Sequence[Address] = [
+                self.env.control_address(each) for each in self.sentinels
+            ]
         elif options.given:
-            given = options.given
-            self._running = {f"sentinel{i}": at for i, at in enumerate(given, 1)}
-            self.sentinels = list(self._running)
-            if isinstance(self.env, ReachesOthers):
-                for sentinel, address in self._running.items():
+            addresses = options.given
+            self._attached_sentinel_addresses = {
+                f"sentinel{i}": at for i, at in enumerate(addresses, 1)
+            }
+            self.sentinels = list(self._attached_sentinel_addresses)
+            if isinstance(self.env, ProxiesOtherServers):
+                for sentinel, address in self._attached_sentinel_addresses.items():
                     self.env.reach(sentinel, address)
         else:
             raise UsageError(
                 f"target {self.name}: to attach to running Sentinels, pass their addresses with "
                 "--nodes"
             )
-        found = find_monitored_primary(given, options.credentials)
-        self._name, self._login = found.name, found.login
-        self._sentinel_options["down-after-milliseconds"] = found.down_after_ms
+        monitored = find_monitored_primary(addresses, options.credentials)
+        self._primary_name, self._sentinel_credentials = monitored.name, monitored.login
+        self._sentinel_options["down-after-milliseconds"] = monitored.down_after_ms
 
     @property
     def watched_as(self) -> str:
-        return self._name
+        return self._primary_name
 
     @property
     def failover_ms(self) -> int:
@@ -211,46 +225,51 @@ class Sentinel(Vanilla):
         """Return how to start a process. A restart keeps the rewritten configuration file."""
         assert self.starter is not None
         if self._balancer is not None and node == PROCESS:
-            return self._balancer.spec(self.sentinels, NAME, self.options.credentials.password)
+            return self._balancer.spec(
+                self.sentinels, PRIMARY_NAME, self.options.credentials.password
+            )
         file = "server.conf"
         path = f"{self.starter.data_dir(node)}/{file}"
         if node in self.sentinels:
-            argv, text = [str(self._binary(node)), path, "--sentinel"], self._sentinel_conf(node)
+            argv, text = (
+                [str(self._binary_for(node)), path, "--sentinel"],
+                self._sentinel_config_text(node),
+            )
             host = self.env.processes[node]
         else:
-            settings, host = self._settings(node), node
+            settings, host = self._config_directives(node), node
             # Put `replicaof` in the file, where the server rewrites it. On the command line it
             # would override the rewritten role at every restart.
             followed = settings.pop("replicaof", None)
-            text = self._secrets().get("password.conf", b"").decode()
+            text = self._password_config_files().get("password.conf", b"").decode()
             text += f"replicaof {' '.join(followed)}\n" if followed else ""
-            argv = [str(self._binary(node)), path]
-            for name, words in settings.items():
-                argv += [f"--{name}", *words]
+            argv = [str(self._binary_for(node)), path]
+            for name, arguments in settings.items():
+                argv += [f"--{name}", *arguments]
         files = {} if node in self._configured else {file: text.encode()}
         self._configured.add(node)
         return ProcessSpec(name=node, node=host, argv=argv, files=files)
 
-    def _sentinel_conf(self, sentinel: str) -> str:
+    def _sentinel_config_text(self, sentinel: str) -> str:
         assert self.starter is not None
         (host, port), (own_host, own_port) = (
-            self.env.control_address(sentinel), self._announced(sentinel)
+            self.env.control_address(sentinel), self._announced_address(sentinel)
         )  # fmt: skip
-        primary = " ".join(map(str, self._announced(self.env.nodes[0])))
-        own = self._sentinel_options
+        primary = " ".join(map(str, self._announced_address(self.env.nodes[0])))
+        options = self._sentinel_options
         lines = [
             f"bind {host}", f"port {port}", f"dir {self.starter.data_dir(sentinel)}",
             "protected-mode no",
             f"sentinel announce-ip {own_host}", f"sentinel announce-port {own_port}",
-            f"sentinel monitor {NAME} {primary} {own['quorum']}",
-            f"sentinel down-after-milliseconds {NAME} {own['down-after-milliseconds']}",
-            f"sentinel failover-timeout {NAME} {own['failover-timeout']}",
+            f"sentinel monitor {PRIMARY_NAME} {primary} {options['quorum']}",
+            f"sentinel down-after-milliseconds {PRIMARY_NAME} {options['down-after-milliseconds']}",
+            f"sentinel failover-timeout {PRIMARY_NAME} {options['failover-timeout']}",
         ]  # fmt: skip
         if quoted := self._quoted_password():
             lines += [
                 f"requirepass {quoted}",
                 f"sentinel sentinel-pass {quoted}",
-                f"sentinel auth-pass {NAME} {quoted}",
+                f"sentinel auth-pass {PRIMARY_NAME} {quoted}",
             ]
         return "\n".join(lines) + "\n"
 
@@ -259,12 +278,15 @@ class Sentinel(Vanilla):
         if self.starter is not None:
             for sentinel in self.sentinels:
                 await self.starter.start(self.spec(sentinel))
-        self._watching = True
+        self._sentinels_started = True
         await self.settle(READY_TIMEOUT_S)
         if self._balancer is not None:
             await self.restart(PROCESS)
             await self.control.wait(
-                PROCESS, self._leads_to_primary, "does not route to a primary", READY_TIMEOUT_S
+                PROCESS,
+                self._balancer_routes_to_primary,
+                "does not route to a primary",
+                READY_TIMEOUT_S,
             )
 
     async def restart(self, node: str) -> None:
@@ -282,16 +304,16 @@ class Sentinel(Vanilla):
         await self.control.wait(node, self._is_monitoring, "is not monitoring the primary", 10.0)
 
     async def settle(self, timeout_s: float) -> None:
-        for sentinel in self.sentinels if self._watching else ():
+        for sentinel in self.sentinels if self._sentinels_started else ():
             await self.control.wait(
                 sentinel,
-                self._is_ready,
+                self._is_sentinel_ready,
                 "does not see a healthy primary, all replicas and all other Sentinels",
                 timeout_s,
             )
         await super().settle(timeout_s)
 
-    async def _leads_to_primary(self, balancer: str) -> bool:
+    async def _balancer_routes_to_primary(self, balancer: str) -> bool:
         """Return whether the balancer routes only to a primary.
 
         HAProxy starts with all nodes marked up, so this sends one probe per node.
@@ -301,18 +323,18 @@ class Sentinel(Vanilla):
     async def _is_monitoring(self, sentinel: str) -> bool:
         return await self._query_sentinel_master(sentinel) is not None
 
-    async def _is_ready(self, sentinel: str) -> bool:
+    async def _is_sentinel_ready(self, sentinel: str) -> bool:
         """Return whether a Sentinel sees its peers, all replicas and a healthy primary."""
         await self._sentinel_poll.now()
-        seen = await self._query_sentinel_master(sentinel) or {}
+        report = await self._query_sentinel_master(sentinel) or {}
         return (
-            seen.get("flags") == "master"
-            and int(seen["num-slaves"]) >= len(self.env.nodes) - 1
-            and int(seen["num-other-sentinels"]) >= len(self.sentinels) - 1
+            report.get("flags") == "master"
+            and int(report["num-slaves"]) >= len(self.env.nodes) - 1
+            and int(report["num-other-sentinels"]) >= len(self.sentinels) - 1
         )
 
     async def _has_expected_role(self, node: str) -> bool:
-        if self._watching:
+        if self._sentinels_started:
             await self._sentinel_poll.now()
         return await super()._has_expected_role(node)
 
@@ -346,11 +368,13 @@ class Sentinel(Vanilla):
     async def _query_sentinel_master(self, sentinel: str) -> dict[str, str] | None:
         """Return a Sentinel's reply to SENTINEL MASTER; None if it does not reply."""
         try:
-            return fields_of(await self._ask(sentinel, "SENTINEL", "MASTER", self._name))
+            return pairs_to_dict(
+                await self._send_to_sentinel(sentinel, "SENTINEL", "MASTER", self._primary_name)
+            )
         except EnvironmentFailed:
             return None
 
-    async def _ask(self, sentinel: str, *command: Any) -> Any:
+    async def _send_to_sentinel(self, sentinel: str, *command: Any) -> Any:
         """Send a command to a Sentinel and return the reply. Raises `EnvironmentFailed`."""
         connection = self._open_to_sentinel(sentinel, None)
         try:
@@ -359,22 +383,22 @@ class Sentinel(Vanilla):
                 return await connection.call(*command)
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             had_no_effect = isinstance(e, ConnectFailed | rx.ResponseError)
-            kind = NotExecuted if had_no_effect else EnvironmentFailed
-            raise kind(f"{command[0]} failed on {sentinel}: {e}") from e
+            error_class = NotExecuted if had_no_effect else EnvironmentFailed
+            raise error_class(f"{command[0]} failed on {sentinel}: {e}") from e
         finally:
             await connection.close()
 
     def _open_to_sentinel(self, sentinel: str, client_host: str | None) -> RedisConnection:
         """Return a connection to a Sentinel from `client_host`, or from the harness if None."""
-        if sentinel in self._running:
-            address = self._running[sentinel]
+        if sentinel in self._attached_sentinel_addresses:
+            address = self._attached_sentinel_addresses[sentinel]
         elif client_host is None:
             address = self.env.control_address(sentinel)
         else:
             address = self.env.address(sentinel, seen_from=client_host)
-        return RedisConnection(address, self._login, QUERY_TIMEOUT_S)
+        return RedisConnection(address, self._sentinel_credentials, QUERY_TIMEOUT_S)
 
-    async def _ask_sentinels(self) -> Callable[[], None]:
+    async def _query_sentinels(self) -> Callable[[], None]:
         """Query the Sentinels for the primary; the report with the newest epoch counts.
 
         A Sentinel that does not reply is represented by its last report, so a timeout cannot bring
@@ -389,7 +413,7 @@ class Sentinel(Vanilla):
                     self._reports[sentinel] = reply
             if not self._reports:
                 return
-            newest = max(self._reports.values(), key=self._recency)
+            newest = max(self._reports.values(), key=self._report_recency_key)
             self._epoch = int(newest["config-epoch"])
             node = self._node_at((newest["ip"], int(newest["port"])))
             (shard,) = self._known.current.shards
@@ -398,7 +422,7 @@ class Sentinel(Vanilla):
 
         return apply_reports
 
-    def _recency(self, report: Mapping[str, str]) -> tuple[int, bool, bool]:
+    def _report_recency_key(self, report: Mapping[str, str]) -> tuple[int, bool, bool]:
         """Return a sort key that orders Sentinel reports from oldest to newest.
 
         The leader of a failover reports the new epoch with the old address until it has
@@ -412,15 +436,17 @@ class Sentinel(Vanilla):
         others = (*self.env.nodes, *self.env.client_hosts) if self._balancer is not None else ()
         return super().links(topology) | {p for o in others for p in ((PROCESS, o), (o, PROCESS))}
 
-    def guide(self, client_host: str) -> SentinelGuide | BalancedGuide:
+    def guide(self, client_host: str) -> SentinelDiscovery | LoadBalancerDiscovery:
         if self._balancer is not None:
-            return BalancedGuide(partial(self.open_to, PROCESS, client_host, readonly=True))
+            return LoadBalancerDiscovery(partial(self.open_to, PROCESS, client_host, readonly=True))
 
         def open_to(sentinel: str) -> RedisConnection:
             return self._open_to_sentinel(sentinel, client_host)
 
-        queries = self._questions.setdefault(client_host, QueryCoalescer())
-        return SentinelGuide(self._name, self.sentinels, open_to, self._node_at, queries)
+        queries = self._query_coalescers.setdefault(client_host, QueryCoalescer())
+        return SentinelDiscovery(
+            self._primary_name, self.sentinels, open_to, self._node_at, queries
+        )
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         # Writers verify the node's role, because a Sentinel may still name a replaced primary.
@@ -436,8 +462,8 @@ class Sentinel(Vanilla):
         for sentinel in self.sentinels:
             try:
                 with suppress_unless_refused():
-                    await self._ask(
-                        sentinel, "SENTINEL", "FAILOVER", self._name, *self._failover_args
+                    await self._send_to_sentinel(
+                        sentinel, "SENTINEL", "FAILOVER", self._primary_name, *self._failover_args
                     )
                 break
             except NotExecuted as e:
@@ -462,7 +488,7 @@ class Sentinel(Vanilla):
         """Send no command, because the Sentinels decide the node's role."""
         self._unconfirmed.pop(node, None)
 
-    async def _demote(self, node: str) -> None:
+    async def _demote_if_superseded(self, node: str) -> None:
         await self._finish_role_change(node)
 
     async def repoint(self, nodes: Collection[str]) -> list[str]:
@@ -472,12 +498,12 @@ class Sentinel(Vanilla):
         return []
 
 
-def _default(name: str) -> str:
+def _option_default(name: str) -> str:
     """Return an option's default, which is in brackets at the end of its description."""
     return SENTINEL_TARGET_OPTIONS[name].rpartition("[")[2].rstrip("]")
 
 
-def _number(name: str, text: str) -> int:
+def _parse_sentinel_option(name: str, text: str) -> int:
     """Parse a Sentinel option as a positive integer. Timeouts may have a unit, as in `2s`."""
     if name in TIMEOUT_OPTIONS and not text.isdecimal():
         text = str(round(parse_duration_s(text, f"--option {name}", bare="ms") * 1000))

@@ -29,49 +29,53 @@ from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, version_of
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import promises
-from targets.replicated.binaries import Binaries, refuses_debug
+from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
-from targets.replicated.discovery import with_replicas
-from targets.replicated.operator import SYNCED, OperatorFailover
+from targets.replicated.discovery import discover_replicas
+from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 from targets.replicated.promises import (
-    DURABLE,
+    DURABLE_OPTIONS,
     data_loss_reason,
     data_loss_reason_of_nodes,
     query_persistence_settings,
 )
-from targets.replicated.replication_state import replication_info
+from targets.replicated.replication_state import query_replication_info
 
 
-class Evictions:
+class EvictionCounter:
     """Counts the keys that servers evict under their `maxmemory-policy` during a run."""
 
     def __init__(self, control: ControlPath, nodes: Sequence[str]) -> None:
         self._control = control
         self._nodes = nodes
-        self._before: dict[str, int] = {}
+        self._baseline: dict[str, int] = {}
 
-    async def begin(self) -> None:
-        self._before = {node: count for node in self._nodes if (count := await self._count(node))}
+    async def record_baseline(self) -> None:
+        self._baseline = {
+            node: count for node in self._nodes if (count := await self._query_evicted_keys(node))
+        }
 
-    async def found(self) -> list[Evicted]:
+    async def evictions_since_baseline(self) -> list[Evicted]:
         """Return an eviction event for each node that has evicted keys since `record_baseline`."""
-        found = []
+        events = []
         for node in self._nodes:
-            now, before = await self._count(node), self._before.get(node, 0)
+            current, before = await self._query_evicted_keys(node), self._baseline.get(node, 0)
             # A lower count means that the server has restarted and counts from 0 again.
-            keys = now - before if now >= before else now
+            keys = current - before if current >= before else current
             if keys:
-                found.append(Evicted(node=node, keys=keys, policy=await self._policy(node)))
-        return found
+                events.append(
+                    Evicted(node=node, keys=keys, policy=await self._query_eviction_policy(node))
+                )
+        return events
 
-    async def _count(self, node: str) -> int:
-        text = (await self._info(node, "stats")).get("evicted_keys", "")
+    async def _query_evicted_keys(self, node: str) -> int:
+        text = (await self._query_info_section(node, "stats")).get("evicted_keys", "")
         return int(text) if text.isdecimal() else 0
 
-    async def _policy(self, node: str) -> str:
-        return (await self._info(node, "memory")).get("maxmemory_policy", "unknown")
+    async def _query_eviction_policy(self, node: str) -> str:
+        return (await self._query_info_section(node, "memory")).get("maxmemory_policy", "unknown")
 
-    async def _info(self, node: str, section: str) -> dict[str, str]:
+    async def _query_info_section(self, node: str, section: str) -> dict[str, str]:
         """Return a section of INFO; empty if the server does not reply."""
         try:
             return parse_info_fields(await self._control.ask(node, "INFO", section, timeout_s=1.0))
@@ -80,7 +84,7 @@ class Evictions:
 
 
 # Defaults that suit runs of seconds: short delays in replication, no snapshots, no AOF.
-SHORT_RUNS = {
+SHORT_RUN_SETTINGS = {
     "save": "",
     "appendonly": "no",
     "protected-mode": "no",
@@ -92,7 +96,7 @@ SHORT_RUNS = {
     "min-replicas-max-lag": "2",
 }
 PLANNED_FAILOVER_TIMEOUT_S = 5.0  # time allowed for the replica to catch up in a planned failover
-HOSTS_CLOCK_ERROR_MS = 1000  # assumed for attached servers, whose clocks are unchecked
+ATTACHED_CLOCK_ERROR_MS = 1000  # assumed for attached servers, whose clocks are unchecked
 RESERVED_OPTIONS = frozenset(
     {
         "port",
@@ -151,56 +155,61 @@ class Vanilla(OperatorFailover):
                 f"target {self.name} runs a real server binary, which cannot be simulated; use "
                 "--target redis-model or --env local"
             )
-        given = dict(options.options)
-        later = given.pop("upgrade-to", "")
-        taken = sorted(RESERVED_OPTIONS & set(given))
-        if taken:
-            raise UsageError(f"--option {taken[0]} cannot be changed, because the harness sets it")
-        self._given: dict[str, list[str]] = {}
-        for name, value in given.items():
+        directives = dict(options.options)
+        upgrade_paths = directives.pop("upgrade-to", "")
+        reserved = sorted(RESERVED_OPTIONS & set(directives))
+        if reserved:
+            raise UsageError(
+                f"--option {reserved[0]} cannot be changed, because the harness sets it"
+            )
+        self._user_directives: dict[str, list[str]] = {}
+        for name, value in directives.items():
             try:
-                self._given[name] = shlex.split(value) or [""]
+                self._user_directives[name] = shlex.split(value) or [""]
             except ValueError as e:
                 raise UsageError(f"--option {name}={value}: {e}") from e
         # persistence settings of attached servers
         self.found_settings: dict[str, dict[str, str]] = {}
-        self._binaries: Binaries | None = None
+        self._binaries: NodeBinaries | None = None
         if isinstance(self.starter, Remote):
-            if not self.starter.shared_files and (later or "=" in (options.binary or "")):
+            if not self.starter.shared_files and (upgrade_paths or "=" in (options.binary or "")):
                 raise UsageError(f"--env {env.name} requires the same server binary on all nodes")
             program = self.starter.program
-            self._binaries = Binaries(
-                options.binary, later, env.nodes, lambda path: PurePath(program(self.kind, path))
+            self._binaries = NodeBinaries(
+                options.binary,
+                upgrade_paths,
+                env.nodes,
+                lambda path: PurePath(program(self.kind, path)),
             )
             if not options.credentials.password:  # other machines may reach these servers
                 generated = replace(options.credentials, password=secrets.token_hex(16))
                 self.options = replace(options, credentials=generated)
                 self.control = ControlPath(env, generated)
         elif self.starter is not None:
-            self._binaries = Binaries(
-                options.binary, later, env.nodes, partial(find_server, self.kind)
+            self._binaries = NodeBinaries(
+                options.binary, upgrade_paths, env.nodes, partial(find_server, self.kind)
             )
-            self.version = version_of(Path(self._binary(env.nodes[0])))
+            self.version = version_of(Path(self._binary_for(env.nodes[0])))
         elif options.options or options.binary:
             raise UsageError("--option and --binary apply only to servers that the harness starts")
         else:
-            self.clock_error_ms = HOSTS_CLOCK_ERROR_MS
-        self._evictions = Evictions(self.control, env.nodes)
+            self.clock_error_ms = ATTACHED_CLOCK_ERROR_MS
+        self._evictions = EvictionCounter(self.control, env.nodes)
 
     def spec(self, node: str) -> ProcessSpec:
         """Return how to start a node in its current role, as primary or as replica."""
         assert self.starter is not None
-        files = self._secrets()
+        files = self._password_config_files()
         data = self.starter.data_dir(node)
-        argv = [str(self._binary(node)), *(f"{data}/{name}" for name in files)]
-        for name, words in self._settings(node).items():
-            argv += [f"--{name}", *words]
+        argv = [str(self._binary_for(node)), *(f"{data}/{name}" for name in files)]
+        for name, arguments in self._config_directives(node).items():
+            argv += [f"--{name}", *arguments]
         return ProcessSpec(name=node, node=node, argv=argv, files=files)
 
-    def _binary(self, process: str) -> PurePath:
+    def _binary_for(self, process: str) -> PurePath:
         """Return the server binary that a process runs."""
         assert self._binaries is not None
-        return self._binaries.of(process)
+        return self._binaries.binary_for(process)
 
     @property
     def upgradable(self) -> Sequence[str]:
@@ -212,15 +221,15 @@ class Vanilla(OperatorFailover):
         binary = self._binaries.upgrade()
         return version_of(Path(binary)) if not isinstance(self.starter, Remote) else str(binary)
 
-    def _settings(self, node: str) -> dict[str, list[str]]:
+    def _config_directives(self, node: str) -> dict[str, list[str]]:
         """Return a server's configuration directives, each with its arguments."""
         assert self.starter is not None
         host, port = self.env.control_address(node)
-        announced_host, announced_port = self._announced(node)
+        announced_host, announced_port = self._announced_address(node)
         settings: dict[str, list[str]] = {
-            **{name: [value] for name, value in SHORT_RUNS.items()},
-            **self._debugging(node),
-            **self._given,
+            **{name: [value] for name, value in SHORT_RUN_SETTINGS.items()},
+            **self._enable_debug_directive(node),
+            **self._user_directives,
             "bind": [host],
             "port": [str(port)],
             "dir": [self.starter.data_dir(node)],
@@ -233,7 +242,7 @@ class Vanilla(OperatorFailover):
             settings["replicaof"] = [str(part) for part in address]
         return settings
 
-    def _debugging(self, node: str) -> dict[str, list[str]]:
+    def _enable_debug_directive(self, node: str) -> dict[str, list[str]]:
         """Return the directive that enables DEBUG, which faults use, on Redis 7.0 and later.
 
         A server that other machines can reach is protected by a password.
@@ -244,19 +253,19 @@ class Vanilla(OperatorFailover):
             version = self.env.version_at(node)
         else:
             version = self._binaries.version(node) if remote is None or remote.shared_files else ""
-        if not refuses_debug(version):  # older versions reject the directive
+        if not needs_enable_debug_command(version):  # older versions reject the directive
             return {}
         return {"enable-debug-command": ["local" if remote is None else "yes"]}
 
-    def _announced(self, process: str) -> Address:
+    def _announced_address(self, process: str) -> Address:
         """Return the address that a process announces to the others."""
         return self.env.address(process, seen_from=process)
 
     def _node_at(self, address: Address) -> str | None:
         """Return the node that announces an address."""
-        return next((n for n in self.env.nodes if self._announced(n) == address), None)
+        return next((n for n in self.env.nodes if self._announced_address(n) == address), None)
 
-    def _secrets(self) -> dict[str, bytes]:
+    def _password_config_files(self) -> dict[str, bytes]:
         """Return the configuration file that sets the password, by name; empty without one.
 
         The password is not passed on the command line, which all local users can see.
@@ -280,20 +289,25 @@ class Vanilla(OperatorFailover):
     def remedies(self, faults: Collection[str]) -> list[str]:
         """Return advice on reducing data loss, including on power failure."""
         given = self.options.options
-        lazy = given.get("appendonly") == "yes" and given.get("appendfsync") != "always"
-        cut = {"power", "power-all"} & {*faults}
-        return [*([SYNCED] if lazy and cut else []), *super().remedies(faults)]
+        fsync_is_deferred = (
+            given.get("appendonly") == "yes" and given.get("appendfsync") != "always"
+        )
+        power_faults = {"power", "power-all"} & {*faults}
+        return [
+            *([FSYNC_ALWAYS_ADVICE] if fsync_is_deferred and power_faults else []),
+            *super().remedies(faults),
+        ]
 
     async def start(self) -> None:
         await super().start()
-        await self._note_settings()
+        await self._record_initial_state()
 
     async def evicted(self) -> list[Evicted]:
-        return await self._evictions.found()
+        return await self._evictions.evictions_since_baseline()
 
-    async def _note_settings(self) -> None:
+    async def _record_initial_state(self) -> None:
         """Record the initial eviction counts, and the persistence settings of attached servers."""
-        await self._evictions.begin()
+        await self._evictions.record_baseline()
         if self.starter is None:
             self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
 
@@ -302,22 +316,22 @@ class Vanilla(OperatorFailover):
         """Why a killed server may lose acknowledged writes and how to fix it, or None."""
         if self.starter is None:
             return data_loss_reason_of_nodes(self.found_settings)
-        given = {name: " ".join(words) for name, words in self._given.items()}
-        why = data_loss_reason({"appendfsync": "everysec", **SHORT_RUNS, **given})
+        given = {name: " ".join(arguments) for name, arguments in self._user_directives.items()}
+        why = data_loss_reason({"appendfsync": "everysec", **SHORT_RUN_SETTINGS, **given})
         if why is None:
             return None
         text = f"the harness starts the servers {why}; pass {{options}} to test durability"
-        return Suggestion(text, DURABLE)
+        return Suggestion(text, DURABLE_OPTIONS)
 
     def describe(self) -> TargetInfo:
         return TargetInfo(
             target=self.name,
             version=self.version,
-            binary=self._binary(self.env.nodes[0]).name if self._binaries else None,
+            binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
             clock_error_ms=self.clock_error_ms
             if self.starter is not None
-            else HOSTS_CLOCK_ERROR_MS,
+            else ATTACHED_CLOCK_ERROR_MS,
         )
 
 
@@ -343,7 +357,7 @@ class Redis(Vanilla):
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
-        return with_replicas(given, credentials)
+        return discover_replicas(given, credentials)
 
     async def hand_over(self, node: str) -> dict[str, Any]:
         """Perform a planned failover with FAILOVER (Redis 6.2 and later).
@@ -369,7 +383,7 @@ class Redis(Vanilla):
             )
         deadline = self.env.now() + int(2 * PLANNED_FAILOVER_TIMEOUT_S * 1e9)
         while not await self.control.is_primary(node):
-            state = (await replication_info(self.control, old)).get("master_failover_state")
+            state = (await query_replication_info(self.control, old)).get("master_failover_state")
             if state == "no-failover" and await self.control.is_primary(old):
                 self._unconfirmed.pop(old, None)
                 raise EnvironmentFailed(
@@ -383,7 +397,7 @@ class Redis(Vanilla):
         # Repoint the old primary too: FAILOVER connected it to the control address, which faults do
         # not affect.
         await self.repoint(shard.nodes)
-        node_info = await replication_info(self.control, node)
+        node_info = await query_replication_info(self.control, node)
         return {"old": old, "new": node, "new_offset": node_info.get("second_repl_offset"),
                 "continues": node_info.get("master_replid2")}  # fmt: skip
 

@@ -17,7 +17,7 @@ from targets.engine.protocol import Outcome
 
 # A unit of work. It yields each engine call's result, possibly an awaitable, and is sent the
 # resolved `Outcome`.
-Steps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
+EngineSteps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
 
 
 class EngineWorkQueue:
@@ -29,16 +29,18 @@ class EngineWorkQueue:
     def __init__(self, failed: Callable[[BaseException], Any]) -> None:
         """Create the queue. `failed` is called with any exception from asynchronous work."""
         self.busy = False
-        self._failed = failed
+        self._on_error = failed
         self._waiting: list[Callable[[], None]] = []
         self._task: asyncio.Task[None] | None = None
 
-    def do(self, steps: Steps) -> None:
+    def do(self, steps: EngineSteps) -> None:
         """Start a unit of work. The queue must not be busy."""
-        step = _advance(steps)
+        step = _run_until_awaitable(steps)
         if step is not None:
             self.busy = True
-            self._task = asyncio.get_running_loop().create_task(self._finish(steps, step))
+            self._task = asyncio.get_running_loop().create_task(
+                self._finish_asynchronously(steps, step)
+            )
 
     def when_free(self, work: Callable[[], None]) -> None:
         """Call `work` now, or when the queue is no longer busy."""
@@ -60,12 +62,14 @@ class EngineWorkQueue:
         finally:
             self._release()
 
-    async def _finish(self, steps: Steps, step: Awaitable[Outcome] | None) -> None:
+    async def _finish_asynchronously(
+        self, steps: EngineSteps, step: Awaitable[Outcome] | None
+    ) -> None:
         try:
             while step is not None:
-                step = _advance(steps, await step)
+                step = _run_until_awaitable(steps, await step)
         except Exception as e:
-            self._failed(e)
+            self._on_error(e)
             raise
         self._release()
 
@@ -77,7 +81,9 @@ class EngineWorkQueue:
             self.when_free(work)
 
 
-def _advance(steps: Steps, outcome: Outcome | None = None) -> Awaitable[Outcome] | None:
+def _run_until_awaitable(
+    steps: EngineSteps, outcome: Outcome | None = None
+) -> Awaitable[Outcome] | None:
     """Run `steps` until it yields an awaitable, and return that; None if it has finished."""
     try:
         step = next(steps) if outcome is None else steps.send(outcome)

@@ -28,11 +28,11 @@ from targets.servers.session import Session
 from targets.servers.statistics import Statistics
 
 AVAILABLE = hasattr(_core, "Front")  # the native fast path requires epoll
-DOZE_S = 0.001
-REQUEST_BYTES = 16 << 10  # maximum size of a command parsed by the native core
+COALESCING_DELAY_S = 0.001
+MAX_NATIVE_REQUEST_BYTES = 16 << 10  # maximum size of a command parsed by the native core
 
 
-class Replies(Protocol):
+class HeldReplies(Protocol):
     """The native core's interface for holding replies until they commit."""
 
     def hold(self, socket: int, reply: bytes, position: int, /) -> None: ...
@@ -47,7 +47,7 @@ class FastPathHandler(Protocol):
         """Return whether the fast path may currently serve reads from the local data."""
         ...
 
-    def take(self, news: Sequence[tuple[Any, Any]], replies: Replies) -> bool:
+    def handle_events(self, news: Sequence[tuple[Any, Any]], replies: HeldReplies) -> bool:
         """Handle the (session, event) pairs that the core's `poll` returned.
 
         Events that the server does not handle itself go to the transport's `deliver_event`. Returns
@@ -78,54 +78,54 @@ class NativeFastPath:
         self._server = server
         self._statistics = statistics
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(core.fileno(), self._wake)
+        self._loop.add_reader(core.fileno(), self._on_readable)
 
     def protocol_factory(self, factory: Callable[[], Session]) -> Callable[[], asyncio.Protocol]:
         """Return a protocol factory that transfers accepted sockets to the native core."""
         core = self.core
 
-        class Handing(asyncio.Protocol):
+        class SocketHandoff(asyncio.Protocol):
             def connection_made(self, transport: Any) -> None:
                 try:
                     # Duplicate the descriptor, so that the connection outlives asyncio's transport.
                     fd = socket.dup(transport.get_extra_info("socket").fileno())
-                    Transport(core, socket.socket(fileno=fd), factory(), transport)
+                    FastPathTransport(core, socket.socket(fileno=fd), factory(), transport)
                 finally:
                     transport.abort()
 
-        return Handing
+        return SocketHandoff
 
-    def _wake(self) -> None:
+    def _on_readable(self) -> None:
         if self._poll():
             self._loop.remove_reader(self.core.fileno())
-            self._loop.call_later(DOZE_S, self._delayed_poll)
+            self._loop.call_later(COALESCING_DELAY_S, self._delayed_poll)
 
     def _delayed_poll(self) -> None:
-        goes_on = False
+        keep_delaying = False
         try:
-            goes_on = self._poll()
+            keep_delaying = self._poll()
         finally:
-            if goes_on:
-                self._loop.call_later(DOZE_S, self._delayed_poll)
+            if keep_delaying:
+                self._loop.call_later(COALESCING_DELAY_S, self._delayed_poll)
             else:
-                self._loop.add_reader(self.core.fileno(), self._wake)
+                self._loop.add_reader(self.core.fileno(), self._on_readable)
 
     def _poll(self) -> bool:
         """Handle the ready sockets; return whether the next poll may be delayed."""
-        news = self.core.poll(self._server.may_answer)
+        events = self.core.poll(self._server.may_answer)
         gets, misses, ns, received, sent = self.core.counts()
-        counted = self._statistics
-        counted.input_bytes += received
-        counted.output_bytes += sent
+        stats = self._statistics
+        stats.input_bytes += received
+        stats.output_bytes += sent
         if gets:
-            counted.commands += gets
-            counted.hits += gets - misses
-            counted.misses += misses
-            counted.by_name["GET"].add(gets, ns)
-        return bool(news) and self._server.take(news, self.core) and not gets
+            stats.commands += gets
+            stats.hits += gets - misses
+            stats.misses += misses
+            stats.by_name["GET"].add(gets, ns)
+        return bool(events) and self._server.handle_events(events, self.core) and not gets
 
 
-class Transport(asyncio.Transport):
+class FastPathTransport(asyncio.Transport):
     """A socket owned by the native core, as an asyncio transport."""
 
     def __init__(
@@ -144,7 +144,7 @@ class Transport(asyncio.Transport):
         session.connection_made(self)
         session.front, session.socket = self, self._fd
 
-    def hear(self, news: bytes | Command | list[Command] | bool) -> None:
+    def deliver_event(self, news: bytes | Command | list[Command] | bool) -> None:
         """Deliver an event from the core's `poll` to the session.
 
         This first clears the idle state, which the session may have set again since the poll.
@@ -159,10 +159,10 @@ class Transport(asyncio.Transport):
             self.rest(0)
             self.recall()
             if isinstance(news, bool):
-                (self._sent if news else self.abort)()
+                (self._on_output_sent if news else self.abort)()
             elif not isinstance(news, bytes):
                 commands = news if isinstance(news, list) else [news]
-                self._session.commands_received(commands, REQUEST_BYTES)
+                self._session.commands_received(commands, MAX_NATIVE_REQUEST_BYTES)
             elif news:
                 self._session.data_received(news)
             else:
@@ -175,11 +175,11 @@ class Transport(asyncio.Transport):
         self._loop.call_exception_handler({"message": "a session failed", "exception": error})
         self.abort()
 
-    def _sent(self) -> None:
-        left = self._core.unsent(self._fd)
-        if self._closing and not left:
+    def _on_output_sent(self) -> None:
+        unsent = self._core.unsent(self._fd)
+        if self._closing and not unsent:
             self.abort()
-        elif self._paused and left <= self._low:
+        elif self._paused and unsent <= self._low:
             self._paused = False
             self._session.resume_writing()
 
@@ -205,8 +205,8 @@ class Transport(asyncio.Transport):
     # --- the asyncio.Transport interface
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        left = 0 if self._closed else self._core.write(self._fd, bytes(data))
-        if left > self._high and not self._paused:
+        unsent = 0 if self._closed else self._core.write(self._fd, bytes(data))
+        if unsent > self._high and not self._paused:
             self._paused = True
             self._session.pause_writing()
 

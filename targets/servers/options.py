@@ -13,12 +13,12 @@ def option(default: Any, text: str) -> Any:
 
 def describe_options(settings: type[Any]) -> dict[str, str]:
     """Return the options by name, each with its description and default."""
-    found = {}
+    descriptions = {}
     for each in fields(settings):
-        found[each.name.replace("_", "-")] = (
+        descriptions[each.name.replace("_", "-")] = (
             f"{each.metadata['text']} [{_format_default(each.default)}]"
         )
-    return found
+    return descriptions
 
 
 def _format_default(default: Any) -> str:

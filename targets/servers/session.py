@@ -27,10 +27,10 @@ from targets.servers.statistics import Statistics
 # ended waits for the next turn, in which a new slice begins.
 
 SLICE_NS = 10_000_000
-SHARE_NS = 1_000_000  # a session's time quantum while others are waiting
+QUANTUM_NS = 1_000_000  # a session's time quantum while others are waiting
 
 # Executes commands until `SessionScheduler.over`, and returns whether work remains.
-Work = Callable[[], bool]
+SessionWork = Callable[[], bool]
 
 
 class SessionScheduler:
@@ -38,55 +38,55 @@ class SessionScheduler:
 
     def __init__(self, spent_ns: Callable[[], int]) -> None:
         self._spent_ns = spent_ns
-        self._end_ns = self._share_end_ns = 0
-        self._waiting: deque[Work] = deque()
+        self._slice_end_ns = self._quantum_end_ns = 0
+        self._waiting: deque[SessionWork] = deque()
         # set while the next slice is scheduled or running
         self._timer: asyncio.TimerHandle | None = None
 
     def over(self) -> bool:
         """Return whether the slice or the current session's quantum is used up."""
         now = self._spent_ns()
-        return now >= self._end_ns or (now >= self._share_end_ns and bool(self._waiting))
+        return now >= self._slice_end_ns or (now >= self._quantum_end_ns and bool(self._waiting))
 
-    def run_or_enqueue(self, work: Work) -> None:
+    def run_or_enqueue(self, work: SessionWork) -> None:
         """Call `work` now, or in the next turn if the slice is over or other work is queued."""
         now = self._spent_ns()
-        if self._timer is None and now < self._end_ns:
-            self._share_end_ns = now + SHARE_NS
+        if self._timer is None and now < self._slice_end_ns:
+            self._quantum_end_ns = now + QUANTUM_NS
             if not work():
                 return
         self._waiting.append(work)
-        self._await_next()
+        self._schedule_next_slice()
 
-    def _await_next(self) -> None:
+    def _schedule_next_slice(self) -> None:
         if self._timer is None:
             # Not call_soon: the simulated CPU must first work off the time charged to it.
-            self._timer = asyncio.get_running_loop().call_later(0, self._next)
+            self._timer = asyncio.get_running_loop().call_later(0, self._run_next_slice)
 
-    def _next(self) -> None:
+    def _run_next_slice(self) -> None:
         """Start a new slice. Sessions with work left go to the back of the queue."""
         now = self._spent_ns()
-        self._end_ns = now + SLICE_NS
+        self._slice_end_ns = now + SLICE_NS
         try:
             for _ in range(len(self._waiting)):
-                self._share_end_ns = now + SHARE_NS
+                self._quantum_end_ns = now + QUANTUM_NS
                 work = self._waiting.popleft()
                 if work():
                     self._waiting.append(work)
                 now = self._spent_ns()
-                if now >= self._end_ns:
+                if now >= self._slice_end_ns:
                     break
         finally:
             self._timer = None
             if self._waiting:
-                self._await_next()
+                self._schedule_next_slice()
 
 
 REQUEST_BYTES_MAX = 1 << 30  # limit on unexecuted input, like client-query-buffer-limit
-BEHIND_BYTES_MAX = 16 << 20  # unparsed input above which reading is paused
+UNPARSED_BYTES_MAX = 16 << 20  # unparsed input above which reading is paused
 UNSENT_BYTES_MAX = 4 << 20  # unsent replies above which a client's commands wait
-UNCOUNTED_BYTES = 1 << 14  # unsent bytes that are exempt from output limits, as in Redis
-WRITE_BYTES = 1 << 20  # reply bytes gathered per write
+LIMIT_EXEMPT_BYTES = 1 << 14  # unsent bytes that are exempt from output limits, as in Redis
+WRITE_BATCH_BYTES = 1 << 20  # reply bytes gathered per write
 S_contra = TypeVar("S_contra", contravariant=True)
 
 
@@ -143,7 +143,7 @@ class NativeTransport(Protocol):
 
     def last_get_ns(self) -> int: ...
 
-    def hear(self, news: Any) -> None: ...
+    def deliver_event(self, news: Any) -> None: ...
 
     def fail(self, error: Exception) -> None: ...
 
@@ -161,11 +161,36 @@ class Session(asyncio.Protocol):
 
     # CPython reads attributes twice as fast from slots as from an object with 30 or more of them.
     __slots__ = (
-        "_behind", "_busy", "_input", "_parked", "_parked_bytes", "_postponed",
-        "_reading", "_requests",
-        "_server", "_todo", "_unread", "_waits", "aborted", "blocked", "closing", "diverted",
-        "diverted_position", "front", "largest", "number", "out", "out_bytes", "protocol", "queued",
-        "socket", "soft_since", "touched", "transport", "watched", "written",
+        "_executing",
+        "_input",
+        "_parked",
+        "_parked_bytes",
+        "_pending_commands",
+        "_postponed",
+        "_reading",
+        "_requests",
+        "_scheduled",
+        "_server",
+        "_unparsed_bytes",
+        "_writing_paused",
+        "aborted",
+        "blocked",
+        "closing",
+        "diverted",
+        "diverted_position",
+        "front",
+        "largest",
+        "number",
+        "out",
+        "out_bytes",
+        "protocol",
+        "queued",
+        "socket",
+        "soft_since",
+        "touched",
+        "transport",
+        "watched",
+        "written",
     )  # fmt: skip
 
     def __init__(self, server: Server[Any], number: int, *, trusted: bool = True) -> None:
@@ -188,21 +213,23 @@ class Session(asyncio.Protocol):
         self.diverted: list[Any] | None = None
         self.diverted_position = 0  # the position that the collected replies must wait for
         self._input: deque[bytes] = deque()  # unparsed input
-        self._behind = 0  # total size of `_input`
+        self._unparsed_bytes = 0  # total size of `_input`
         self._postponed = False  # whether it is blocked by a command that will be retried
         self._reading = True
-        self._waits = False  # whether execution is scheduled or running
-        self._unread = False  # whether the transport has more than UNSENT_BYTES_MAX buffered
+        self._scheduled = False  # whether execution is scheduled or running
+        self._writing_paused = (
+            False  # whether the transport has more than UNSENT_BYTES_MAX buffered
+        )
         self.out_bytes = 0  # total size of `out`
         self._parked_bytes = 0
         self.soft_since: float | None = None  # when the soft output limit was first exceeded
         self._server = server
         self._requests = RequestParser(trusted=trusted)
-        self._todo: deque[Command] = deque()
+        self._pending_commands: deque[Command] = deque()
         # (position, encoded reply) pairs that wait for a commit
         self._parked: deque[tuple[int, bytes]] = deque()
         # True while commands execute; replies are then gathered and written together.
-        self._busy = False
+        self._executing = False
 
     # --- the transport
 
@@ -213,7 +240,7 @@ class Session(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.closing = True
-        self._todo.clear()
+        self._pending_commands.clear()
         self._input.clear()
         self._server.parked -= len(self._parked)
         self._parked.clear()
@@ -221,11 +248,11 @@ class Session(asyncio.Protocol):
         self._server.end(self)
 
     def pause_writing(self) -> None:
-        self._unread = True
+        self._writing_paused = True
         sometimes("a client did not read its replies")
 
     def resume_writing(self) -> None:
-        self._unread = False
+        self._writing_paused = False
         self.schedule_execution()
 
     def data_received(self, data: bytes) -> None:
@@ -233,18 +260,18 @@ class Session(asyncio.Protocol):
             return
         self._server.statistics.input_bytes += len(data)
         self._input.append(data)
-        self._behind += len(data)
-        if not self._waits:
-            self._waits = True
-            self._server.turns.run_or_enqueue(self._run)
-        if self._behind > BEHIND_BYTES_MAX:
-            self._control_reading()
+        self._unparsed_bytes += len(data)
+        if not self._scheduled:
+            self._scheduled = True
+            self._server.turns.run_or_enqueue(self._execute_pending)
+        if self._unparsed_bytes > UNPARSED_BYTES_MAX:
+            self._pause_or_resume_reading()
 
     def commands_received(self, commands: list[Command], most_bytes: int) -> None:
         """Execute commands parsed by the native fast path, each of at most `most_bytes`."""
         if not self.closing:
             self.largest = max(self.largest, most_bytes)
-            self._todo += commands
+            self._pending_commands += commands
             self.schedule_execution()
 
     @property
@@ -255,20 +282,26 @@ class Session(asyncio.Protocol):
     def update_idle_state(self) -> None:
         """Update whether the session is idle, so that the fast path may serve its next request."""
         if self.front is not None:
-            busy = self._todo or self._input or self._parked or self.blocked or self.closing
+            busy = (
+                self._pending_commands
+                or self._input
+                or self._parked
+                or self.blocked
+                or self.closing
+            )
             self.front.rest(
                 0 if busy or self._requests.begun or not self.can_use_fast_path else self.protocol
             )
 
-    def _control_reading(self) -> None:
+    def _pause_or_resume_reading(self) -> None:
         """Pause reading while too much input is queued, with two exceptions.
 
         A client that is not reading its replies may start only after it has sent everything. A
         client in a blocking command may disconnect, which only a read detects.
         """
-        if self._behind > REQUEST_BYTES_MAX:
+        if self._unparsed_bytes > REQUEST_BYTES_MAX:
             self.abort()
-        reading = self._behind <= BEHIND_BYTES_MAX or self.full
+        reading = self._unparsed_bytes <= UNPARSED_BYTES_MAX or self.is_output_full
         reading = reading or (self.blocked and not self._postponed)
         if reading != self._reading and not self.closing:
             self._reading = reading
@@ -284,30 +317,32 @@ class Session(asyncio.Protocol):
         return self.transport.get_write_buffer_size() + self._parked_bytes + self.out_bytes + held
 
     @property
-    def full(self) -> bool:
+    def is_output_full(self) -> bool:
         """Whether so many replies are unsent that further commands must wait."""
         return (
-            self._unread or self.out_bytes >= WRITE_BYTES or self._parked_bytes > UNSENT_BYTES_MAX
+            self._writing_paused
+            or self.out_bytes >= WRITE_BATCH_BYTES
+            or self._parked_bytes > UNSENT_BYTES_MAX
         )
 
     def schedule_execution(self) -> None:
         """Schedule the execution of pending input."""
-        if not self._waits and (self._todo or self._input):
-            self._waits = True
-            self._server.turns.run_or_enqueue(self._run)
+        if not self._scheduled and (self._pending_commands or self._input):
+            self._scheduled = True
+            self._server.turns.run_or_enqueue(self._execute_pending)
 
-    def _run(self) -> bool:
+    def _execute_pending(self) -> bool:
         """Execute commands until the session must yield; return whether more are ready."""
-        server, todo = self._server, self._todo
-        more, self._busy = False, True
+        server, todo = self._server, self._pending_commands
+        more, self._executing = False, True
         try:
             while not (
                 self.blocked
                 or self.closing
-                or self._unread
+                or self._writing_paused
                 or self._parked_bytes > UNSENT_BYTES_MAX
             ):
-                if todo or self._parse():
+                if todo or self._parse_next_input():
                     server.handle(self, todo)
                     if self.out:
                         self._flush_output()
@@ -317,18 +352,18 @@ class Session(asyncio.Protocol):
                     more = True
                     break
         finally:
-            self._busy, self._waits = False, more
+            self._executing, self._scheduled = False, more
         if not self._reading:
-            self._control_reading()
+            self._pause_or_resume_reading()
         if self.front is not None:
             self.update_idle_state()
         return more
 
-    def _parse(self) -> bool:
+    def _parse_next_input(self) -> bool:
         """Parse the next piece of input; return whether there are commands."""
         requests, data = self._requests, self._input.popleft()
         size = len(data)
-        self._behind -= size
+        self._unparsed_bytes -= size
         size += requests.buffered
         if size > self.largest:
             self.largest = size
@@ -342,7 +377,7 @@ class Session(asyncio.Protocol):
             else:
                 self.reply(Error(f"ERR Protocol error: {requests.error}"))
                 self.close()
-        self._todo += commands
+        self._pending_commands += commands
         return bool(commands)
 
     def _flush_output(self) -> None:
@@ -356,10 +391,10 @@ class Session(asyncio.Protocol):
         transport = self.transport
         if not transport.is_closing():
             transport.write(data)
-            if transport.get_write_buffer_size() > UNCOUNTED_BYTES:
-                self.check_limit()
+            if transport.get_write_buffer_size() > LIMIT_EXEMPT_BYTES:
+                self.enforce_output_limit()
 
-    def check_limit(self) -> None:
+    def enforce_output_limit(self) -> None:
         """Disconnect the client if it exceeds its output buffer limit."""
         if self._server.over_limit(self, self.unsent_bytes):
             self.abort()
@@ -392,7 +427,7 @@ class Session(asyncio.Protocol):
         if position <= server.committed and not parked:
             self.out.append(data)
             self.out_bytes += len(data)
-            if not self._busy:
+            if not self._executing:
                 self._flush_output()
             return
         if parked:
@@ -400,13 +435,13 @@ class Session(asyncio.Protocol):
             parked.append((max(position, parked[-1][0]), data))
         else:
             parked.append((position, data))
-            server.wait_for(position, self._committed_to)
+            server.wait_for(position, self._release_committed_replies)
         server.parked += 1
         self._parked_bytes += len(data)
-        if not self._busy:
-            self.check_limit()
+        if not self._executing:
+            self.enforce_output_limit()
 
-    def _committed_to(self, position: int) -> None:
+    def _release_committed_replies(self, position: int) -> None:
         """Send the parked replies whose positions are now committed."""
         parked, count, size = self._parked, 0, 0
         while parked and parked[0][0] <= position:
@@ -417,14 +452,14 @@ class Session(asyncio.Protocol):
         self.out_bytes += size
         self._parked_bytes -= size
         self._server.parked -= count
-        if not self._busy:
+        if not self._executing:
             self._flush_output()
             self.schedule_execution()
         if parked:
-            self._server.wait_for(parked[0][0], self._committed_to)
+            self._server.wait_for(parked[0][0], self._release_committed_replies)
         elif self.closing:
             self.transport.close()
-        elif self.front is not None and not self._busy:
+        elif self.front is not None and not self._executing:
             self.update_idle_state()
 
     @property
@@ -440,7 +475,7 @@ class Session(asyncio.Protocol):
     @property
     def unexecuted_bytes(self) -> int:
         """The number of received bytes that have not been parsed into commands yet."""
-        return self._behind + self._requests.buffered
+        return self._unparsed_bytes + self._requests.buffered
 
     def block(self) -> None:
         """Execute no more commands until `unblock`."""
@@ -448,7 +483,7 @@ class Session(asyncio.Protocol):
 
     def postpone(self, command: Command) -> None:
         """Execute a command later, when the session is unblocked."""
-        self._todo.appendleft(command)
+        self._pending_commands.appendleft(command)
         self._postponed = True
         self.block()
 
@@ -464,16 +499,16 @@ class Session(asyncio.Protocol):
     def close(self) -> None:
         """Execute no more commands, and close the connection after the pending replies."""
         self.closing = True
-        self._todo.clear()
+        self._pending_commands.clear()
         if not self._parked:
-            self._busy = False
+            self._executing = False
             self._flush_output()
             self.transport.close()
 
     def abort(self) -> None:
         """Close the connection at once: the outcome of unanswered commands is unknown."""
         self.closing = True
-        self._todo.clear()
+        self._pending_commands.clear()
         self._input.clear()
         self.out.clear()
         self.transport.abort()

@@ -7,11 +7,11 @@ from itertools import accumulate
 
 from harness.redis.resp import Error
 
-SAMPLES = 16  # samples over which the command rate is averaged
-ERRORS_MAX = 128  # limit on the distinct error codes that are counted
+RATE_SAMPLES = 16  # samples over which the command rate is averaged
+ERROR_CODES_MAX = 128  # limit on the distinct error codes that are counted
 
 
-class Calls:
+class CommandStatistics:
     """The statistics of one command.
 
     Attributes:
@@ -49,10 +49,10 @@ class Statistics:
     """
 
     def __init__(self) -> None:
-        self.by_name: defaultdict[str, Calls] = defaultdict(Calls)
+        self.by_name: defaultdict[str, CommandStatistics] = defaultdict(CommandStatistics)
         self.last_error: Error | None = None
         self.changes = 0
-        self._samples: deque[tuple[float, int]] = deque(maxlen=SAMPLES)
+        self._samples: deque[tuple[float, int]] = deque(maxlen=RATE_SAMPLES)
         self.reset()
 
     def reset(self) -> None:
@@ -63,14 +63,14 @@ class Statistics:
         self._samples.clear()
 
     def error(self, error: Error) -> None:
-        self.last_error, word = error, error.code
-        if word in self.errors or len(self.errors) < ERRORS_MAX:
-            self.errors[word] = self.errors.get(word, 0) + 1
+        self.last_error, code = error, error.code
+        if code in self.errors or len(self.errors) < ERROR_CODES_MAX:
+            self.errors[code] = self.errors.get(code, 0) + 1
 
     def count_expired(self) -> None:
         self.expired += 1
 
-    def tick(self, now: float) -> None:
+    def sample_command_count(self, now: float) -> None:
         """Sample the command count for `commands_per_second`. `now` is in seconds."""
         self._samples.append((now, self.commands))
 

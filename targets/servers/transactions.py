@@ -70,7 +70,7 @@ class Transactions:
             session.aborted = True
         return error
 
-    def take(self, session: Session, time_ms: int) -> Transaction:
+    def take_for_exec(self, session: Session, time_ms: int) -> Transaction:
         """Remove a session's transaction and return it, for EXEC to execute."""
         touched = session.touched or any(
             not expired_before and self._keys.is_expired(key, time_ms)

@@ -18,18 +18,18 @@ from harness.cli.commands import run_command
 from harness.environments.ports import LOOPBACK
 from harness.inputs.search_path import python_command
 from harness.results.listing import entries
-from tests.conftest import require
+from tests.conftest import skip_unless_available
 from tests.support.daemon import Daemon
 
 pytestmark = pytest.mark.real
 
-HERE = ("--host", LOOPBACK, "--dashboard-address", f"{LOOPBACK}:0", "--no-dashboard")
+LOOPBACK_FLAGS = ("--host", LOOPBACK, "--dashboard-address", f"{LOOPBACK}:0", "--no-dashboard")
 HUNT = ("hunt", "--target", "memorydb", "--bug", "reply-before-commit", "--workload", "set",
         "--nemesis", "cut-and-kill", "--time-limit", "2", "--runs", "6", "--seed", "1",
         "--no-shrink")  # fmt: skip
 
 
-class Cluster:
+class DaskCluster:
     """A local Dask cluster. `daemons` holds the scheduler, followed by two workers."""
 
     def __init__(self, folder: Path) -> None:
@@ -37,10 +37,12 @@ class Cluster:
         self._folder = folder
 
     def open(self) -> None:
-        told = self._folder / "scheduler.json"
-        self._start("scheduler", "--port", "0", "--scheduler-file", told)
-        self.daemons[0].until(lambda: told.exists() and told.read_text(), "no address")
-        self.address = json.loads(told.read_text())["address"]
+        scheduler_file = self._folder / "scheduler.json"
+        self._start("scheduler", "--port", "0", "--scheduler-file", scheduler_file)
+        self.daemons[0].until(
+            lambda: scheduler_file.exists() and scheduler_file.read_text(), "no address"
+        )
+        self.address = json.loads(scheduler_file.read_text())["address"]
         assert self.address.startswith(f"tcp://{LOOPBACK}:")
         for name in ("one", "two"):
             self._start("worker", self.address, "--no-nanny", "--nthreads", "1", "--name", name,
@@ -48,77 +50,80 @@ class Cluster:
         for worker in self.daemons[1:]:
             worker.until(lambda worker=worker: "Registered to" in worker.full_output(), "no worker")
 
-    def _start(self, what: str, *options: str | Path) -> None:
-        self.daemons.append(Daemon([sys.executable, "-m", "dask", what, *options, *HERE]))
+    def _start(self, subcommand: str, *options: str | Path) -> None:
+        self.daemons.append(
+            Daemon([sys.executable, "-m", "dask", subcommand, *options, *LOOPBACK_FLAGS])
+        )
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    require(find_spec("distributed"), "no Dask: pip install distributed")
-    made = Cluster(tmp_path_factory.mktemp("dask"))
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
+    skip_unless_available(find_spec("distributed"), "no Dask: pip install distributed")
+    dask_cluster = DaskCluster(tmp_path_factory.mktemp("dask"))
     try:
-        made.open()
-        yield made
+        dask_cluster.open()
+        yield dask_cluster
     finally:
-        for daemon in reversed(made.daemons):
+        for daemon in reversed(dask_cluster.daemons):
             daemon.stop()
 
 
 def test_a_matrix_and_a_selftest_run_on_dask(
-    cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    cluster: DaskCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    there = ["--scheduler", cluster.address, "--results", str(tmp_path)]
-    matrix = ["matrix", "--target", "memorydb", "--workload", "set", "--seeds", "2", *there]
+    dask_flags = ["--scheduler", cluster.address, "--results", str(tmp_path)]
+    matrix = ["matrix", "--target", "memorydb", "--workload", "set", "--seeds", "2", *dask_flags]
     assert run_command([*matrix, "--", "--env", "simulated", "--time-limit", "1"]) == 0
     assert "memorydb-set-none  2 of 2" in capsys.readouterr().out
     (folder,) = (tmp_path / "matrix").iterdir()
     assert len(entries(folder)) == len([*folder.rglob("report.html")]) == 2
-    assert run_command(["selftest", "reply-before-commit", "--seed", "1", *there]) == 0
+    assert run_command(["selftest", "reply-before-commit", "--seed", "1", *dask_flags]) == 0
     assert "| `reply-before-commit` | yes |" in capsys.readouterr().out
     assert [*tmp_path.glob("selftest-memorydb-1/reply-before-commit/*/*/report.html")]
 
 
-def test_a_hunt_on_dask_finds_the_same_although_a_worker_is_killed(
-    cluster: Cluster, tmp_path: Path
+def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
+    cluster: DaskCluster, tmp_path: Path
 ) -> None:
     assert run_command([*HUNT, "--at-once", "1", "--results", str(tmp_path / "here")]) == 1
-    there = Daemon(
+    dask_hunt = Daemon(
         python_command("harness", *HUNT, "--scheduler", cluster.address, "--results",
                        str(tmp_path / "there"))
     )  # fmt: skip
-    there.until(lambda: ended(tmp_path / "there"), "no run has ended", 120)
+    dask_hunt.until(lambda: read_finished_runs(tmp_path / "there"), "no run has ended", 120)
     cluster.daemons[1].process.kill()
-    assert there.process.wait(240) == 1, there.full_output()
-    there.stop()
-    assert ended(tmp_path / "there") == ended(tmp_path / "here")
-    assert len(ended(tmp_path / "there")) == 6
-    assert groups(tmp_path / "there") == groups(tmp_path / "here") != []
+    assert dask_hunt.process.wait(240) == 1, dask_hunt.full_output()
+    dask_hunt.stop()
+    assert read_finished_runs(tmp_path / "there") == read_finished_runs(tmp_path / "here")
+    assert len(read_finished_runs(tmp_path / "there")) == 6
+    assert read_failure_groups(tmp_path / "there") == read_failure_groups(tmp_path / "here") != []
     (report,) = (tmp_path / "there").glob("hunt/*/*/found/report.html")
     assert "reply-before-commit" in report.read_text()
 
 
 @pytest.mark.soak
 def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
-    cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    cluster: DaskCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """This test must be the last in the module, because it kills the shared scheduler."""
-    there = Daemon(
+    dask_hunt = Daemon(
         python_command("harness", *HUNT, "--scheduler", cluster.address, "--results", str(tmp_path))
     )
-    there.until(lambda: ended(tmp_path), "no run has ended", 120)
+    dask_hunt.until(lambda: read_finished_runs(tmp_path), "no run has ended", 120)
     cluster.daemons[0].process.kill()
-    assert there.process.wait(60) == 253
+    assert dask_hunt.process.wait(60) == 253
     assert (
-        "lost the connection to the Dask scheduler; continue with --resume" in there.recent_output()
+        "lost the connection to the Dask scheduler; continue with --resume"
+        in dask_hunt.recent_output()
     )
-    there.stop()
-    before = ended(tmp_path)
+    dask_hunt.stop()
+    before = read_finished_runs(tmp_path)
     assert run_command(["hunt", "--resume", "--runs", "3", "--results", str(tmp_path)]) == 1
-    assert len(ended(tmp_path)) >= 3
-    assert ended(tmp_path).items() >= before.items()
+    assert len(read_finished_runs(tmp_path)) >= 3
+    assert read_finished_runs(tmp_path).items() >= before.items()
 
 
-def ended(results: Path) -> dict[int, tuple[object, ...]]:
+def read_finished_runs(results: Path) -> dict[int, tuple[object, ...]]:
     """Return the outcomes of a hunt by the number of the run."""
     lines = [
         json.loads(line)
@@ -130,7 +135,7 @@ def ended(results: Path) -> dict[int, tuple[object, ...]]:
     return {n: (o["spec"], o["verdict"], o["violations"], o["headline"]) for n, o in outcomes}
 
 
-def groups(results: Path) -> list[tuple[str, int]]:
+def read_failure_groups(results: Path) -> list[tuple[str, int]]:
     (path,) = results.glob("hunt/*/hunt.json")
     return sorted(
         (each["folder"], each["times"]) for each in json.loads(path.read_text())["groups"]

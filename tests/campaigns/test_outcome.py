@@ -24,10 +24,12 @@ def test_expected_failures_are_not_reported_as_findings(tmp_path: Path) -> None:
     assert outcome.cpu_s > 0
 
 
-def test_a_run_that_fails_is_an_outcome(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fails(*given: object, **named: object) -> None:
+def test_environment_failure_becomes_an_unknown_outcome(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def failing_execute(*given: object, **named: object) -> None:
         raise EnvironmentFailed("n1 has ended")
 
-    monkeypatch.setattr(pipeline, "execute", fails)
+    monkeypatch.setattr(pipeline, "execute", failing_execute)
     outcome = run_one(Spec(target="redis"), tmp_path / "run")
     assert (outcome.verdict, outcome.error) == ("unknown", "n1 has ended")

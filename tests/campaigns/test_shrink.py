@@ -20,7 +20,7 @@ from harness.spec import SimulatorConfig, Spec
 from harness.topology import Shard
 from tests.support.exploration import seeds
 from tests.support.fault_plans import plan_file
-from tests.support.scripted import fault, simulate
+from tests.support.scripted_runs import fault, simulate
 
 
 @pytest.mark.parametrize(
@@ -44,17 +44,17 @@ class ScriptedTrials:
     def __init__(self, needs: Callable[[Candidate], bool]) -> None:
         self.needs, self.count = needs, 0
 
-    def fails(self, part: Candidate) -> bool:
+    def fails(self, candidate: Candidate) -> bool:
         self.count += 1
-        return self.needs(part)
+        return self.needs(candidate)
 
-    def rank(self, part: Candidate) -> OperationRanking | None:
-        if not self.fails(part):
+    def rank(self, candidate: Candidate) -> OperationRanking | None:
+        if not self.fails(candidate):
             return None
-        return OperationRanking(operations=part.operations or (), min_count=4, end_s=None)
+        return OperationRanking(operations=candidate.operations or (), min_count=4, end_s=None)
 
 
-LARGE = Candidate(
+LARGE_CANDIDATE = Candidate(
     spec=Spec(
         target="memorydb", environment="simulated", nodes=6, concurrency=12, time_limit_s=10,
         options={"lease-ms": "500", "shards": "3", "snapshots": "60"}, timeout_s=2.0,
@@ -73,88 +73,99 @@ SHARDS = [
 ]
 
 
-def shrunk(needs: Callable[[Candidate], bool]) -> tuple[Candidate, int]:
+def shrink_large_candidate(needs: Callable[[Candidate], bool]) -> tuple[Candidate, int]:
     """Shrink `LARGE_CANDIDATE` while `needs` holds. Return the result and the number of trials."""
     trials = ScriptedTrials(needs)
-    found = OperationRanking(operations=LARGE.operations or (), min_count=4, end_s=None)
-    first = initial_operations(trials, LARGE, found)
+    found = OperationRanking(operations=LARGE_CANDIDATE.operations or (), min_count=4, end_s=None)
+    first = initial_operations(trials, LARGE_CANDIDATE, found)
     assert first is not None
     return minimize(trials, first, SHARDS), trials.count
 
 
-def written(part: Candidate) -> list[int]:
-    return [each.value[1] for each in part.operations or ()]
+def written_values(candidate: Candidate) -> list[int]:
+    return [each.value[1] for each in candidate.operations or ()]
 
 
 def test_shrinking_removes_everything_irrelevant() -> None:
-    part, trials = shrunk(lambda part: {30, 130} <= set(written(part)))
-    assert written(part) == [30, 130]
-    assert (part.faults, part.spec.nodes, part.spec.concurrency) == ((), 1, 1)
-    assert part.spec.options == {}
-    assert (part.spec.timeout_s, part.spec.world, part.spec.nemesis) == (None, None, "none")
-    assert part.spec.time_limit_s < 1
+    candidate, trials = shrink_large_candidate(lambda part: {30, 130} <= set(written_values(part)))
+    assert written_values(candidate) == [30, 130]
+    assert (candidate.faults, candidate.spec.nodes, candidate.spec.concurrency) == ((), 1, 1)
+    assert candidate.spec.options == {}
+    assert (candidate.spec.timeout_s, candidate.spec.world, candidate.spec.nemesis) == (
+        None,
+        None,
+        "none",
+    )
+    assert candidate.spec.time_limit_s < 1
     assert trials < 100
 
 
-def test_options_shards_and_nodes_that_matter_stay() -> None:
-    def needs(part: Candidate) -> bool:
-        return part.spec.options.get("shards") == "3" and part.spec.node_count > 4
+def test_shrinking_keeps_the_required_options_shards_and_nodes() -> None:
+    def needs(candidate: Candidate) -> bool:
+        return candidate.spec.options.get("shards") == "3" and candidate.spec.node_count > 4
 
-    part, _ = shrunk(lambda part: 7 in written(part) and needs(part))
-    assert written(part) == [7]
-    assert (part.spec.nodes, part.spec.options) == (5, {"shards": "3"})
-    part, _ = shrunk(lambda part: part.spec.options.get("snapshots") == "60")
-    assert (part.spec.nodes, part.spec.options) == (1, {"snapshots": "60"})
+    candidate, _ = shrink_large_candidate(lambda part: 7 in written_values(part) and needs(part))
+    assert written_values(candidate) == [7]
+    assert (candidate.spec.nodes, candidate.spec.options) == (5, {"shards": "3"})
+    candidate, _ = shrink_large_candidate(lambda part: part.spec.options.get("snapshots") == "60")
+    assert (candidate.spec.nodes, candidate.spec.options) == (1, {"snapshots": "60"})
 
 
 def test_fault_follows_its_renamed_node_when_shards_are_removed() -> None:
     """n5 is the second node of its shard, so it becomes n2 when only that shard remains."""
 
-    def needs(part: Candidate) -> bool:
-        nodes, victims = part.spec.node_count, {f.arguments["victim"] for f in part.faults}
+    def needs(candidate: Candidate) -> bool:
+        nodes, victims = (
+            candidate.spec.node_count,
+            {f.arguments["victim"] for f in candidate.faults},
+        )
         return victims >= ({"n2"} if nodes < 3 else {"n5"}) and nodes > 1
 
-    part, _ = shrunk(needs)
-    assert [(f.fault, f.arguments) for f in part.faults] == [("pause", {"victim": "n2"})]
-    assert (part.spec.nodes, part.spec.options) == (2, {})
+    candidate, _ = shrink_large_candidate(needs)
+    assert [(f.fault, f.arguments) for f in candidate.faults] == [("pause", {"victim": "n2"})]
+    assert (candidate.spec.nodes, candidate.spec.options) == (2, {})
 
 
-def test_times_that_matter_stay_and_the_fault_comes_sooner() -> None:
-    def needs(part: Candidate) -> bool:
-        begins = [fault.at_s for fault in part.faults if fault.fault == "pause"]
-        return any(each.at_s > begin + 0.4 for each in part.operations or () for begin in begins)
+def test_shrinking_moves_the_fault_earlier_and_keeps_required_delays() -> None:
+    def needs(candidate: Candidate) -> bool:
+        begins = [fault.at_s for fault in candidate.faults if fault.fault == "pause"]
+        return any(
+            each.at_s > begin + 0.4 for each in candidate.operations or () for begin in begins
+        )
 
-    part, _ = shrunk(needs)
-    assert len(part.operations or ()) == len(part.faults) == 1
-    assert part.faults[0].at_s < 0.1
-    assert 0.4 < part.operations[0].at_s - part.faults[0].at_s < 1
-
-
-def test_clients_that_matter_stay() -> None:
-    def needs(part: Candidate) -> bool:
-        return len({each.client for each in part.operations or ()}) > 2
-
-    part, _ = shrunk(needs)
-    assert sorted(each.client for each in part.operations or ()) == [0, 1, 2]
-    assert part.spec.concurrency == 3
+    candidate, _ = shrink_large_candidate(needs)
+    assert len(candidate.operations or ()) == len(candidate.faults) == 1
+    assert candidate.faults[0].at_s < 0.1
+    assert 0.4 < candidate.operations[0].at_s - candidate.faults[0].at_s < 1
 
 
-def test_a_client_keeps_a_number_that_matters() -> None:
+def test_shrinking_keeps_the_required_clients() -> None:
+    def needs(candidate: Candidate) -> bool:
+        return len({each.client for each in candidate.operations or ()}) > 2
+
+    candidate, _ = shrink_large_candidate(needs)
+    assert sorted(each.client for each in candidate.operations or ()) == [0, 1, 2]
+    assert candidate.spec.concurrency == 3
+
+
+def test_shrinking_keeps_a_client_number_that_the_failure_depends_on() -> None:
     """The last two of every four clients are sticky: they stay with a partitioned primary."""
-    part, _ = shrunk(lambda part: any(each.client % 4 > 1 for each in part.operations or ()))
-    assert [each.client for each in part.operations or ()] == [2]
-    assert part.spec.concurrency == 3
+    candidate, _ = shrink_large_candidate(
+        lambda part: any(each.client % 4 > 1 for each in part.operations or ())
+    )
+    assert [each.client for each in candidate.operations or ()] == [2]
+    assert candidate.spec.concurrency == 3
 
 
-def test_a_run_whose_operations_can_not_be_repeated_gets_smaller_too() -> None:
-    def needs(part: Candidate) -> bool:
-        pauses = any(fault.fault == "pause" for fault in part.faults)
-        return part.operations is None and pauses and part.spec.concurrency > 4
+def test_run_is_shrunk_even_if_its_operations_cannot_be_scripted() -> None:
+    def needs(candidate: Candidate) -> bool:
+        pauses = any(fault.fault == "pause" for fault in candidate.faults)
+        return candidate.operations is None and pauses and candidate.spec.concurrency > 4
 
-    part = minimize(ScriptedTrials(needs), replace(LARGE, operations=None), SHARDS)
-    assert [fault.fault for fault in part.faults] == ["pause"]
-    assert part.spec.concurrency == 5
-    assert part.spec.time_limit_s < 2
+    candidate = minimize(ScriptedTrials(needs), replace(LARGE_CANDIDATE, operations=None), SHARDS)
+    assert [fault.fault for fault in candidate.faults] == ["pause"]
+    assert candidate.spec.concurrency == 5
+    assert candidate.spec.time_limit_s < 2
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -199,12 +210,12 @@ def test_shrunk_run_shows_the_same_violation(
 @pytest.mark.parametrize("seed", seeds(1))
 def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
     """Otherwise a real bug could shrink to a run without persistence, which fails by design."""
-    judged = simulate(
+    checked = simulate(
         tmp_path, fault("power-all", 0.7, 1.0), target="redis-model", time_limit_s=2,
         workload="set", rate=100, options={"appendonly": "no"}, seed=seed,
     )  # fmt: skip
-    assert violations(judged.results, judged.recorded)
-    assert not unexpected_violations(judged)
+    assert violations(checked.results, checked.recorded)
+    assert not unexpected_violations(checked)
 
 
 def test_a_valid_run_has_nothing_to_shrink(
@@ -225,12 +236,12 @@ def test_a_valid_run_has_nothing_to_shrink(
         ({"at_s": 0, "f": "read"}, "missing required field `client`"),
     ],
 )
-def test_wrong_operations_of_a_plan_are_refused(
+def test_invalid_operations_in_a_plan_are_rejected(
     operation: dict[str, object], reason: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps({"format": 2, "plan": [], "operations": [operation]}))
-    words = ["run", "--env", "simulated", "--target", "redis-model", "--time-limit", "1",
+    arguments = ["run", "--env", "simulated", "--target", "redis-model", "--time-limit", "1",
              "--concurrency", "2", "--plan", str(plan), "--results", str(tmp_path)]  # fmt: skip
-    assert run_command(words) == 254
+    assert run_command(arguments) == 254
     assert reason in capsys.readouterr().err

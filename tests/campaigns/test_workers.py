@@ -24,18 +24,18 @@ from harness.errors import UsageError
 
 @pytest.fixture
 def two() -> Iterator[Executor]:
-    with workers(2) as made:
-        yield made
+    with workers(2) as executor:
+        yield executor
 
 
-def test_a_process_makes_one_call_after_the_other(two: Executor) -> None:
+def test_worker_process_is_reused_for_consecutive_calls(two: Executor) -> None:
     first = two.submit(partial(isolated, os.getpid)).result()
     assert first != os.getpid()
     assert two.submit(partial(isolated, os.getpid)).result() == first
     assert two.capacity() == 2
 
 
-def test_errors_come_back(two: Executor) -> None:
+def test_exception_in_a_worker_reaches_the_caller(two: Executor) -> None:
     with pytest.raises(ValueError, match="invalid literal"):
         two.submit(partial(isolated, int, "x")).result()
     assert two.submit(partial(isolated, int, "7")).result() == 7
@@ -51,16 +51,16 @@ def die_once(mark: str) -> str:
     return "survived"
 
 
-def test_a_call_whose_process_dies_is_made_again(two: Executor, tmp_path: Path) -> None:
+def test_call_is_retried_if_its_process_dies(two: Executor, tmp_path: Path) -> None:
     assert two.submit(partial(isolated, die_once, str(tmp_path / "mark"))).result() == "done"
 
 
-def test_each_task_comes_back_with_its_result(two: Executor) -> None:
+def test_each_job_is_returned_with_its_result(two: Executor) -> None:
     jobs = (Job(text, partial(isolated, int, text)) for text in "312")
     assert {key: future.result() for key, future in execute(jobs, two)} == {"3": 3, "1": 1, "2": 2}
 
 
-def test_a_process_that_dies_takes_only_its_own_call_with_it(two: Executor) -> None:
+def test_crashed_worker_fails_only_its_own_call(two: Executor) -> None:
     sleeping = two.submit(partial(isolated, time.sleep, 0.5))
     dying = two.submit(partial(isolated, signal.raise_signal, signal.SIGKILL))
     with pytest.raises(BrokenExecutor, match="process exited unexpectedly: SIGKILL"):
@@ -76,8 +76,8 @@ def sleep_forever(started: Path) -> None:
 
 def test_running_calls_are_stopped_at_shutdown(tmp_path: Path) -> None:
     threads = set(threading.enumerate())
-    with workers(1) as made:
-        future = made.submit(partial(isolated, sleep_forever, tmp_path / "started"))
+    with workers(1) as executor:
+        future = executor.submit(partial(isolated, sleep_forever, tmp_path / "started"))
         while not (tmp_path / "started").exists():
             assert not future.done()
             time.sleep(0.01)

@@ -13,13 +13,13 @@ import pytest
 
 from harness.checkers import budget
 from harness.checkers.budget import BudgetExceeded, enforce_limits
+from harness.checkers.isolation.analysis import analyze_history
 from harness.checkers.isolation.checker import ExcerptChecker
-from harness.checkers.isolation.observed import observe
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 
 
-class SlowToEnd:
+class SlowFinalizer:
     """An object with a slow `__del__`. Python discards any exception that is raised in there."""
 
     def __del__(self) -> None:
@@ -28,11 +28,11 @@ class SlowToEnd:
             pass
 
 
-def use_up(seconds: float) -> None:
+def exceed_time_limit(seconds: float) -> None:
     until = time.monotonic() + 20
     with enforce_limits(seconds, None):
         while time.monotonic() < until:
-            SlowToEnd()
+            SlowFinalizer()
             time.sleep(0.03)
 
 
@@ -40,10 +40,10 @@ def test_an_interrupt_that_a_finalizer_swallows_is_silently_repeated() -> None:
     """The swallowed interrupt must not reach `sys.unraisablehook`, or pytest fails the test."""
     for hundredths in range(4, 7):
         with pytest.raises(BudgetExceeded, match="time"):
-            use_up(hundredths / 100)
+            exceed_time_limit(hundredths / 100)
 
 
-def looked_at(step: int, work: Callable[[], object]) -> bool:
+def interrupt_at_step(step: int, work: Callable[[], object]) -> bool:
     """Call `work`, and invoke the limit's SIGALRM handler at the given step.
 
     A step is the start of a Python function or the return from a C function, which is where Python
@@ -51,7 +51,7 @@ def looked_at(step: int, work: Callable[[], object]) -> bool:
     """
     steps = 0
 
-    def look(frame: FrameType, event: str, _: object) -> None:
+    def on_profile_event(frame: FrameType, event: str, _: object) -> None:
         nonlocal steps
         steps += event in ("call", "c_return")
         if event in ("call", "c_return") and steps == step:
@@ -60,7 +60,7 @@ def looked_at(step: int, work: Callable[[], object]) -> bool:
                 handler(signal.SIGALRM, frame)
 
     before = sys.getprofile()
-    sys.setprofile(look)
+    sys.setprofile(on_profile_event)
     try:
         work()
     except BudgetExceeded:
@@ -87,12 +87,12 @@ def test_a_limit_ends_with_its_context_wherever_it_interrupts() -> None:
                 sorted(range(3), key=lambda i: -i)
             sorted(range(3), key=lambda i: -i)
 
-    def standing() -> tuple[object, ...]:
+    def installed_handlers() -> tuple[object, ...]:
         return signal.getsignal(signal.SIGALRM), sys.unraisablehook, signal.getitimer(0)[1]
 
-    before, step = standing(), 1
-    while looked_at(step, work):
-        assert standing() == before, step
+    before, step = installed_handlers(), 1
+    while interrupt_at_step(step, work):
+        assert installed_handlers() == before, step
         step += 1
     assert step > 30
 
@@ -106,16 +106,16 @@ def test_an_interrupted_checker_gives_the_same_verdict_when_run_again() -> None:
         for i, value in enumerate(steps)
         for j, kind in enumerate(("invoke", "ok"))
     ]
-    observed = observe(Recorded(History(events)).pairs)
+    observed = analyze_history(Recorded(History(events)).pairs)
 
-    def ask(judge: ExcerptChecker) -> list[object]:
-        return [judge.check_level(level) for level in ("serializable", "read-atomic", "causal")]
+    def check_levels(checker: ExcerptChecker) -> list[object]:
+        return [checker.check_level(level) for level in ("serializable", "read-atomic", "causal")]
 
-    expected, step, going = ask(ExcerptChecker(observed, True)), 1, True
-    while going:
-        judge = ExcerptChecker(observed, True)
+    expected, step, reached_step = check_levels(ExcerptChecker(observed, True)), 1, True
+    while reached_step:
+        checker = ExcerptChecker(observed, True)
         with enforce_limits(0, None):
-            going = looked_at(step, partial(ask, judge))
-        assert ask(judge) == expected, step
+            reached_step = interrupt_at_step(step, partial(check_levels, checker))
+        assert check_levels(checker) == expected, step
         step += 7
     assert step > 1000

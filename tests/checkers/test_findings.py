@@ -33,12 +33,12 @@ def test_the_primary_is_named_only_in_rows_of_a_replaced_node() -> None:
     seen = [("n1", 0, "primary"), ("n2", 0, "replica"), ("n2", 5, "primary")]
     roles = [NodeRole(since=at * second, node=node, role=role) for node, at, role in seen]
     rows = [("invoke", 4900, "n2"), ("ok", 4950, "n2"), ("invoke", 7000, "n1"), ("ok", 7001, "n1")]
-    made = History(
+    history = History(
         Op(i, ms * 10**6, type, 0, "read", 1, node=node if type == "ok" else None)
         for i, (type, ms, node) in enumerate(rows)
     )
-    for op in operations(RolesSeen(changes=roles), None, len(made), 9 * second):
-        made.append(op)
-    recorded = Recorded(made)
-    told = TableBuilder(recorded).rows([(pair, "read") for pair in recorded.pairs])
-    assert [row.outcome for row in told] == ["succeeded", "succeeded; the primary was n2"]
+    for op in operations(RolesSeen(changes=roles), None, len(history), 9 * second):
+        history.append(op)
+    recorded = Recorded(history)
+    table_rows = TableBuilder(recorded).rows([(pair, "read") for pair in recorded.pairs])
+    assert [row.outcome for row in table_rows] == ["succeeded", "succeeded; the primary was n2"]

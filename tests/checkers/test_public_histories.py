@@ -21,18 +21,18 @@ from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
 # Maps the format names of the manifest to the names in `FORMATS`.
-OURS = {
+FORMAT_NAMES = {
     "edn-jepsen": "edn", "edn-jepsen (no :process/:f)": "edn", "json": "json",
     "jepsen-log-text": "jepsen-log", "edn-per-line :key field": "kv",
 }  # fmt: skip
 # This history reads a value that was never written, so it is invalid here. The manifest lists it as
 # valid, because Elle infers no order from such a read.
-GARBAGE = "elle-cli/histories/elle/rw-register.json"
+GARBAGE_READ_HISTORY = "elle-cli/histories/elle/rw-register.json"
 # No operation succeeded in these histories, so their verdict is unknown.
 WITHOUT_SUCCESS = ("mongodb-v0-ack-rollback-9", "mongodb-v0-ack-rollback-10")
 
 
-class From(CasRegister):
+class RegisterWithInitialValue(CasRegister):
     def __init__(self, state: object) -> None:
         self._first = state
 
@@ -40,11 +40,11 @@ class From(CasRegister):
         return self._first
 
 
-def model_of(case: dict) -> Model | None:
+def model_for_case(case: dict) -> Model | None:
     name = case["model"]
     if name.startswith("cas-register"):
         first = case.get("init")
-        return From(None if first in (None, "None") else int(first))
+        return RegisterWithInitialValue(None if first in (None, "None") else int(first))
     if name.startswith("kv "):
         return Text()
     if name in ("list-append", "rw-register", "long-fork"):
@@ -53,28 +53,31 @@ def model_of(case: dict) -> Model | None:
     return models.get(name)
 
 
-def cases() -> list[dict]:
+def load_supported_cases() -> list[dict]:
     if not MANIFEST.exists():
         return []
-    return [e for e in json.loads(MANIFEST.read_text())
-            if e["format"] in OURS and model_of(e) and e["expected_valid"] is not None]  # fmt: skip
+    return [
+        e
+        for e in json.loads(MANIFEST.read_text())
+        if e["format"] in FORMAT_NAMES and model_for_case(e) and e["expected_valid"] is not None
+    ]
 
 
 @pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
-def test_there_are_histories_of_both_kinds() -> None:
-    assert {c["expected_valid"] for c in cases()} == {True, False}
-    assert len(cases()) > 100
+def test_manifest_has_valid_and_invalid_histories() -> None:
+    assert {c["expected_valid"] for c in load_supported_cases()} == {True, False}
+    assert len(load_supported_cases()) > 100
 
 
-@pytest.mark.parametrize("case", cases(), ids=lambda c: Path(c["path"]).name)
-def test_known_verdict(case: dict) -> None:
+@pytest.mark.parametrize("case", load_supported_cases(), ids=lambda c: Path(c["path"]).name)
+def test_public_history_gets_its_known_verdict(case: dict) -> None:
     path = SHARED_HISTORIES / case["path"]
-    model = model_of(case)
+    model = model_for_case(case)
     assert model is not None
-    name = OURS[case["format"]]
+    name = FORMAT_NAMES[case["format"]]
     history, warnings = FORMATS[name].read(path, False, False)
     assert not warnings
     verdict = check(history, model, independent=FORMATS[name].keyed)
-    expected = False if case["path"] == GARBAGE else case["expected_valid"]
+    expected = False if case["path"] == GARBAGE_READ_HISTORY else case["expected_valid"]
     expected = "unknown" if path.stem in WITHOUT_SUCCESS else expected
     assert verdict.valid == expected, verdict.why

@@ -14,45 +14,49 @@ from harness.history import History, Op
 from harness.registry import load
 
 
-def judged(model: str, *operations: tuple[Any, ...]) -> Verdict:
+def check_operations(model: str, *operations: tuple[Any, ...]) -> Verdict:
     """Check a sequential history of operations (process, f, value[, outcome]) against a model."""
-    made = History()
+    built_history = History()
     for process, f, value, *outcome in operations:
         reads = f in ("read", "pop", "size")
         for kind in ("invoke", *(outcome or ["ok"])):
-            asked = None if kind == "invoke" and reads else value
-            made.append(Op(len(made), len(made), kind, process, f, asked))
+            op_value = None if kind == "invoke" and reads else value
+            built_history.append(
+                Op(len(built_history), len(built_history), kind, process, f, op_value)
+            )
     if model in consistency.MODELS and operations[0][1] != "txn":
-        return consistency.check(made, model)
+        return consistency.check(built_history, model)
     if model in isolation.LEVELS:
-        return isolation.check(made, model)
-    return check(made, load("harness.models", model)())
+        return isolation.check(built_history, model)
+    return check(built_history, load("harness.models", model)())
 
 
 def txn(process: int, *steps: list[Any]) -> tuple[int, str, list[Any]]:
     return process, "txn", list(steps)
 
 
-SWAPS = (0, "cas", [1, 2], "info"), (1, "cas", [2, 3], "info")
-SKEWED = (
+INDETERMINATE_CAS_CHAIN = (0, "cas", [1, 2], "info"), (1, "cas", [2, 3], "info")
+CHAINED_TRANSACTIONS = (
     txn(0, ["r", "x", None], ["w", "x", 1], ["r", "y", None], ["w", "y", 1]),
     txn(1, ["r", "x", 1], ["w", "x", 2]),
 )
-ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
+UNRELATED_APPENDS = [txn(0, ["append", "y", i]) for i in range(30)]
 
 
 @pytest.mark.parametrize(
     ("model", "operations", "why"),
     [
         # The client that read 3 saw the effect of both compare-and-set operations.
-        ("monotonic-reads", [(2, "write", 1), *SWAPS, (3, "read", 3), (3, "read", 1)],
+        ("monotonic-reads",
+         [(2, "write", 1), *INDETERMINATE_CAS_CHAIN, (3, "read", 3), (3, "read", 1)],
          "client 3 read 1 from the object after it had read 3"),
-        ("causal", [*SWAPS, (2, "read", 3)], "read 1 from the object, which was never written"),
+        ("causal", [*INDETERMINATE_CAS_CHAIN, (2, "read", 3)],
+         "read 1 from the object, which was never written"),
         ("set", [(0, "add", 1), (1, "read", [1, 1]), (1, "size", 1)],
          r"client 1 read \[1, 1\] at event 2, which has 1 twice"),
-        ("serializable", [*SKEWED, txn(2, ["r", "x", 2], ["r", "y", None])],
+        ("serializable", [*CHAINED_TRANSACTIONS, txn(2, ["r", "x", 2], ["r", "y", None])],
          r"client 2 \(event 4\) read nothing from y, which client 0 \(event 0\) set to 1"),
-        ("causal", [*SKEWED, txn(0, ["r", "x", 2], ["r", "y", None])],
+        ("causal", [*CHAINED_TRANSACTIONS, txn(0, ["r", "x", 2], ["r", "y", None])],
          "read nothing from y, which the same client had set to 1 before, at event 0"),
         ("read-uncommitted",
          [txn(0, ["append", "x", 1], ["append", "y", 1]),
@@ -76,7 +80,7 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
         # The explanation mentions the order within a client only once.
         ("strong-session-serializable",
          [txn(1, ["append", "x", 1]), txn(1, ["append", "x", 2]), txn(0, ["r", "x", [1, 2]]),
-          *ORDERED, txn(0, ["r", "x", [1]])],
+          *UNRELATED_APPENDS, txn(0, ["r", "x", [1]])],
          r"^(?!(.*executed them in that order){2})"),
         # The anomaly is named by checking weaker levels: `serializable` holds here.
         ("causal", [txn(0, ["r", "x", None], ["w", "x", 1]), txn(0, ["r", "x", 1], ["w", "x", 2]),
@@ -89,18 +93,20 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
          "future",
          "never-written", "follows", "process", "name-process", "name-realtime"],
 )  # fmt: skip
-def test_the_explanation_of_a_small_violation(
+def test_small_violation_is_explained_accurately(
     model: str, operations: list[tuple[Any, ...]], why: str
 ) -> None:
-    verdict = judged(model, *operations)
+    verdict = check_operations(model, *operations)
     assert verdict.valid is False, verdict.why
     assert re.search(why, verdict.why), verdict.why
 
 
-def test_polls_of_an_empty_queue_are_no_part_of_a_witness() -> None:
+def test_counterexample_omits_irrelevant_pops_of_an_empty_queue() -> None:
     polls = [(0, "pop", None) for _ in range(200)]
     pushes = [(1, "push", 1), (2, "pop", None, "info"), (1, "push", 2)]
-    (witness,) = judged("list-queue", *polls, *pushes, (3, "pop", None)).evidence["witnesses"]
+    (witness,) = check_operations("list-queue", *polls, *pushes, (3, "pop", None)).evidence[
+        "witnesses"
+    ]
     assert witness["words"] == [
         "event 400 to event 401: client 1 pushed 1",
         "from event 402: client 2 popped an unknown value, with unknown outcome",
@@ -110,6 +116,6 @@ def test_polls_of_an_empty_queue_are_no_part_of_a_witness() -> None:
 
 
 def test_a_prefix_keeps_the_order_in_which_operations_returned() -> None:
-    verdict = judged("text", (0, "append", "b"), (0, "append", "c"), (0, "get", "b"))
+    verdict = check_operations("text", (0, "append", "b"), (0, "append", "c"), (0, "get", "b"))
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
     assert prefix["words"].startswith("client 0 appended b, client 0 appended c; cannot be")

@@ -16,11 +16,11 @@ from harness.checkers.isolation import LEVELS
 from harness.cli import run_command
 from harness.models.base import INCONSISTENT
 from harness.registry import load, names
-from tests.checkers.consistency import replicas
-from tests.checkers.isolation import definitions, rows
+from tests.checkers.consistency import random_histories
+from tests.checkers.isolation import definitions, delete_select_oracle
 from tests.cli.test_check import jsonl, run_check, txn
 from tests.support.exploration import seeds
-from tests.support.model_cases import CASES
+from tests.support.model_cases import MODEL_CASES
 
 Event = dict[str, Any]
 OTHER_VALUES = (
@@ -28,8 +28,8 @@ OTHER_VALUES = (
     {}, {"a": 1}, json.loads("[" * 150 + "]" * 150),
 )  # fmt: skip
 # Output that reveals an internal error, even if the error was caught.
-FORBIDDEN = ("Traceback", "no counterexample", "unusual history", "checkers disagree")
-# Example operations as (f, argument, result), for the models that `CASES` lacks.
+INTERNAL_ERROR_PHRASES = ("Traceback", "no counterexample", "unusual history", "checkers disagree")
+# Example operations as (f, argument, result), for the models that `MODEL_CASES` lacks.
 EXAMPLES = {
     "lease": [("acquire", ["a", None], ["a", 1]), ("release", "a", ["a", True]),
               ("acquire", ["b", None], ["b", 2])],
@@ -50,46 +50,46 @@ MODELS = list(
 )
 
 
-def executed(model: str, rng: random.Random) -> Iterator[tuple[str, Any, Any]]:
+def generate_model_operations(model: str, rng: random.Random) -> Iterator[tuple[str, Any, Any]]:
     """Yield the operations of one client on a sequential model."""
     kind = load("harness.models", model)
-    cases = [c for name, c in CASES.items() if type(c[0]) is kind and "keeps" not in name]
-    made, ask, answer = rng.choice(cases)
-    state = made.init()
+    cases = [c for name, c in MODEL_CASES.items() if type(c[0]) is kind and "keeps" not in name]
+    instance, choose_operation, compute_result = rng.choice(cases)
+    state = instance.init()
     for i in range(7):
-        f, value = ask(rng, i)
-        after = made.step(state, f, value, False)
+        f, value = choose_operation(rng, i)
+        after = instance.step(state, f, value, False)
         if after is not INCONSISTENT:
-            yield f, value, answer(f, value, state, after)
+            yield f, value, compute_result(f, value, state, after)
             state = after
 
 
-def generated(model: str, rng: random.Random) -> tuple[list[Event], list[str]]:
+def generate_history(model: str, rng: random.Random) -> tuple[list[Event], list[str]]:
     """Return a well-formed history for a model, and the options to read it."""
     if model in LEVELS or model in consistency.MODELS:
         options = ["--independent"] if model in consistency.MODELS else []
         if options:
-            ops = list(replicas.generate(rng.randrange(10**6)))
+            ops = list(random_histories.generate(rng.randrange(10**6)))
         elif rng.random() < 0.3:
-            ops = rows.generate(rng, selects=True)
+            ops = delete_select_oracle.generate(rng, selects=True)
         else:
-            ops = list(definitions.history(definitions.drawn(rng)))
+            ops = list(definitions.history(definitions.generate_transactions(rng)))
         events = [{"type": o.type, "process": o.process, "f": o.f, "value": o.value} for o in ops]
     else:
         options = ["--no-independent"]
         events = [
             {"type": kind, "process": 0, "f": f, "value": value}
-            for f, asked, result in EXAMPLES.get(model) or executed(model, rng)
-            for kind, value in (("invoke", asked), ("ok", result))
+            for f, argument, result in EXAMPLES.get(model) or generate_model_operations(model, rng)
+            for kind, value in (("invoke", argument), ("ok", result))
         ]
     return json.loads(json.dumps(events, default=list)), options
 
 
-def paths(value: Any) -> Iterator[tuple[Any, ...]]:
+def index_paths(value: Any) -> Iterator[tuple[Any, ...]]:
     """Yield the indices that lead to each part of a value."""
     yield ()
     for index in range(len(value)) if isinstance(value, list) else ():
-        yield from ((index, *path) for path in paths(value[index]))
+        yield from ((index, *path) for path in index_paths(value[index]))
 
 
 def corrupt(events: list[Event], rng: random.Random) -> None:
@@ -97,26 +97,26 @@ def corrupt(events: list[Event], rng: random.Random) -> None:
     at = rng.choice([i for i, event in enumerate(events) if event["type"] != "invoke"])
     done = events[at]
     invocation = next(e for e in reversed(events[:at]) if e["process"] == done["process"])
-    path, other = rng.choice(list(paths(done["value"]))), rng.choice(OTHER_VALUES)
+    path, other = rng.choice(list(index_paths(done["value"]))), rng.choice(OTHER_VALUES)
 
-    def place(event: Event) -> tuple[Any, Any]:
+    def locate(event: Event) -> tuple[Any, Any]:
         parent, index = event, "value"
         for following in path:
             parent, index = parent[index], following
         return parent, index
 
-    changed = [place(done)]
-    if path in paths(invocation["value"]) and rng.random() < 0.8:
-        parent, index = place(invocation)
+    changed = [locate(done)]
+    if path in index_paths(invocation["value"]) and rng.random() < 0.8:
+        parent, index = locate(invocation)
         changed += [(parent, index)] if parent[index] == changed[0][0][changed[0][1]] else []
     for parent, index in changed:
         parent[index] = copy.deepcopy(other)
 
 
-def command(model: str, seed: int, folder: Path) -> list[str]:
+def write_corrupted_history(model: str, seed: int, folder: Path) -> list[str]:
     """Write a corrupted history, and return the arguments that check it."""
     rng = random.Random(f"{model} {seed}")
-    events, options = generated(model, rng)
+    events, options = generate_history(model, rng)
     if events:
         corrupt(events, rng)
     path = folder / "history.json"
@@ -130,10 +130,10 @@ def test_a_wrong_type_gets_a_verdict_or_an_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str
 ) -> None:
     for seed in seeds(3, 30):
-        code = run_command(command(model, seed, tmp_path))
+        code = run_command(write_corrupted_history(model, seed, tmp_path))
         output = "".join(capsys.readouterr())
         assert code in (0, 1, 2, 254), (seed, output)
-        assert not any(sign in output for sign in FORBIDDEN), (seed, output)
+        assert not any(sign in output for sign in INTERNAL_ERROR_PHRASES), (seed, output)
 
 
 @pytest.mark.parametrize("use_all", [False, True])
@@ -216,4 +216,4 @@ def test_an_element_that_is_a_list_gets_a_counterexample(
     path.write_text(jsonl((0, "ok", "read", None, []), (0, "ok", f, value, value)))
     code, output = run_check(path, capsys, "--model", model, "--no-independent")
     assert code == 1, output
-    assert not any(sign in output for sign in FORBIDDEN), output
+    assert not any(sign in output for sign in INTERNAL_ERROR_PHRASES), output

@@ -20,8 +20,8 @@ from harness.history import History, Op
 def jsonl(*operations: tuple) -> str:
     """Return a sequential history from tuples (process, outcome, f, request[, reply])."""
     lines: list[str] = []
-    for process, outcome, f, asked, *answered in operations:
-        for kind, value in (("invoke", asked), (outcome, answered[0] if answered else asked)):
+    for process, outcome, f, request, *reply in operations:
+        for kind, value in (("invoke", request), (outcome, reply[0] if reply else request)):
             at = len(lines)
             fields = {"index": at, "time": at, "type": kind, "process": process, "f": f}
             lines.append(json.dumps(fields | {"value": value}))
@@ -29,8 +29,8 @@ def jsonl(*operations: tuple) -> str:
 
 
 def txn(process: int, *steps: Sequence, outcome: str = "ok") -> tuple:
-    asked = [[what, key, None if what in ("r", "read") else value] for what, key, value in steps]
-    return process, outcome, "txn", asked, list(steps)
+    request = [[f, key, None if f in ("r", "read") else value] for f, key, value in steps]
+    return process, outcome, "txn", request, list(steps)
 
 
 TRANSFER = (0, "ok", "transfer", {"from": 0, "to": 1, "amount": 3})
@@ -113,12 +113,12 @@ def run_check(path: Path, capsys: pytest.CaptureFixture[str], *options: str) -> 
 def test_check_prints_expected_verdict_and_message(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
-    model, operations, code, said = CASES[name]
+    model, operations, code, expected_text = CASES[name]
     path = tmp_path / "a.jsonl"
     path.write_text(jsonl(*operations))
     found, text = run_check(path, capsys, "--model", model)
     assert found == code, text
-    assert said in text
+    assert expected_text in text
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_check_prints_expected_verdict_and_message(
      ("causal", [txn(0, ["r", "x", 0]), txn(0, ["w", "x", 1])]),
      ("counter", [(0, "ok", "add", 2, [2, 2]), (0, "ok", "read", None, 2)])],
 )  # fmt: skip
-def test_an_initial_value_can_be_given(
+def test_an_initial_value_can_be_set(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, operations: list
 ) -> None:
     path = tmp_path / "a.jsonl"
@@ -175,7 +175,7 @@ def test_model_must_declare_whether_states_recur(
     assert check_linearizable(history, Silent()).valid is True, "`recurs` is optional in the API"
 
 
-def test_a_file_that_can_not_be_read_does_not_end_the_others(
+def test_an_unreadable_file_does_not_stop_the_check_of_other_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     good, bad = tmp_path / "good.jsonl", tmp_path / "bad.jsonl"
@@ -208,9 +208,9 @@ def test_files_may_have_a_byte_order_mark(
 def test_files_may_be_compressed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], suffix: str
 ) -> None:
-    packed = {"gz": gzip.compress, "zst": zstandard.compress}[suffix]
+    compress = {"gz": gzip.compress, "zst": zstandard.compress}[suffix]
     path = tmp_path / f"a.jsonl.{suffix}"
-    content = packed(jsonl((0, "ok", "write", 7), (0, "ok", "read", None, 7)).encode())
+    content = compress(jsonl((0, "ok", "write", 7), (0, "ok", "read", None, 7)).encode())
     path.write_bytes(content)
     assert run_check(path, capsys, "--model", "register")[0] == 0
     path.write_bytes(content[:-9])
@@ -218,7 +218,7 @@ def test_files_may_be_compressed(
     assert (code, text.count("\n"), "cannot read" in text) == (254, 1, True), text
 
 
-def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_time_budget_is_enforced(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Concurrent appends of equal elements force a long search."""
     rows: list[str] = []
 
@@ -241,7 +241,9 @@ def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
     assert time.process_time() - began < 5
 
 
-def test_a_page_and_junit_are_written(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_html_and_junit_reports_are_written(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path, page, junit = (tmp_path / name for name in ("a.jsonl", "a.html", "a.xml"))
     path.write_text(jsonl(txn(0, ["append", "x", 1]), txn(1, ["r", "x", []])))
     code, _ = run_check(path, capsys, "--model", "strict-serializable", "--report", str(page),

@@ -31,12 +31,12 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def exit_code_and_output(capsys: pytest.CaptureFixture[str], *words: str) -> tuple[int, str]:
-    code = run_command(["check", *words])
+def exit_code_and_output(capsys: pytest.CaptureFixture[str], *arguments: str) -> tuple[int, str]:
+    code = run_command(["check", *arguments])
     return code, capsys.readouterr().out
 
 
-def test_many_files_are_a_table_with_the_reasons_below(
+def test_several_files_print_a_table_followed_by_the_reasons(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     files = "good.jsonl", "stale.jsonl", "deep.jsonl", "bad.jsonl"
@@ -53,10 +53,10 @@ def test_many_files_are_a_table_with_the_reasons_below(
     assert exit_code_and_output(capsys, *files[:2], "--model", "register")[0] == 1
 
 
-def test_one_file_is_a_line(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    words = "--model", "register"
+def test_a_single_file_prints_one_line(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    arguments = "--model", "register"
     line = "valid  good.jsonl  2 operations on 1 key are linearizable\n"
-    assert exit_code_and_output(capsys, "good.jsonl", *words) == (0, line)
+    assert exit_code_and_output(capsys, "good.jsonl", *arguments) == (0, line)
 
 
 def test_json_and_csv_have_a_line_for_each_file(
@@ -64,8 +64,8 @@ def test_json_and_csv_have_a_line_for_each_file(
 ) -> None:
     formula = "=1+1,\n.jsonl"
     Path(formula).write_text(STALE)
-    words = "good.jsonl", formula, "bad.jsonl", "--model", "register"
-    code, text = exit_code_and_output(capsys, *words, "--json")
+    arguments = "good.jsonl", formula, "bad.jsonl", "--model", "register"
+    code, text = exit_code_and_output(capsys, *arguments, "--json")
     rows = [json.loads(line) for line in text.splitlines()]
     assert (code, [row["exit_code"] for row in rows]) == (254, [0, 1, 254])
     assert [row["file"] for row in rows] == ["good.jsonl", formula, "bad.jsonl"]
@@ -74,7 +74,7 @@ def test_json_and_csv_have_a_line_for_each_file(
     (witness,) = rows[1]["witnesses"]
     assert (witness["claim"], witness["operations"]) == ("register", [0, 2, 4])
     assert "client 1 read 1" in witness["sentence"]
-    code, text = exit_code_and_output(capsys, *words, "--csv")
+    code, text = exit_code_and_output(capsys, *arguments, "--csv")
     head, *lines = csv.reader(text.splitlines())
     assert head == ["file", "verdict", "operations", "holds", "witness", "why"]
     assert [line[:3] for line in lines] == [
@@ -87,7 +87,7 @@ def test_json_and_csv_have_a_line_for_each_file(
     )
 
 
-def test_a_folder_stands_for_its_histories(
+def test_a_folder_expands_to_the_histories_in_it(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run, jepsen = folder / "a" / "run", folder / "b" / "latest"
@@ -116,7 +116,7 @@ def test_a_folder_stands_for_its_histories(
     assert exit_code_and_output(capsys, "empty", "good.jsonl", "--model", "register")[0] == 254
 
 
-LIMITED = """
+MEMORY_LIMITED_SCRIPT = """
 import resource, sys
 from harness.checkers import fitting, linearizability
 from harness.cli import run_command
@@ -127,7 +127,7 @@ sys.exit(run_command(["check", "big.jsonl", "good.jsonl", "--model", "register"]
 """
 
 
-def test_the_other_files_of_a_run_are_no_histories(
+def test_other_files_in_a_run_folder_are_not_treated_as_histories(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A run that stopped before it recorded a history leaves only logs and metadata."""
@@ -137,10 +137,12 @@ def test_the_other_files_of_a_run_are_no_histories(
     assert "history.jsonl: No such file" in capsys.readouterr().err
 
 
-def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
+def test_running_out_of_memory_does_not_stop_the_check_of_other_files(folder: Path) -> None:
     """The process has an address space limit, which causes a MemoryError in Python."""
     Path("big.jsonl").write_text(jsonl(*((0, "ok", "write", f"{i:06000}") for i in range(10_000))))
-    done = subprocess.run([sys.executable, "-c", LIMITED], capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, "-c", MEMORY_LIMITED_SCRIPT], capture_output=True, text=True
+    )
     assert done.returncode == 2, done.stderr
     assert "big.jsonl: not decided: the checker ran out of memory" in done.stdout
     assert "\nvalid    good.jsonl" in done.stdout
@@ -169,7 +171,7 @@ def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
     ids=["linearizable", "sequential", "transactions", "queue", "repeated", "neither", "list",
          "nothing", "none"],
 )  # fmt: skip
-def test_all_models_that_fit_are_tried(
+def test_all_applicable_models_are_tried(
     folder: Path, capsys: pytest.CaptureFixture[str], text: str, code: int, holds: list[str],
     tried: dict[str, str],
 ) -> None:  # fmt: skip
@@ -179,7 +181,9 @@ def test_all_models_that_fit_are_tried(
     )
     row = json.loads(line)
     assert (found, row["holds"]) == (code, holds), row
-    assert tried.items() <= {name: its["verdict"] for name, its in row["claims"].items()}.items()
+    assert (
+        tried.items() <= {name: claim["verdict"] for name, claim in row["claims"].items()}.items()
+    )
 
 
 def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -216,7 +220,7 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
          2, "not decided: 1 is written twice to 'x'"),
     ],
 )  # fmt: skip
-def test_operations_and_transactions_are_told_apart(
+def test_models_accept_both_single_operations_and_transactions(
     folder: Path, capsys: pytest.CaptureFixture[str], model: str, operations: str, code: int,
     why: str,
 ) -> None:  # fmt: skip

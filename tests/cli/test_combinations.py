@@ -16,15 +16,15 @@ import pytest
 import redis
 
 from harness.campaigns.hunt.campaign import HuntState
-from harness.campaigns.hunt.generator import NOWHERE, SpecGenerator
+from harness.campaigns.hunt.generator import DRY_RUN_FOLDER, SpecGenerator
 from harness.cli import hunt, run_command
 from harness.environments.ports import LOOPBACK
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.verdicts import USAGE
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.support.external_servers import send_command
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 WORKS = "works"
 AFTER_DASHES = "works after --, and is refused before it"
@@ -60,7 +60,7 @@ ONE_SECOND = ("--time-limit", "1", "--rate", "200")
 Harness = Callable[..., tuple[int, str]]
 
 
-def options_of(command: str, *cells: str) -> list[str]:
+def options_with_outcome(command: str, *cells: str) -> list[str]:
     return [option for option in TABLE if EXPECTED[command, option] in cells]
 
 
@@ -103,7 +103,7 @@ def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> 
     folder = nothing_left
     used = folder / "used"
 
-    def script(name: str, command: str) -> str:
+    def wrapper_script(name: str, command: str) -> str:
         """Return a wrapper script that records its start, unless it is run with --version."""
         path = folder / name
         record = f'[ "$1" = --version ] || touch {shlex.quote(str(used))}'
@@ -111,19 +111,21 @@ def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> 
         path.chmod(0o755)
         return str(path)
 
-    def stored(text: str) -> bool:
+    def results_contain(text: str) -> bool:
         return any(text in path.read_text() for path in folder.glob("results/**/*.json"))
 
     with contextlib.ExitStack() as stack:
-        binary = shlex.quote(str(server("redis-7.0")))
+        binary = shlex.quote(str(require_server_binary("redis-7.0")))
         if option == "--target":
-            valkey = script("valkey-server", shlex.quote(str(server("valkey-9.1"))))
+            valkey = wrapper_script(
+                "valkey-server", shlex.quote(str(require_server_binary("valkey-9.1")))
+            )
             monkeypatch.setenv("HARNESS_VALKEY_SERVER", valkey)
             yield System((option, "valkey"), used.exists)
         elif option == "--binary":
-            yield System((option, script("redis-server", binary)), used.exists)
+            yield System((option, wrapper_script("redis-server", binary)), used.exists)
         elif option == "--command":
-            command = script("mydb", binary) + " --bind {host} --port {port}"
+            command = wrapper_script("mydb", binary) + " --bind {host} --port {port}"
             yield System((option, command), used.exists)
         elif option == "--nodes":
             port = stack.enter_context(redis_server(folder / "server"))
@@ -135,9 +137,9 @@ def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> 
         elif option == "--application":
             (folder / "orders").write_text("INCR orders\nGET orders\n" * 20)
             client = 'redis-cli -h "$REDIS_HOST" -p "$REDIS_PORT" <orders'
-            yield System((option, script("shop", client)), used.exists)
+            yield System((option, wrapper_script("shop", client)), used.exists)
         else:
-            yield System((option, "redis-py"), lambda: stored('"redis-py"'))
+            yield System((option, "redis-py"), lambda: results_contain('"redis-py"'))
 
 
 @pytest.mark.parametrize(
@@ -151,8 +153,10 @@ def test_a_refusal_says_what_to_do_instead(command: str, option: str, harness: H
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_of("run", WORKS))
-def test_run_and_then_check_and_shrink(option: str, system: System, harness: Harness) -> None:
+@pytest.mark.parametrize("option", options_with_outcome("run", WORKS))
+def test_run_uses_the_system_and_check_and_shrink_handle_the_result(
+    option: str, system: System, harness: Harness
+) -> None:
     code, output = harness(
         "run", *system.arguments, *system.workload, *system.limits, "--seed", "1"
     )
@@ -170,7 +174,7 @@ def test_run_and_then_check_and_shrink(option: str, system: System, harness: Har
 
 
 def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
-    assert options_of("shrink", STORED) == ["--target"]
+    assert options_with_outcome("shrink", STORED) == ["--target"]
     Path("plan.json").write_text(
         '[{"at_s": 0.1, "fault": "partition-primary", "until_s": 0.9},'
         ' {"at_s": 0.5, "fault": "failover", "until_s": 0.9}]'
@@ -186,8 +190,8 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_of("hunt", WORKS))
-def test_hunt(option: str, system: System, harness: Harness) -> None:
+@pytest.mark.parametrize("option", options_with_outcome("hunt", WORKS))
+def test_hunt_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     """The hunt has no faults, because a random fault may have no effect within a second."""
     code, output = harness(
         "hunt", *system.arguments, *system.workload, *system.limits, "--nemesis", "none",
@@ -199,15 +203,15 @@ def test_hunt(option: str, system: System, harness: Harness) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_of("hunt", WORKS))
+@pytest.mark.parametrize("option", options_with_outcome("hunt", WORKS))
 def test_a_hunt_generates_runs_that_suit_the_system(
     option: str, system: System, harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The hunt chooses the faults and workloads. Its runs are planned, but not started."""
     specs: list[Spec] = []
 
-    def plan_only(found: HuntState, folder: Path, draws: SpecGenerator, _: object) -> mock.Mock:
-        specs.extend(draws.next() for _ in range(24))
+    def plan_only(found: HuntState, folder: Path, generator: SpecGenerator, _: object) -> mock.Mock:
+        specs.extend(generator.next() for _ in range(24))
         return mock.Mock(go=lambda _: found)
 
     monkeypatch.setattr(hunt, "Hunt", plan_only)
@@ -216,7 +220,7 @@ def test_a_hunt_generates_runs_that_suit_the_system(
     field = {"--command": "program", "--nodes": "addresses"}.get(option, option[2:])
     for spec in specs:
         assert getattr(spec, field) == system.arguments[1]
-        parts = assemble(spec, NOWHERE)
+        parts = assemble(spec, DRY_RUN_FOLDER)
         assert not any(fault.available(parts.target, parts.env) for fault in parts.faults), spec
     assert len({spec.nemesis for spec in specs}) > 1
     if option not in ("--application", "--driver"):  # these determine the workload
@@ -224,8 +228,8 @@ def test_a_hunt_generates_runs_that_suit_the_system(
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_of("matrix", WORKS, AFTER_DASHES))
-def test_matrix(option: str, system: System, harness: Harness) -> None:
+@pytest.mark.parametrize("option", options_with_outcome("matrix", WORKS, AFTER_DASHES))
+def test_matrix_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     if EXPECTED["matrix", option] == WORKS:
         arguments = (*system.arguments, *system.workload, "--", *system.limits)
     else:
@@ -236,8 +240,8 @@ def test_matrix(option: str, system: System, harness: Harness) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_of("up", WORKS))
-def test_up(option: str, system: System, harness: Harness) -> None:
+@pytest.mark.parametrize("option", options_with_outcome("up", WORKS))
+def test_up_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     # `up` needs its own process, because it exits and leaves the database running.
     up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]
     started = subprocess.run(up, capture_output=True, text=True, check=False)

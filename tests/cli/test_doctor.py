@@ -16,8 +16,11 @@ from harness.cli import doctor
     ],
 )
 def test_doctor_reports_first_output_line_of_a_program(script: str, said: tuple[bool, str]) -> None:
-    assert doctor._run(("sh", "-c", script)) == said
+    assert doctor._run_probe_command(("sh", "-c", script)) == said
 
 
-def test_a_program_that_is_missing_is_named() -> None:
-    assert doctor._run(("no-such-program",)) == (False, "no-such-program is not on PATH")
+def test_a_missing_program_is_reported() -> None:
+    assert doctor._run_probe_command(("no-such-program",)) == (
+        False,
+        "no-such-program is not on PATH",
+    )

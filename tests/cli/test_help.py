@@ -19,7 +19,7 @@ from tests.repository.pages import harness_arguments
 from tests.stored.command_lines import resolve_command_line, write_files
 
 COLUMNS, ROWS = 80, 24
-WITH_GROUP = ["", *COMMANDS]  # "" is `harness` itself
+COMMANDS_AND_ROOT = ["", *COMMANDS]  # "" is `harness` itself
 
 
 @pytest.fixture(autouse=True)
@@ -33,25 +33,25 @@ def command_of(name: str) -> GroupedHelp:
     return command
 
 
-def printed(capsys: pytest.CaptureFixture[str], line: str) -> list[str]:
+def output_lines(capsys: pytest.CaptureFixture[str], line: str) -> list[str]:
     assert run_command(line.split()) == 0
     out, err = capsys.readouterr()
     assert err == ""
     return out.splitlines()
 
 
-@pytest.mark.parametrize("name", WITH_GROUP)
+@pytest.mark.parametrize("name", COMMANDS_AND_ROOT)
 def test_short_help_fits_on_one_screen(name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    lines = printed(capsys, f"{name} -h")
+    lines = output_lines(capsys, f"{name} -h")
     assert len(lines) < ROWS, "the prompt needs a row, too"
     assert max(map(len, lines)) < COLUMNS
     assert any(line.startswith("  --help ") for line in lines)
     assert lines[-1].strip() in command_of(name).examples.values()
 
 
-@pytest.mark.parametrize("name", WITH_GROUP)
+@pytest.mark.parametrize("name", COMMANDS_AND_ROOT)
 def test_full_help_has_every_option_once(name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    command, lines = command_of(name), printed(capsys, f"{name} --help")
+    command, lines = command_of(name), output_lines(capsys, f"{name} --help")
     assert max(map(len, lines)) < COLUMNS
     shown = [found[1] for line in lines if (found := re.match(r"  (?:-\w, )?(--[\w-]+)", line))]
     flags = [max(p.opts, key=len) for p in command.params if isinstance(p, click.Option)]
@@ -68,11 +68,11 @@ def test_every_option_belongs_to_a_group(name: str) -> None:
 
 def test_every_command_belongs_to_one_group(capsys: pytest.CaptureFixture[str]) -> None:
     assert sorted(" ".join(GROUPS.values()).split()) == sorted(COMMANDS)
-    assert printed(capsys, "") == printed(capsys, "-h")
-    assert set(COMMANDS) <= set(re.findall(r"\w+", " ".join(printed(capsys, "-h"))))
+    assert output_lines(capsys, "") == output_lines(capsys, "-h")
+    assert set(COMMANDS) <= set(re.findall(r"\w+", " ".join(output_lines(capsys, "-h"))))
 
 
-@pytest.mark.parametrize("name", WITH_GROUP)
+@pytest.mark.parametrize("name", COMMANDS_AND_ROOT)
 def test_examples_are_valid(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
@@ -116,10 +116,10 @@ def test_an_unknown_option_gets_a_useful_suggestion(
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_one_kind_is_listed_in_lines_that_fit(
+def test_list_shows_one_kind_within_the_terminal_width(
     kind: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    lines = printed(capsys, f"list {kind}")
+    lines = output_lines(capsys, f"list {kind}")
     assert max(map(len, lines)) < COLUMNS
     listed = {line.split()[0] for line in lines if re.match(r"  \S", line)}
     assert listed >= set(names(f"harness.{kind}"))
@@ -130,7 +130,7 @@ def test_one_kind_is_listed_in_lines_that_fit(
 
 
 def test_verbose_adds_where_a_fault_is_available(capsys: pytest.CaptureFixture[str]) -> None:
-    assert "redis-model" not in " ".join(printed(capsys, "list faults"))
-    lines = printed(capsys, "list faults -v")
+    assert "redis-model" not in " ".join(output_lines(capsys, "list faults"))
+    lines = output_lines(capsys, "list faults -v")
     assert "redis-model" in " ".join(lines)
     assert max(map(len, lines)) < COLUMNS

@@ -31,7 +31,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def passes(test: Path) -> bool:
+def pytest_passes(test: Path) -> bool:
     done = subprocess.run([sys.executable, "-m", "pytest", "-q", test], cwd=test.parent,
                           capture_output=True, text=True, check=False)  # fmt: skip
     assert done.returncode in (0, 1), done.stdout + done.stderr
@@ -43,13 +43,13 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command([*HUNT, "--runs", "1", "--at-once", "1"]) == 1
-    told = capsys.readouterr().out
+    output = capsys.readouterr().out
     (hunt,) = (folder / "results" / "hunt").iterdir()
     stored = json.loads((hunt / "hunt.json").read_text())
     (group,) = stored["groups"]
-    what = "log-audit: acknowledged writes are missing from the transaction log"
-    assert f"found    {what}: " in told
-    assert f"1  {what}  harness run --target memorydb" in told
+    headline = "log-audit: acknowledged writes are missing from the transaction log"
+    assert f"found    {headline}: " in output
+    assert f"1  {headline}  harness run --target memorydb" in output
     assert (group["times"], group["shrunk"]) == (1, True)
     assert f'{group["folder"]}/shrunk/report.html">minim' in (hunt / "index.html").read_text()
 
@@ -61,9 +61,9 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     copied.parent.mkdir()
     copied.with_suffix(".json").write_bytes(test.with_suffix(".json").read_bytes())
     copied.write_text(test.read_text())
-    assert not passes(copied)
+    assert not pytest_passes(copied)
     copied.write_text(test.read_text().replace(f'    bug="{BUG}",\n', ""))
-    assert passes(copied), "the regression test passes without the bug"
+    assert pytest_passes(copied), "the regression test passes without the bug"
 
     assert run_command(["hunt", "--resume", "--runs", "2"]) == 1
     stored = json.loads((hunt / "hunt.json").read_text())
@@ -72,12 +72,21 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     assert run_command(["hunt", "--resume", str(hunt), "--seed", "3"]) == 254
 
 
-def test_nothing_is_found_where_nothing_is_wrong(
+def test_a_hunt_of_a_correct_target_finds_no_violation(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    given = ["--target", "memorydb", "--workload", "set", "--nemesis", "none", "--time-limit", "1"]
+    options = [
+        "--target",
+        "memorydb",
+        "--workload",
+        "set",
+        "--nemesis",
+        "none",
+        "--time-limit",
+        "1",
+    ]
     fixed = ["--rate", "100", "--seed", "1"]
-    assert run_command(["hunt", *given, *fixed, "--runs", "2", "--at-once", "1"]) == 0
+    assert run_command(["hunt", *options, *fixed, "--runs", "2", "--at-once", "1"]) == 0
     assert "2 valid" in capsys.readouterr().out
 
 
@@ -87,14 +96,14 @@ def test_a_hunt_of_redis_runs_real_servers(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Without `--env`, the hunt must not choose the simulator, which cannot run Redis."""
-    given = ["--workload", "set", "--nemesis", "none", "--time-limit", "2", "--rate", "200"]
-    assert run_command(["hunt", "--target", "redis", *given, "--seed", "1", "--runs", "1"]) == 0
+    options = ["--workload", "set", "--nemesis", "none", "--time-limit", "2", "--rate", "200"]
+    assert run_command(["hunt", "--target", "redis", *options, "--seed", "1", "--runs", "1"]) == 0
     assert "1 valid" in capsys.readouterr().out
     (runs,) = folder.glob("results/hunt/2*/runs.jsonl")
     assert len(runs.read_text().splitlines()) == 1
 
 
-FRAGILE = """
+CRASHING_TARGET_SOURCE = """
 import asyncio
 from dataclasses import replace
 from targets.replicated.redis_model.target import RedisModel
@@ -125,10 +134,10 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "path", [*sys.path])  # the command adds the folder to the path
-    (folder / "falling.py").write_text(FRAGILE)
-    given = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
+    (folder / "falling.py").write_text(CRASHING_TARGET_SOURCE)
+    options = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
              "--nemesis", "none", "--nodes", "3", "--time-limit", "4", "--rate", "50"]  # fmt: skip
-    assert run_command(["hunt", *given, "--seed", "1", "--runs", "1", "--at-once", "1"]) == 2
+    assert run_command(["hunt", *options, "--seed", "1", "--runs", "1", "--at-once", "1"]) == 2
     assert "a process exited unexpectedly in 1 run" in capsys.readouterr().out
     (report,) = folder.glob("results/hunt/*/crashed/*/report.html")
     assert "n3 exited unexpectedly" in report.read_text()
@@ -145,7 +154,7 @@ def test_a_run_in_which_a_node_crashed_is_kept(
         (["--runs", "0"], "--runs"),
     ],
 )
-def test_wrong_usage_is_one_line(
+def test_wrong_usage_is_a_one_line_error(
     args: list[str], said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["hunt", *args]) == 254
@@ -154,7 +163,7 @@ def test_wrong_usage_is_one_line(
     assert err.count("\n") == 1
 
 
-def test_a_regression_test_gives_each_option_as_it_was() -> None:
+def test_a_generated_regression_test_preserves_each_option() -> None:
     command = ["harness", "run", "--target", "redis", "--tls", "--option", "a=1", "--option", 'b="',
                "--fault-command", "mine", "begin=x", "--plan", "/a/plan.json"]  # fmt: skip
     markers = [_pytest_marker(shlex.join(command), shrunk=True)]
@@ -190,30 +199,32 @@ def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
     specs: list[Spec] = []
 
     def plan_only(found: HuntState, *_: object) -> HuntState:
-        draws = SpecGenerator(found.asked.spec.target, 1, found.asked.fixed_values)
-        specs.extend(draws.next() for _ in range(3))
+        generator = SpecGenerator(found.asked.spec.target, 1, found.asked.fixed_values)
+        specs.extend(generator.next() for _ in range(3))
         return found
 
-    monkeypatch.setattr(hunt, "_hunt", plan_only)
-    words = shlex.split(options.replace("BINARY", str(redis_server)))
-    run_command(["hunt", "--at-once", "1", *words])
+    monkeypatch.setattr(hunt, "_run_hunt", plan_only)
+    arguments = shlex.split(options.replace("BINARY", str(redis_server)))
+    run_command(["hunt", "--at-once", "1", *arguments])
     assert [spec.environment for spec in specs] == [environment] * 3
     assert not any(spec.options for spec in specs if spec.program)
 
 
-def test_the_weaknesses_of_redis_do_not_excuse_a_server_of_the_users() -> None:
+def test_the_expected_failures_of_redis_do_not_apply_to_a_custom_server() -> None:
     assert hunt_config_of("redis").fails_by_design("set", ["kill"], {})
     assert not hunt_config_of("redis", "mydb --port {port}").fails_by_design("set", ["kill"], {})
 
 
-def test_running_servers_are_hunted_without_options(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("targets.replicated.vanilla.with_replicas", lambda given, _: given)
-    given = {"environment": "external", "addresses": "/nonexistent/redis.sock"}
-    assert SpecGenerator("redis", 1, given).next().options == {}
+def test_a_hunt_of_external_servers_generates_no_server_options(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("targets.replicated.vanilla.discover_replicas", lambda given, _: given)
+    options = {"environment": "external", "addresses": "/nonexistent/redis.sock"}
+    assert SpecGenerator("redis", 1, options).next().options == {}
 
 
 @pytest.mark.real
-def test_other_commands_take_a_results_folder_with_a_hunt_and_a_matrix(
+def test_other_commands_accept_a_results_folder_with_a_hunt_and_a_matrix(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command([*HUNT, "--runs", "1", "--no-shrink", "--at-once", "1"]) == 1
@@ -231,7 +242,7 @@ def test_other_commands_take_a_results_folder_with_a_hunt_and_a_matrix(
     assert run_command(["report", str(found)]) == 0
 
 
-def test_a_history_is_not_skipped_for_its_name(folder: Path) -> None:
+def test_a_history_named_like_a_hunt_file_is_not_skipped(folder: Path) -> None:
     line = '{"process": 0, "type": "invoke", "f": "write", "value": 1}'
     for name, text in {"hunt.json": f"[{line}]", "runs.jsonl": line}.items():
         (folder / name).write_text(text)

@@ -15,7 +15,7 @@ from harness.report import overview
 from harness.results.listing import Entry, entries
 
 SIMULATED = ("--", "--env", "simulated", "--time-limit", "4", "--rate", "100")
-TWO = ("--target", "memorydb", "--target", "redis-model", "--workload", "set")
+TWO_TARGETS = ("--target", "memorydb", "--target", "redis-model", "--workload", "set")
 FAULTS = ("--nemesis", "partition,failover")
 
 
@@ -31,21 +31,21 @@ def test_combinations_run_and_are_shown_together(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     files = ["--junit", "j.xml", "--summary", "s.md"]
-    assert run_command(["matrix", *TWO, *FAULTS, "--seeds", "2", *files, *SIMULATED]) == 1
-    told = capsys.readouterr().out
-    assert "memorydb-set-partition,failover     2 of 2" in told
-    assert "redis-model-set-partition,failover  0 of 2" in told
-    assert "\n2 x redis-model set: set, linearizable: A lost write on key " in told
+    assert run_command(["matrix", *TWO_TARGETS, *FAULTS, "--seeds", "2", *files, *SIMULATED]) == 1
+    output = capsys.readouterr().out
+    assert "memorydb-set-partition,failover     2 of 2" in output
+    assert "redis-model-set-partition,failover  0 of 2" in output
+    assert "\n2 x redis-model set: set, linearizable: A lost write on key " in output
     assert len(ET.parse(folder / "j.xml").getroot()) == 4
     assert (folder / "s.md").read_text().count("\n| ") == 5
-    (made,) = (folder / "results" / "matrix").iterdir()
-    page = (made / "index.html").read_text()
-    found = entries(made)
+    (matrix_folder,) = (folder / "results" / "matrix").iterdir()
+    page = (matrix_folder / "index.html").read_text()
+    found = entries(matrix_folder)
     assert len(found) == page.count('/report.html" title=') == 4
     by_target = {target: [e for e in found if e.target == target] for target in ("memorydb",)}
     assert {e.verdict for e in by_target["memorydb"]} == {"valid"}
 
-    good, bad = (made / f"{t}-set-partition,failover" for t in ("memorydb", "redis-model"))
+    good, bad = (matrix_folder / f"{t}-set-partition,failover" for t in ("memorydb", "redis-model"))
     assert run_command(["compare", str(good), str(bad)]) == 1
     assert "valid 2 of 2 -> 0 of 2; 2 invalid; linearizable now fails" in capsys.readouterr().out
     assert run_command(["compare", str(bad), str(good)]) == 0
@@ -69,7 +69,7 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
 
 
 @pytest.mark.real
-def test_a_matrix_may_be_a_file(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_matrix_can_be_read_from_a_file(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "m.toml").write_text(
         '[[matrix]]\ntargets = ["memorydb"]\nnemeses = ["none", "kill"]\n'
         'options = ["--env", "simulated", "--time-limit", "2"]\n'
@@ -79,7 +79,7 @@ def test_a_matrix_may_be_a_file(folder: Path, capsys: pytest.CaptureFixture[str]
 
 
 @pytest.mark.real
-def test_a_run_without_a_verdict_is_worse_than_any(
+def test_compare_ranks_a_missing_verdict_as_a_regression(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """First one combination fails to start; then a run loses its results, as if it was killed."""
@@ -101,7 +101,7 @@ def test_a_run_without_a_verdict_is_worse_than_any(
     assert "valid 1 of 1 -> 0 of 1; 1 without a verdict" in capsys.readouterr().out
 
 
-def test_an_undecided_claim_is_not_said_to_hold() -> None:
+def test_compare_does_not_report_an_undecided_property_as_fixed() -> None:
     one = Entry(path="a", test="t", target="r", version="", workload="set", nemesis="kill", seed=1,
                 started="", verdict="invalid", failed=["set"])  # fmt: skip
     other = msgspec.structs.replace(one, verdict="unknown", failed=[], undecided=["set"])
@@ -109,7 +109,9 @@ def test_an_undecided_claim_is_not_said_to_hold() -> None:
     assert (changed, worse) == (["valid 0 of 1 -> 0 of 1", "1 unknown"], True)
 
 
-def test_a_plan_is_a_test_of_its_own(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_run_with_a_plan_is_listed_as_a_separate_test(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (folder / "p.json").write_text(
         '[{"at_s": 0.2, "fault": "kill", "arguments": {}, "until_s": 0.6}]'
     )
@@ -147,7 +149,7 @@ def test_skipped_combinations_are_reported(
         (["compare", ".", "."], ". contains no run"),
     ],
 )
-def test_wrong_usage_is_one_line(
+def test_wrong_usage_is_a_one_line_error(
     folder: Path, capsys: pytest.CaptureFixture[str], args: list[str], message: str
 ) -> None:
     (folder / "none.toml").write_text("[[matrix]]\nseeds = 0")
@@ -162,29 +164,29 @@ def test_wrong_usage_is_one_line(
 
 
 @pytest.mark.real
-def test_an_interrupted_matrix_goes_on_where_it_was(
+def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """One run has a verdict, one was killed, one has not begun; JUnit has all of them."""
-    given = ["--target", "memorydb", "--seeds", "3", "--jobs", "1"]
-    assert run_command(["matrix", *given, "--", "--env", "simulated", "--time-limit", "1"]) == 0
-    (made,) = (folder / "results" / "matrix").iterdir()
-    runs = sorted((made / "memorydb-register-none").glob("2*"))
-    stored = json.loads((made / "matrix.json").read_text())
+    arguments = ["--target", "memorydb", "--seeds", "3", "--jobs", "1"]
+    assert run_command(["matrix", *arguments, "--", "--env", "simulated", "--time-limit", "1"]) == 0
+    (matrix_folder,) = (folder / "results" / "matrix").iterdir()
+    runs = sorted((matrix_folder / "memorydb-register-none").glob("2*"))
+    stored = json.loads((matrix_folder / "matrix.json").read_text())
     stored["runs"][1:] = [None, None]
-    (made / "matrix.json").write_text(json.dumps(stored))
+    (matrix_folder / "matrix.json").write_text(json.dumps(stored))
     (runs[1] / "results.json").unlink()
     shutil.rmtree(runs[2])
     capsys.readouterr()
     assert run_command(["matrix", "--resume", "--junit", "j.xml", "--json"]) == 0
     seeds = [json.loads(line)["seed"] for line in capsys.readouterr().out.splitlines()]
     assert sorted(seeds) == [1, 2, 3]
-    assert len(list((made / "memorydb-register-none").glob("2*"))) == 4
-    assert [e.verdict for e in entries(made)].count("valid") == 3
+    assert len(list((matrix_folder / "memorydb-register-none").glob("2*"))) == 4
+    assert [e.verdict for e in entries(matrix_folder)].count("valid") == 3
     assert len(ET.parse(folder / "j.xml").getroot()) == 3
-    before = sorted(made.rglob("results.json"))
-    assert run_command(["matrix", "--resume", str(made)]) == 0, "nothing is left to do"
-    assert sorted(made.rglob("results.json")) == before
+    before = sorted(matrix_folder.rglob("results.json"))
+    assert run_command(["matrix", "--resume", str(matrix_folder)]) == 0, "nothing is left to do"
+    assert sorted(matrix_folder.rglob("results.json")) == before
     assert "memorydb-register-none  3 of 3" in capsys.readouterr().out
 
 
@@ -197,7 +199,7 @@ def test_an_interrupted_matrix_goes_on_where_it_was(
         ('{"matrices": [{}], "runs": []}', "lists 0 runs for 1 combination,"),
     ],
 )
-def test_a_folder_that_is_no_matrix_is_refused(
+def test_resuming_a_folder_without_a_valid_matrix_is_an_error(
     folder: Path, text: str | None, said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     if text is not None:

@@ -33,10 +33,10 @@ NON_SPEC_PARAMETERS = (
 )
 
 
-def parsed(words: list[str]) -> tuple[Spec, str | None]:
+def parsed(arguments: list[str]) -> tuple[Spec, str | None]:
     """Parse the options of `harness run`, and return the specification and the password."""
     group = cli.make_context("harness", ["run"])
-    context = run_options.make_context("run", words, parent=group)
+    context = run_options.make_context("run", arguments, parent=group)
     params: dict[str, Any] = dict(context.params)
     for name in NON_SPEC_PARAMETERS:
         del params[name]
@@ -104,18 +104,18 @@ def test_the_printed_command_gives_the_same_specification(options: tuple[list[st
     assert parsed(printed[2:]) == (spec, None)
 
 
-def test_a_password_in_a_url_is_used_and_not_kept() -> None:
+def test_a_password_in_a_url_is_used_but_not_stored() -> None:
     spec, password = parsed(["--nodes", "redis://ann:se%20cret@db1"])
     assert (password, spec.username, spec.addresses) == ("se cret", "ann", "db1:6379")
     assert "cret" not in repr(spec) + spec.command()
 
 
-def test_blanks_around_the_names_of_faults_do_not_count() -> None:
+def test_spaces_around_fault_names_are_ignored() -> None:
     assert parsed(["--nemesis", "partition, kill"])[0].nemesis == "partition,kill"
     assert Spec(nemesis="my fault , kill").nemesis == "my fault,kill"
 
 
-def test_several_nodes_add_up() -> None:
+def test_repeated_nodes_options_accumulate_addresses() -> None:
     spec, _ = parsed(["--nodes", "a:1", "--nodes", "b:2,c"])
     assert spec.addresses == "a:1,b:2,c:6379"
 
@@ -137,10 +137,10 @@ def test_a_number_of_nodes_replaces_what_was_given_before(
 
 
 def test_duplicate_option_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
-    words = ["--time-limit", "5s", "--time-limit", "1m", "--tls", "--tls", "--nodes", "a",
+    arguments = ["--time-limit", "5s", "--time-limit", "1m", "--tls", "--tls", "--nodes", "a",
              "--option", "a=1", "--option", "b=2", "--option", "a=3",
              "--label", "a=b", "--label", "a=c"]  # fmt: skip
-    spec, _ = parsed(words)
+    spec, _ = parsed(arguments)
     assert spec.time_limit_s == 60
     assert spec.options == {"a": "3", "b": "2"}
     assert capfd.readouterr().err.splitlines() == [
@@ -150,13 +150,13 @@ def test_duplicate_option_is_reported(capfd: pytest.CaptureFixture[str]) -> None
 
 
 def test_an_option_in_milliseconds_may_have_a_unit() -> None:
-    words = ["--option", "lease-ms=1.5s", "--option", "backoff-ms=700", "--option", "a=2s"]
-    assert parsed(words)[0].options == {"lease-ms": "1500", "backoff-ms": "700", "a": "2s"}
+    arguments = ["--option", "lease-ms=1.5s", "--option", "backoff-ms=700", "--option", "a=2s"]
+    assert parsed(arguments)[0].options == {"lease-ms": "1500", "backoff-ms": "700", "a": "2s"}
     with pytest.raises(UsageError, match=r"lease-ms=0\.5: expected a whole number"):
         parsed(["--option", "lease-ms=0.5"])
 
 
-def test_a_wrong_option_is_one_line(capfd: pytest.CaptureFixture[str]) -> None:
+def test_an_unknown_option_is_a_one_line_error(capfd: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(ClickError):
         parsed(["--no-such-option"])
     assert run_command(["run", "--no-such-option"]) == 254
@@ -176,7 +176,7 @@ def test_all_commands_report_option_errors() -> None:
         ("selftest --budget soon", "--budget soon: expected a duration such as 30s"),
     ],
 )
-def test_times_of_other_commands_are_read_alike(
+def test_other_commands_parse_durations_the_same_way(
     words: str, said: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(words.split()) == 254
@@ -185,6 +185,6 @@ def test_times_of_other_commands_are_read_alike(
 
 def test_other_commands_report_option_errors_too(capfd: pytest.CaptureFixture[str]) -> None:
     assert run_command(["serve", "--port", "1", "--port", "2", "--results", "/no/where"]) == 254
-    told, refused = capfd.readouterr().err.splitlines()
-    assert told == "harness: --port was passed 2 times; using the last value"
-    assert "no such folder" in refused
+    warning, error = capfd.readouterr().err.splitlines()
+    assert warning == "harness: --port was passed 2 times; using the last value"
+    assert "no such folder" in error

@@ -44,7 +44,7 @@ RULE = "=" * 80
 COLOURS = re.compile(r"\x1b\[[\d;]*m")
 
 
-class Terminal(io.StringIO):
+class FakeTerminal(io.StringIO):
     """A stream that claims to be a terminal. One test below uses a real pseudo-terminal."""
 
     def isatty(self) -> bool:
@@ -52,10 +52,10 @@ class Terminal(io.StringIO):
 
 
 @contextlib.contextmanager
-def terminal() -> Iterator[Terminal]:
+def fake_terminal() -> Iterator[FakeTerminal]:
     """Send standard output and standard error to a terminal of 80 by 24."""
     with pytest.MonkeyPatch.context() as patched:
-        stream = Terminal()
+        stream = FakeTerminal()
         for name, value in {"TERM": "xterm", "COLUMNS": "80", "LINES": "24"}.items():
             patched.setenv(name, value)
         patched.setattr(sys, "stdout", stream)
@@ -63,7 +63,7 @@ def terminal() -> Iterator[Terminal]:
         yield stream
 
 
-def lines_of(written: str) -> list[str]:
+def screen_lines(written: str) -> list[str]:
     """Return the lines that stay on the screen, without colours and erased progress."""
     lines = COLOURS.sub("", written).replace("\r\n", "\n").split("\n")
     *shown, prompt = (line.rpartition(text.ERASE)[2] for line in lines)
@@ -71,27 +71,27 @@ def lines_of(written: str) -> list[str]:
     return shown
 
 
-def printed(command: str) -> tuple[int, list[str]]:
-    with terminal() as stream:
+def run_on_terminal(command: str) -> tuple[int, list[str]]:
+    with fake_terminal() as stream:
         code = run_command(shlex.split(command))
-    return code, lines_of(stream.getvalue())
+    return code, screen_lines(stream.getvalue())
 
 
-def shown_by(print_it: Callable[[], None]) -> list[str]:
-    with terminal() as stream:
+def lines_printed_by(print_it: Callable[[], None]) -> list[str]:
+    with fake_terminal() as stream:
         print_it()
-    return lines_of(stream.getvalue())
+    return screen_lines(stream.getvalue())
 
 
-def closing(lines: list[str]) -> str:
+def closing_block(lines: list[str]) -> str:
     """Return the text below the last horizontal rule, and assert that it fits on the screen."""
     block = lines[len(lines) - lines[::-1].index(RULE) :]
     assert 0 < len(block) < 20
     assert all(line.startswith(" " * screen.INDENT) for line in block[1:])
-    return words(block)
+    return join_lines(block)
 
 
-def words(lines: list[str]) -> str:
+def join_lines(lines: list[str]) -> str:
     """Join lines with single spaces, so that assertions do not depend on line wrapping."""
     return " ".join(" ".join(lines).split())
 
@@ -112,21 +112,23 @@ def invalid(tmp_path_factory: pytest.TempPathFactory) -> Run:
 
 def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) -> None:
     results, record = invalid.read_results(), invalid.read_record()
-    lines = shown_by(lambda: print_verdict(results, invalid, record))
-    assert closing(lines).startswith("invalid redis-model set, faults partition,failover, seed 1")
-    assert results.headline in closing(lines)
+    lines = lines_printed_by(lambda: print_verdict(results, invalid, record))
+    assert closing_block(lines).startswith(
+        "invalid redis-model set, faults partition,failover, seed 1"
+    )
+    assert results.headline in closing_block(lines)
     assert re.search(r"Checks: 2 failed, \d+ passed, \d+ measured \(-v shows all\)$", lines[-1])
     for name in ("set", "linearizable"):
-        assert f"failed {title(name)} [{name}] {results.claims[name].why}" in words(lines)
-    assert "[copies]" not in words(lines)
+        assert f"failed {title(name)} [{name}] {results.claims[name].why}" in join_lines(lines)
+    assert "[copies]" not in join_lines(lines)
     assert f"again     {record.command}" in lines
     assert f"report    {invalid.report}" in lines
     assert all(len(line) <= 80 for line in lines if not line.startswith(("again", "rep")))
 
 
 def test_a_valid_run_fits_on_the_screen_and_shows_its_scope() -> None:
-    code, lines = printed(VALID)
-    assert (code, closing(lines).split()[0]) == (0, "valid")
+    code, lines = run_on_terminal(VALID)
+    assert (code, closing_block(lines).split()[0]) == (0, "valid")
     assert lines[0].startswith("tested    ")
     assert sum(len(line) // 80 + 1 for line in lines) < 24
 
@@ -135,15 +137,15 @@ def test_the_verdict_stays_last_after_long_failures_and_text_is_not_markup(inval
     why = "[red]key[/red] :smile: \x1b[8m 漢字 " + "word " * 900 + "end"
     claims = {"my-check": Verdict(valid=False, why=why)}
     results = msgspec.structs.replace(invalid.read_results(), claims=claims, why=why, headline=None)
-    lines = shown_by(lambda: print_verdict(results, invalid, invalid.read_record()))
-    assert "failed My check [my-check] " + why.replace("\x1b", r"\x1b") in words(lines)
-    assert r"[red]key[/red] :smile: \x1b[8m" in closing(lines)
+    lines = lines_printed_by(lambda: print_verdict(results, invalid, invalid.read_record()))
+    assert "failed My check [my-check] " + why.replace("\x1b", r"\x1b") in join_lines(lines)
+    assert r"[red]key[/red] :smile: \x1b[8m" in closing_block(lines)
     assert all(len(line) + 2 * ("漢" in line) <= 80 for line in lines if "word" in line)
 
 
 def test_long_words_and_quoted_commands_are_not_broken() -> None:
     path, command = "/a" * 60, "`harness run --target redis --nemesis kill`"
-    lines = shown_by(lambda: screen.echo_prose(f"see {path} {'and ' * 15}{command} now"))
+    lines = lines_printed_by(lambda: screen.echo_prose(f"see {path} {'and ' * 15}{command} now"))
     assert lines == ["see", path, ("and " * 15).strip(), f"{command} now"]
 
 
@@ -152,16 +154,16 @@ def test_verbose_shows_every_check_and_no_color_removes_colours(
 ) -> None:
     for no_color in ("", "1"):
         monkeypatch.setenv("NO_COLOR", no_color)
-        with terminal() as stream:
+        with fake_terminal() as stream:
             assert run_command(["check", str(invalid.path), "-v"]) == 1
         assert bool(COLOURS.search(stream.getvalue())) == (not no_color)
     assert f"{text.ERASE}checking 1 of " in stream.getvalue()
-    lines = lines_of(stream.getvalue())
-    assert closing(lines).startswith("invalid ")
+    lines = screen_lines(stream.getvalue())
+    assert closing_block(lines).startswith("invalid ")
     for name, check in invalid.read_results().claims.items():
         decided = check.judged and check.valid != "unknown"
-        assert f"{title(name, decided)} [{name}]" in words(lines)
-    assert "measured Data corruption [damage]" in words(lines)
+        assert f"{title(name, decided)} [{name}]" in join_lines(lines)
+    assert "measured Data corruption [damage]" in join_lines(lines)
 
 
 def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]) -> None:
@@ -173,16 +175,16 @@ def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]
 
 
 def test_quiet_is_one_line_on_a_terminal_too() -> None:
-    code, (line,) = printed(f"{VALID} --quiet")
+    code, (line,) = run_on_terminal(f"{VALID} --quiet")
     assert (code, line[:22]) == (0, "valid  redis-model set")
 
 
 def test_several_runs_end_with_the_first_failure() -> None:
     Path("known.toml").write_text('[[known]]\nclaim = "*"')
-    code, lines = printed(f"{INVALID} --test-count 2 --baseline known.toml")
+    code, lines = run_on_terminal(f"{INVALID} --test-count 2 --baseline known.toml")
     assert code == 0
-    assert closing(lines).startswith("invalid 2 runs: 2 invalid First invalid run (")
-    assert "Invalid seeds: 1 and 2. Every run passes" in closing(lines)
+    assert closing_block(lines).startswith("invalid 2 runs: 2 invalid First invalid run (")
+    assert "Invalid seeds: 1 and 2. Every run passes" in closing_block(lines)
     assert "--seed 1 " in [line for line in lines if line.startswith("again")][-1]
 
 
@@ -193,27 +195,32 @@ def test_other_commands_end_with_their_verdict(invalid: Run) -> None:
         (f"check {invalid.path} missing", 254, "error 2 histories: 1 error, 1 invalid"),
         ("matrix --target redis-model -- --env simulated --time-limit 1", 0, "valid 1 run: 1 val"),
     ):
-        found, lines = printed(command)
-        assert (found, closing(lines)[: len(verdict)]) == (code, verdict), command
+        found, lines = run_on_terminal(command)
+        assert (found, closing_block(lines)[: len(verdict)]) == (code, verdict), command
 
 
 def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path) -> None:
     command = invalid.read_record().command
     group = Group(claim="set", kind="set", folder="set", headline="A lost write", command=command,
                   number=0, spent_s=1.0, times=2)  # fmt: skip
-    asked = HuntOptions(spec=invalid.read_record().spec, fixed=[], simulated=True)
+    options = HuntOptions(spec=invalid.read_record().spec, fixed=[], simulated=True)
     found = HuntState(
-        asked=asked, verdicts={"valid": 1, "invalid": 2, "unknown": 0}, groups=[group]
+        asked=options, verdicts={"valid": 1, "invalid": 2, "unknown": 0}, groups=[group]
     )
-    lines = shown_by(lambda: print_hunt(found, folder))
-    assert closing(lines).startswith("invalid redis-model, 3 runs in 0 s: 1 valid, 2 invalid")
-    assert "A lost write" in closing(lines)
+    lines = lines_printed_by(lambda: print_hunt(found, folder))
+    assert closing_block(lines).startswith("invalid redis-model, 3 runs in 0 s: 1 valid, 2 invalid")
+    assert "A lost write" in closing_block(lines)
     assert f"again     {command}" in lines
 
-    hunts = [SearchResult(bug="a", found=True, claims=["set"]), SearchResult(bug="b", found=False)]
-    assert shown_by(lambda: print_bug(hunts[1]))[0].startswith("missed    b: triggered 0 times")
-    lines = shown_by(lambda: print_selftest("memorydb", hunts))
-    assert closing(lines) == "failed memorydb: found 1 of 2 deliberate bugs Not found: b."
+    searches = [
+        SearchResult(bug="a", found=True, claims=["set"]),
+        SearchResult(bug="b", found=False),
+    ]
+    assert lines_printed_by(lambda: print_bug(searches[1]))[0].startswith(
+        "missed    b: triggered 0 times"
+    )
+    lines = lines_printed_by(lambda: print_selftest("memorydb", searches))
+    assert closing_block(lines) == "failed memorydb: found 1 of 2 deliberate bugs Not found: b."
 
 
 @pytest.mark.parametrize("verdict", ["unknown", "invalid"])
@@ -229,9 +236,9 @@ def test_an_interrupted_hunt_is_never_valid(
         raise KeyboardInterrupt
 
     monkeypatch.setattr(campaign.Hunt, "run", interrupted)
-    code, lines = printed("hunt --target redis-model --at-once 1")
+    code, lines = run_on_terminal("hunt --target redis-model --at-once 1")
     assert code == 130
-    assert re.search(f"{RULE} {verdict} redis-model, 3 runs .* Interrupted. ", words(lines))
+    assert re.search(f"{RULE} {verdict} redis-model, 3 runs .* Interrupted. ", join_lines(lines))
     (page,) = folder.glob("results/hunt/2*/index.html")
     assert f'<p class="head-run"><span class="tag {verdict}">' in page.read_text()
     assert "<h1>Interrupted. " in page.read_text()
@@ -245,9 +252,9 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
     record = msgspec.structs.replace(invalid.read_record(), command="harness run --plan 'a\tb'")
     monkeypatch.setattr(Run, "read_record", lambda run: record)
     matrix._print_plain(found, root)
-    lines = shown_by(lambda: matrix._print_for_terminal(found, root, Outputs()))
+    lines = lines_printed_by(lambda: matrix._print_for_terminal(found, root, Outputs()))
     for output in (capsys.readouterr().out.splitlines(), lines):
-        assert r"again harness run --plan $'a\tb'" in words(output)
+        assert r"again harness run --plan $'a\tb'" in join_lines(output)
 
 
 def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -257,9 +264,9 @@ def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -
 
     monkeypatch.setattr(matrix, "run_matrix", first_only)
     options = "--target redis-model --seeds 2 --jobs 1 -- --env simulated --time-limit 1"
-    code, lines = printed(f"matrix {options}")
+    code, lines = run_on_terminal(f"matrix {options}")
     assert code == 130
-    assert f"{RULE} unknown 1 of 2 runs finished: 1 valid Interrupted." in words(lines)
+    assert f"{RULE} unknown 1 of 2 runs finished: 1 valid Interrupted." in join_lines(lines)
 
 
 def test_a_hunt_shows_the_progress_of_minimizing(
@@ -279,8 +286,8 @@ def test_a_hunt_shows_the_progress_of_minimizing(
 
     monkeypatch.setattr(campaign, "shrink", shrink)
     monkeypatch.setattr(text, "SHOW_ELAPSED_AFTER_S", 0)
-    monkeypatch.setattr(text, "TICK_S", 0.01)
-    with terminal() as stream, text.LiveLine() as line:
+    monkeypatch.setattr(text, "REFRESH_INTERVAL_S", 0.01)
+    with fake_terminal() as stream, text.LiveLine() as line:
         HuntProgress(line, folder).on_progress(found, 1)
         assert campaign.shrink_job(pack(progress.parent), None, progress) is None
     assert not progress.exists()
@@ -290,7 +297,7 @@ def test_a_hunt_shows_the_progress_of_minimizing(
 def ctrl_c(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], None]]:
     """Return a function that presses Ctrl-C. Presses in quick succession all count."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
-    monkeypatch.setattr(interrupts, "SAME_PRESS_S", -1)
+    monkeypatch.setattr(interrupts, "DUPLICATE_SIGINT_WINDOW_S", -1)
     yield lambda: signal.raise_signal(signal.SIGINT)
     assert signal.signal(signal.SIGINT, before) is signal.default_int_handler
 
@@ -336,16 +343,18 @@ def test_a_complete_run_is_reported_as_usual_despite_ctrl_c(
     assert "interrupted" not in err + Path("j.xml").read_text()
 
 
-def test_ctrl_c_during_the_checks_ends_a_series(while_checking: Callable[[int], None]) -> None:
+def test_ctrl_c_during_the_checks_skips_the_remaining_runs(
+    while_checking: Callable[[int], None],
+) -> None:
     while_checking(1)
-    code, lines = printed(f"{VALID} --test-count 3 --junit j.xml")
-    assert (code, closing(lines)) == (130, "unknown 1 run finished: 1 valid Interrupted.")
+    code, lines = run_on_terminal(f"{VALID} --test-count 3 --junit j.xml")
+    assert (code, closing_block(lines)) == (130, "unknown 1 run finished: 1 valid Interrupted.")
     assert "interrupted after 1 run; the remaining runs" in Path("j.xml").read_text()
 
 
-def test_a_second_ctrl_c_ends_the_checks(while_checking: Callable[[int], None]) -> None:
+def test_a_second_ctrl_c_aborts_the_checks(while_checking: Callable[[int], None]) -> None:
     while_checking(2)
-    code, lines = printed(f"{VALID} --junit j.xml")
+    code, lines = run_on_terminal(f"{VALID} --junit j.xml")
     assert code == 130
     assert "interrupted" in Path("j.xml").read_text()
     assert lines[-1].startswith("harness: interrupted before a verdict; check the history")
@@ -366,7 +375,7 @@ def test_a_second_ctrl_c_during_cleanup_skips_the_checks(ctrl_c: Callable[[], No
 def test_one_interruption_that_arrives_twice_counts_once(
     ctrl_c: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(interrupts, "SAME_PRESS_S", 60)
+    monkeypatch.setattr(interrupts, "DUPLICATE_SIGINT_WINDOW_S", 60)
     with interrupts.Interrupts(lambda: None) as counter:
         counter.before_checking()
         ctrl_c()
@@ -396,5 +405,5 @@ def test_ctrl_c_on_a_real_terminal_ends_with_a_verdict() -> None:
         process.wait()
         os.close(controller)
     assert re.match(
-        r"unknown .* Interrupted\. No check failed", closing(lines_of(written.decode()))
+        r"unknown .* Interrupted\. No check failed", closing_block(screen_lines(written.decode()))
     )

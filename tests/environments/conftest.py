@@ -15,7 +15,7 @@ import pytest
 from harness.cli import run_command
 from harness.environments import shell
 from harness.errors import UsageError
-from tests.conftest import require
+from tests.conftest import skip_unless_available
 from tests.support import dockerd, hosts
 from tests.support.conditions import PROGRESS
 
@@ -37,7 +37,7 @@ class RunResult:
     folder: Path | None = None
     results: dict = field(default_factory=dict)
 
-    def complaints(self) -> list[str]:
+    def error_lines(self) -> list[str]:
         """Return the lines of stderr, except for the progress lines that a slow start prints."""
         return [line for line in self.err.splitlines() if not PROGRESS.match(line)]
 
@@ -65,12 +65,12 @@ def harness(
         argv, capture_output=True, text=True, cwd=folder, env={**os.environ, **(env or {})},
         check=False, timeout=timeout,
     )  # fmt: skip
-    ran = RunResult(done.returncode, done.stdout, done.stderr)
+    result = RunResult(done.returncode, done.stdout, done.stderr)
     report = next((word for word in done.stdout.split() if word.endswith("report.html")), None)
     if report is not None:
-        ran.folder = (folder / report).parent
-        ran.results = json.loads((ran.folder / "results.json").read_text())
-    return ran
+        result.folder = (folder / report).parent
+        result.results = json.loads((result.folder / "results.json").read_text())
+    return result
 
 
 Refused = Callable[..., tuple[int, str]]
@@ -89,7 +89,7 @@ def refused(
 
     def run(*options: str) -> tuple[int, str]:
         code = run_command(["run", *options])
-        (line,) = RunResult(code, *capfd.readouterr()).complaints()
+        (line,) = RunResult(code, *capfd.readouterr()).error_lines()
         return code, line
 
     return run
@@ -99,17 +99,19 @@ def refused(
 def namespaces() -> None:
     """Require root on Linux, and the tools for network namespaces and nftables."""
     try:
-        require(sys.platform == "linux" and os.geteuid() == 0, "namespaces need root on Linux")
-        shell.require("nft", "nsenter", "ip", "tc")
+        skip_unless_available(
+            sys.platform == "linux" and os.geteuid() == 0, "namespaces need root on Linux"
+        )
+        shell.require_programs("nft", "nsenter", "ip", "tc")
     except UsageError as e:
-        require(False, str(e))
+        skip_unless_available(False, str(e))
 
 
 @pytest.fixture(scope="session")
 def running_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dockerd.Engine]:
-    require(dockerd.unavailable_reason() is None, str(dockerd.unavailable_reason()))
-    with dockerd.docker_engine(tmp_path_factory.mktemp("docker")) as made:
-        yield made
+    skip_unless_available(dockerd.unavailable_reason() is None, str(dockerd.unavailable_reason()))
+    with dockerd.docker_engine(tmp_path_factory.mktemp("docker")) as started:
+        yield started
 
 
 @pytest.fixture
@@ -121,6 +123,6 @@ def engine(running_engine: dockerd.Engine) -> Iterator[dockerd.Engine]:
 
 @pytest.fixture(scope="session")
 def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[hosts.SshHosts]:
-    require(hosts.unavailable_reason() is None, str(hosts.unavailable_reason()))
-    with hosts.ssh_hosts(tmp_path_factory.mktemp("hosts")) as made:
-        yield made
+    skip_unless_available(hosts.unavailable_reason() is None, str(hosts.unavailable_reason()))
+    with hosts.ssh_hosts(tmp_path_factory.mktemp("hosts")) as started:
+        yield started

@@ -19,7 +19,7 @@ from harness.registry import load
 from harness.spec import Place
 
 
-async def reads(connection, timeout_s: float) -> bool:
+async def can_read(connection, timeout_s: float) -> bool:
     try:
         async with asyncio.timeout(timeout_s):
             await connection.call("GET", "nothing")
@@ -28,17 +28,17 @@ async def reads(connection, timeout_s: float) -> bool:
     return True
 
 
-async def check(env, target) -> None:
+async def check_control_path(env, target) -> None:
     client = target.open_to("n1", "c1")
     await client.open()
-    assert await reads(client, 5)
+    assert await can_read(client, 5)
     everyone = [*env.processes, *env.client_hosts]
     await env.network.apply(grudges.split(*([name] for name in everyone)))
     try:
         await asyncio.sleep(0.5)
         for node in env.nodes:
             assert await target.control.role(node) is not None, f"{node} is cut off"
-        assert not await reads(client, 1), "the client still reaches n1"
+        assert not await can_read(client, 1), "the client still reaches n1"
         role = await target.control.role("n1")
         before = [int(offset) for _, _, offset in role[2]]
         await target.control.ask("n1", "SET", "control", "path")
@@ -62,7 +62,7 @@ async def main(env, target) -> None:
     await env.open()
     try:
         await target.start()
-        await check(env, target)
+        await check_control_path(env, target)
     finally:
         await target.close()
         await env.close()

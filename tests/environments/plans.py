@@ -13,7 +13,7 @@ PRIMARY = {"victim": "primary"}
 AZS, REPLICAS = ["az1", "az2", "az3"], ["replica 1", "replica 2"]
 
 
-def split(kind: str, one: str, others: list[str]) -> dict[str, object]:
+def partition_arguments(kind: str, one: str, others: list[str]) -> dict[str, object]:
     """Return the arguments of a partition that isolates `one` from `others` in both directions."""
     return {"kind": kind, "grudge": {one: others, **{other: [one] for other in others}}}
 
@@ -29,8 +29,8 @@ ARGUMENTS = {
     "clock-jump": {**PRIMARY, "ms": 1000},
     "debug-sleep": {**PRIMARY, "ms": 300},
     "slow-disk": {"fsync_ms": 10},
-    "partition-log": split("log", "primary", AZS),
-    "partition-az": split("az", "az1", AZS[1:]),
+    "partition-log": partition_arguments("log", "primary", AZS),
+    "partition-az": partition_arguments("az", "az1", AZS[1:]),
     "partition-one-way": {"kind": "one-way", "grudge": {each: ["primary"] for each in REPLICAS}},
 }  # fmt: skip
 # The time before the first fault, of each fault, between faults, and after the last fault.
@@ -65,7 +65,11 @@ def lossy_failover(
     and still acknowledges writes."""
     times = {"at_s": at_s, "until_s": at_s + 2.5}
     plan: list[dict[str, Any]] = [
-        {**times, "fault": "partition-primary", "arguments": split("primary", "primary", replicas)},
+        {
+            **times,
+            "fault": "partition-primary",
+            "arguments": partition_arguments("primary", "primary", replicas),
+        },
         {**times, "at_s": at_s + 1.5, "fault": "failover", "arguments": {"to": "replica 1"}},
     ]
     return plan_options(folder, plan, at_s + 3.5)

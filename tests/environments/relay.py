@@ -21,9 +21,9 @@ async def request(host, port, line=""):
 
 
 async def handle(reply, reader, writer):
-    if words := (await reader.readline()).decode().split():
+    if fields := (await reader.readline()).decode().split():
         try:
-            reply = await asyncio.wait_for(request(*words[:2]), float(words[2]))
+            reply = await asyncio.wait_for(request(*fields[:2]), float(fields[2]))
         except TimeoutError:
             reply = "timeout"
     writer.write(f"{reply}\n".encode())

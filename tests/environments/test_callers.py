@@ -18,7 +18,7 @@ from harness.environments.fault_proxy import callers
 from harness.environments.fault_proxy.control import ProxyControl
 
 pytestmark = pytest.mark.real
-SENDS = """
+SENDER_SCRIPT = """
 import socket, sys, time
 sys.stdin.read()  # until the proxy knows this process
 connection = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
@@ -34,7 +34,7 @@ def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[subproce
     Args:
         launcher: Start the sender as the child of a shell, so that it is not the group leader.
     """
-    argv = [sys.executable, "-c", SENDS, str(port), str(size)]
+    argv = [sys.executable, "-c", SENDER_SCRIPT, str(port), str(size)]
     if launcher:
         argv = ["sh", "-c", '"$@"; true', "sh", *argv]
     process = subprocess.Popen(argv, stdin=subprocess.PIPE, start_new_session=True)
@@ -45,7 +45,7 @@ def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[subproce
         process.wait()
 
 
-async def reaches(proxy: ProxyControl, pair: tuple[str, str], **wanted: int) -> None:
+async def wait_for_link_stats(proxy: ProxyControl, pair: tuple[str, str], **wanted: int) -> None:
     """Wait until the statistics of a link have the `wanted` values."""
     for _ in range(1000):
         stats = (await proxy.stats())[pair]
@@ -56,7 +56,7 @@ async def reaches(proxy: ProxyControl, pair: tuple[str, str], **wanted: int) -> 
 
 
 @pytest.mark.parametrize("find", [callers._inode_from_sock_diag, callers._inode_from_proc])
-def test_a_socket_is_found_by_its_ends(find: Callable[..., int | None]) -> None:
+def test_a_socket_inode_is_found_by_its_two_addresses(find: Callable[..., int | None]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         with socket.create_connection(server.getsockname()) as one:
             ends = one.getsockname(), one.getpeername()
@@ -65,7 +65,9 @@ def test_a_socket_is_found_by_its_ends(find: Callable[..., int | None]) -> None:
 
 
 @pytest.mark.parametrize("bus", [False, True])
-def test_links_of_processes_that_share_a_port_are_cut_one_by_one(tmp_path: Path, bus: bool) -> None:
+def test_processes_that_share_a_port_are_partitioned_independently(
+    tmp_path: Path, bus: bool
+) -> None:
     async def main() -> None:
         async def swallow(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.read()
@@ -76,17 +78,20 @@ def test_links_of_processes_that_share_a_port_are_cut_one_by_one(tmp_path: Path,
         proxy = ProxyControl(tmp_path / "log", 1)
         await proxy.open()
         try:
-            ports = [await proxy.common(["a", "b"], "s", to, each) for each in ("client", "bus")]
+            ports = [
+                await proxy.open_shared_port(["a", "b"], "s", to, each)
+                for each in ("client", "bus")
+            ]
             port = ports[bus]
             await proxy.apply({"s": frozenset({"b"})})
             with sender(port, 1000) as a, sender(port, 500, launcher=True) as b:
                 for name, process in (("a", a), ("b", b)):
                     await proxy.guard(name, process.pid, guard=True)
                     process.stdin.close()
-                await reaches(proxy, ("a", "s"), passed=1000, held_now=0)
-                await reaches(proxy, ("b", "s"), passed=0, held_now=500)
+                await wait_for_link_stats(proxy, ("a", "s"), passed=1000, held_now=0)
+                await wait_for_link_stats(proxy, ("b", "s"), passed=0, held_now=500)
                 await proxy.heal()
-                await reaches(proxy, ("b", "s"), passed=500, held_now=0)
+                await wait_for_link_stats(proxy, ("b", "s"), passed=500, held_now=0)
         finally:
             await proxy.close()
             server.close()

@@ -20,7 +20,7 @@ from harness.running.assembly import assemble
 from harness.spec import Spec
 
 ROOT = Path(__file__).resolve().parents[2]
-ENTRIES = """
+ENTRY_POINTS_TXT = """
 [harness.environments]
 racks = tests.extensions.racks:Racks
 [harness.options]
@@ -34,23 +34,23 @@ def installed(tmp_path: Path) -> Path:
     info = tmp_path / "racks-1.0.dist-info"
     info.mkdir()
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: racks\nVersion: 1.0\n")
-    (info / "entry_points.txt").write_text(ENTRIES)
+    (info / "entry_points.txt").write_text(ENTRY_POINTS_TXT)
     return tmp_path
 
 
-def harness(installed: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def harness(installed: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     path = os.pathsep.join((str(installed), str(ROOT)))
     return subprocess.run(
-        [sys.executable, "-m", "harness", *words], env={**os.environ, "PYTHONPATH": path},
+        [sys.executable, "-m", "harness", *arguments], env={**os.environ, "PYTHONPATH": path},
         capture_output=True, text=True, check=False, cwd=installed,
     )  # fmt: skip
 
 
 @pytest.mark.real
-def test_an_installed_environment_has_options_that_no_central_file_knows(installed: Path) -> None:
-    words = ("--target", "redis-model", "--workload", "set", "--time-limit", "1", "--seed", "1")
-    ran = harness(installed, "run", *words, "--racks", "a, b,c,d")
-    assert ran.returncode == 0, ran.stderr
+def test_an_installed_environment_can_add_its_own_options(installed: Path) -> None:
+    arguments = ("--target", "redis-model", "--workload", "set", "--time-limit", "1", "--seed", "1")
+    result = harness(installed, "run", *arguments, "--racks", "a, b,c,d")
+    assert result.returncode == 0, result.stderr
     stored = json.loads((installed / "results" / "latest" / "test.json").read_text())
     assert stored["spec"]["place"] == {"racks": "a,b,c,d"}
     assert stored["environment"]["addresses"] == {"n1": "a", "n2": "b", "n3": "c", "n4": "d"}
@@ -58,12 +58,12 @@ def test_an_installed_environment_has_options_that_no_central_file_knows(install
     assert again[again.index("--env") :] == ["--env", "racks", "--racks", "a,b,c,d"]
     # The run can still be read where the package is not installed.
     assert Run(installed / "results" / "latest").read_record().command == stored["command"]
-    ran = harness(installed, "run", "--racks", "a,b", "--nodes", "5")
-    assert (ran.returncode, ran.stderr) == (
+    result = harness(installed, "run", "--racks", "a,b", "--nodes", "5")
+    assert (result.returncode, result.stderr) == (
         254, "harness: --racks already sets the number of nodes, one per rack: remove --nodes\n"
     )  # fmt: skip
-    ran = harness(installed, "run", "--racks", "a,b", "--env", "local")
-    assert ran.stderr == "harness: --racks cannot be used with --env local\n"
+    result = harness(installed, "run", "--racks", "a,b", "--env", "local")
+    assert result.stderr == "harness: --racks cannot be used with --env local\n"
 
 
 def test_an_installed_environment_is_listed_with_its_options(installed: Path) -> None:
@@ -72,7 +72,7 @@ def test_an_installed_environment_is_listed_with_its_options(installed: Path) ->
     assert any(line.startswith("  redis-model ") and "racks" in line for line in lines)
 
 
-def test_a_command_line_is_parsed_without_the_environments() -> None:
+def test_parsing_the_command_line_does_not_import_the_environments() -> None:
     code = "import sys, harness.cli.run; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = set(done.stdout.split())
@@ -81,7 +81,7 @@ def test_a_command_line_is_parsed_without_the_environments() -> None:
                          "harness.environments.docker.managed"}  # fmt: skip
 
 
-def test_the_list_of_commands_is_printed_without_a_specification() -> None:
+def test_top_level_help_does_not_import_the_spec_module() -> None:
     """`Spec` needs all option declarations, and so would load every package's entry points."""
     code = "import sys, harness.cli as c; c.run_command(['--help']); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
@@ -98,7 +98,7 @@ def test_the_command_line_has_the_declared_options() -> None:
         assert taken[option.flag].name == option.name
 
 
-WRONG = {
+INVALID_DECLARATIONS = {
     "tests.extensions.racks_options:OPTIONS": "--racks is already used by racks",
     "made('given')": "given is already used by Place",
     "made('no-field')": "'no-field' is not a valid option name",
@@ -111,19 +111,22 @@ WRONG = {
 }
 
 
-def test_wrong_declarations_break_no_command(installed: Path) -> None:
-    made = "made = lambda name, **its: Option(name=name, help='', environments=(), **its)"
+def test_invalid_option_declarations_are_ignored_with_a_warning(installed: Path) -> None:
+    factory_source = "made = lambda name, **its: Option(name=name, help='', environments=(), **its)"
     with (installed / "racks-1.0.dist-info" / "entry_points.txt").open("a") as file:
-        for i, declared in enumerate(WRONG):
+        for i, declared in enumerate(INVALID_DECLARATIONS):
             text = (
-                f"from harness.inputs.env_options import Option\n{made}\nOPTIONS = [{declared}]\n"
+                "from harness.inputs.env_options import Option\n"
+                f"{factory_source}\nOPTIONS = [{declared}]\n"
             )
             if ":" not in declared:
                 (installed / f"wrong{i}.py").write_text(text)
             file.write(f"wrong{i} = {declared if ':' in declared else f'wrong{i}:OPTIONS'}\n")
-    ran = harness(installed, "run", "--help")
-    assert "--racks" in ran.stdout
-    for i, (line, why) in enumerate(zip(ran.stderr.splitlines(), WRONG.values(), strict=True)):
+    result = harness(installed, "run", "--help")
+    assert "--racks" in result.stdout
+    for i, (line, why) in enumerate(
+        zip(result.stderr.splitlines(), INVALID_DECLARATIONS.values(), strict=True)
+    ):
         assert line.startswith(f"warning: ignoring the options of wrong{i}: ")
         assert why in line
 
@@ -146,13 +149,13 @@ def test_environment_choice_prefers_containers_and_running_servers() -> None:
             assert environment_of(None, place, None) == expected
 
 
-def test_a_command_for_containers_runs_simulated_too(tmp_path: Path) -> None:
+def test_container_options_are_accepted_by_a_simulated_run(tmp_path: Path) -> None:
     place = Place(image="i", labels=("a=b",), identity="key")
     parts = assemble(Spec(target="redis-model", environment="simulated", place=place), tmp_path)
     assert parts.env.nodes == ("n1", "n2", "n3")
 
 
-def test_options_that_earlier_releases_stored_open_and_are_repeated() -> None:
+def test_options_stored_by_earlier_releases_are_decoded_and_reproduced() -> None:
     stored = (
         b'{"environment":"ssh","place":{"hosts":"root@a,b:22","identity":"key","known_hosts":"known",'
         b'"upload":true}}'

@@ -11,7 +11,7 @@ import pytest
 from harness.environments.network import firewall, shaping
 from harness.environments.network.firewall import Endpoint
 from harness.environments.network.shaping import Delay
-from tests.environments.test_firewall import N1, N2, Pair, pair  # noqa: F401
+from tests.environments.test_firewall import N1, N2, NamespacePair, pair  # noqa: F401
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
 # Prints the sequence number and the latency of each datagram that arrives.
@@ -38,7 +38,7 @@ for number in range(50):
 """
 
 
-def send_through_line(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
+def send_through_line(pair: NamespacePair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
     """Send 50 datagrams through the delay line; return [number, latency] for each arrival."""
 
     def python(which: int, *more: str) -> list[str]:
@@ -51,37 +51,37 @@ def send_through_line(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> li
         with subprocess.Popen(python(1, RECEIVER), stdout=subprocess.PIPE) as receiver:
             receiver.stdout.readline()
             subprocess.run(python(0, SENDER, address), check=True)
-            got = json.loads(receiver.stdout.read())
+            arrivals = json.loads(receiver.stdout.read())
     finally:
         counted = json.loads(
             pair.run(0, shaping.delay_line_script("harness_t", sys.executable, []))
         )
     assert counted[0] > 0
     assert pair.run(0, "ip rule; ip -6 rule; ip -o link | cut -d: -f2") == before
-    return got
+    return arrivals
 
 
 @pytest.mark.parametrize("address", N2.addresses)
-def test_packets_are_late_and_in_order(pair: Pair, address: str) -> None:  # noqa: F811
-    got = send_through_line(pair, Delay(sink=N2, delay_ms=300, jitter_ms=100), address)
-    assert [number for number, _ in got] == list(range(50))
-    assert min(took for _, took in got) >= 0.2
+def test_delayed_packets_arrive_late_and_in_order(pair: NamespacePair, address: str) -> None:  # noqa: F811
+    arrivals = send_through_line(pair, Delay(sink=N2, delay_ms=300, jitter_ms=100), address)
+    assert [number for number, _ in arrivals] == list(range(50))
+    assert min(latency for _, latency in arrivals) >= 0.2
 
 
-def test_a_throttled_line_takes_its_time(pair: Pair) -> None:  # noqa: F811
-    got = send_through_line(pair, Delay(sink=N2, bytes_per_s=50_000))
-    assert len(got) == 50
-    assert got[-1][1] >= 0.5
+def test_throttling_limits_the_bandwidth(pair: NamespacePair) -> None:  # noqa: F811
+    arrivals = send_through_line(pair, Delay(sink=N2, bytes_per_s=50_000))
+    assert len(arrivals) == 50
+    assert arrivals[-1][1] >= 0.5
 
 
-def test_packets_come_twice_and_out_of_order(pair: Pair) -> None:  # noqa: F811
+def test_garbling_duplicates_and_reorders_packets(pair: NamespacePair) -> None:  # noqa: F811
     numbers = [number for number, _ in send_through_line(pair, Delay(sink=N2, garbled=0.5))]
     assert set(numbers) == set(range(50))
     assert len(numbers) > 50
     assert list(dict.fromkeys(numbers)) != list(range(50))
 
 
-def test_connections_of_a_process_are_told_from_others_of_its_host() -> None:
+def test_connections_of_a_process_are_distinguished_from_others_on_its_host() -> None:
     def line(near: int, far: int, state: str = "01", address: str = "0200090A") -> str:
         return f"0: 0100090A:{near:04X} {address}:{far:04X} {state} 0:0\n"
 
@@ -89,4 +89,8 @@ def test_connections_of_a_process_are_told_from_others_of_its_host() -> None:
     listed += line(7000, 7102, "06") + line(7000, 7103, address="0000000000000000FFFF00000200090A")
     own = Endpoint(addresses=N1.addresses, listens=(7000,), dials=(7001, 7099))
     other = Endpoint(addresses=("10.9.0.2",), listens=(7100,), dials=(7101, 7199))
-    assert firewall.connections(listed, own, other) == [(7000, 7101), (7001, 7100), (7000, 7103)]
+    assert firewall.parse_connections(listed, own, other) == [
+        (7000, 7101),
+        (7001, 7100),
+        (7000, 7103),
+    ]

@@ -13,7 +13,7 @@ from harness.environments.dependencies import PACKAGES, package_files
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def test_the_compiled_core_is_there_when_the_command_was_started(
+def test_package_files_include_the_native_core_under_the_console_script(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The `harness` script finds the package in one folder; `python -m harness` searches all."""

@@ -20,14 +20,14 @@ import redis.exceptions as rx
 
 from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.inputs.credentials import Credentials
 from harness.redis import discovery
 from harness.redis.binaries import find_server
 from tests.cells import SECRETS, memorydb_commands
 from tests.environments.conftest import Refused, RunResult, harness
 from tests.environments.plans import lossy_failover, sequential_fault_options
-from tests.support.conditions import recorded, wait_until
+from tests.support.conditions import read_history_bytes, wait_until
 from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
 from tests.support.exploration import amount
@@ -37,7 +37,7 @@ ROOT = Path(__file__).resolve().parents[2]
 DOCKER = ("--env", "docker")
 
 
-def run(
+def run_in_docker(
     engine: Engine, folder: Path, *options: str, env: dict[str, str] | None = None
 ) -> RunResult:
     whole = {**engine.env, **(env or {})}
@@ -54,26 +54,26 @@ def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
 
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_in_containers(engine: Engine, tmp_path: Path) -> None:
-    ran = run(
+    result = run_in_docker(
         engine,
         tmp_path,
         "--target",
         "memorydb",
         *sequential_fault_options(tmp_path, "partition-log", "kill"),
     )
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("partition-log") >= 1
-    assert ran.effects("kill") >= 1
-    assert ran.results["claims"]["log-audit"]["valid"] is True
-    assert (ran.folder / "logs" / "az1.log").exists()
+    assert result.code == 0, result.out + result.err
+    assert result.effects("partition-log") >= 1
+    assert result.effects("kill") >= 1
+    assert result.results["claims"]["log-audit"]["valid"] is True
+    assert (result.folder / "logs" / "az1.log").exists()
 
 
 @pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_redis_loses_what_wait_confirmed(engine: Engine, tmp_path: Path) -> None:
-    ran = run(engine, tmp_path, "--workload", "wait", *lossy_failover(tmp_path))
-    assert ran.code == 1, ran.out + ran.err
-    assert ran.results["claims"]["linearizable"]["valid"] is False
+    result = run_in_docker(engine, tmp_path, "--workload", "wait", *lossy_failover(tmp_path))
+    assert result.code == 1, result.out + result.err
+    assert result.results["claims"]["linearizable"]["valid"] is False
 
 
 @pytest.mark.usefixtures("clean")
@@ -83,17 +83,24 @@ def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
     """The tar file is as `docker save` writes it; the server is found on the image's PATH."""
     binary = find_server("valkey")
     files = {**server_files(binary), "/usr/bin/valkey-server": binary}
-    made = image.ensure(engine.client(), files, ["ENV PATH=/usr/bin"])
+    image_name = image.build_if_missing(engine.client(), files, ["ENV PATH=/usr/bin"])
     with (tmp_path / "valkey.tar").open("wb") as file:
-        for chunk in engine.client().images.get(made).save():
+        for chunk in engine.client().images.get(image_name).save():
             file.write(chunk)
-    ran = run(engine, tmp_path, "--target", "valkey", "--image", str(tmp_path / "valkey.tar"),
-              *sequential_fault_options(tmp_path, "disconnect"))  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("disconnect") >= 1
+    result = run_in_docker(
+        engine,
+        tmp_path,
+        "--target",
+        "valkey",
+        "--image",
+        str(tmp_path / "valkey.tar"),
+        *sequential_fault_options(tmp_path, "disconnect"),
+    )
+    assert result.code == 0, result.out + result.err
+    assert result.effects("disconnect") >= 1
 
 
-def commands(section: str) -> list[list[str]]:
+def documented_commands(section: str) -> list[list[str]]:
     """Return the commands of the first block of a section of docs/environments.md."""
     _, heading, text = (
         (ROOT / "docs" / "environments.md").read_text().partition(f"\n### {section}\n")
@@ -112,33 +119,36 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--appendonly", "yes", "--appendfsync",
               "always", "--dir", "/tmp", "--repl-diskless-sync-delay", "0"]  # fmt: skip
-    follows = [*server, "--replicaof", "redis", "6379", "--repl-timeout", "10"]
-    engine.compose(image.ensure(client, server_files(binary)), "shop",
-                   {"redis": server, "replica-a": follows, "replica-b": follows})  # fmt: skip
+    replica_command = [*server, "--replicaof", "redis", "6379", "--repl-timeout", "10"]
+    engine.compose(
+        image.build_if_missing(client, server_files(binary)),
+        "shop",
+        {"redis": server, "replica-a": replica_command, "replica-b": replica_command},
+    )
     # Unrelated containers of the project. One is on another network and is removed on exit.
     labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": "app"}
     client.networks.create("shop_front", labels=labels)
     client.containers.run(
-        image.ensure(client, server_files(binary)), entrypoint=[str(binary)], detach=True,
+        image.build_if_missing(client, server_files(binary)), entrypoint=[str(binary)], detach=True,
         command=["--port", "0", "--unixsocket", "/tmp/own"], name="shop-app-run-1",
         network="shop_front", labels=labels, remove=True,
     )  # fmt: skip
     before = snapshot(client=client)
-    doctor, plain, faults, failover = commands("Your docker-compose.yml as it is")
+    doctor, plain, faults, failover = documented_commands("Your docker-compose.yml as it is")
     assert doctor == ["harness", "doctor"]
-    ran = harness(tmp_path, command="doctor", prefix=engine.prefix, env=engine.env)
-    assert "yes  --env docker" in ran.out
+    result = harness(tmp_path, command="doctor", prefix=engine.prefix, env=engine.env)
+    assert "yes  --env docker" in result.out
     run = partial(harness, tmp_path, prefix=engine.prefix, env=engine.env)
     assert faults == [*plain, "--nemesis", "partition-one-way,kill"]
     assert failover == [*plain, "--workload", "wait", "--nemesis", "partition,failover"]
-    ran = run(*plain[2:], *sequential_fault_options(tmp_path, "partition-one-way", "kill"))
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("partition-one-way") >= 1
-    assert ran.effects("kill") >= 1
+    result = run(*plain[2:], *sequential_fault_options(tmp_path, "partition-one-way", "kill"))
+    assert result.code == 0, result.out + result.err
+    assert result.effects("partition-one-way") >= 1
+    assert result.effects("kill") >= 1
     assert differences(before, snapshot(client=client)) == {}
-    ran = run(*failover[2:-2], *lossy_failover(tmp_path))
-    assert ran.code == 1, ran.out + ran.err
-    assert "(shop-redis-1)" in (ran.folder / "test.json").read_text()
+    result = run(*failover[2:-2], *lossy_failover(tmp_path))
+    assert result.code == 1, result.out + result.err
+    assert "(shop-redis-1)" in (result.folder / "test.json").read_text()
     assert differences(before, snapshot(client=client)) == {}
     # Cleanup also reverts a failover.
     container = client.containers.get("shop-redis-1")
@@ -149,20 +159,20 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     assert role.stdout.startswith("master"), role.stdout
 
 
-def test_a_replica_that_refuses_the_login_is_not_left_out(engine: Engine, tmp_path: Path) -> None:
+def test_a_replica_that_rejects_the_login_is_an_error(engine: Engine, tmp_path: Path) -> None:
     """Skipping the replica would silently test less than the user asked for."""
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no"]
-    follows = [*server, "--replicaof", "redis", "6379", "--requirepass", "a"]
+    replica_command = [*server, "--replicaof", "redis", "6379", "--requirepass", "a"]
     cache = [*server, "--requirepass", "b"]
-    engine.compose(image.ensure(engine.client(), server_files(binary)), "locked",
-                   {"redis": server, "replica": follows, "cache": cache})  # fmt: skip
-    ran = run(engine, tmp_path, "--compose-project", "locked")
-    assert ran.code == 254
-    assert "locked-replica-1 rejects the credentials that locked-redis-1 accepts" in ran.err
+    engine.compose(image.build_if_missing(engine.client(), server_files(binary)), "locked",
+                   {"redis": server, "replica": replica_command, "cache": cache})  # fmt: skip
+    result = run_in_docker(engine, tmp_path, "--compose-project", "locked")
+    assert result.code == 254
+    assert "locked-replica-1 rejects the credentials that locked-redis-1 accepts" in result.err
 
 
-def test_a_container_of_several_networks_loses_all_and_gets_them_back(
+def test_disconnect_removes_and_restores_all_networks_of_a_container(
     engine: Engine, tmp_path: Path
 ) -> None:
     """The containers also use the log driver `none`, so their logs cannot be read."""
@@ -170,23 +180,23 @@ def test_a_container_of_several_networks_loses_all_and_gets_them_back(
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--dir", "/tmp",
               "--repl-diskless-sync-delay", "0"]  # fmt: skip
-    follows = [*server, "--replicaof", "redis", "6379"]
-    made = image.ensure(client, server_files(binary))
-    engine.compose(made, "two", {"redis": server, "replica": follows},
+    replica_command = [*server, "--replicaof", "redis", "6379"]
+    image_name = image.build_if_missing(client, server_files(binary))
+    engine.compose(image_name, "two", {"redis": server, "replica": replica_command},
                    log_config=docker.types.LogConfig(type="none"))  # fmt: skip
     second = client.networks.create("two_second")
     for name in ("two-redis-1", "two-replica-1"):
         second.connect(name, aliases=[f"{name}-on-the-second"])
     before = snapshot(client=client)
-    ran = run(
+    result = run_in_docker(
         engine,
         tmp_path,
         "--compose-project",
         "two",
         *sequential_fault_options(tmp_path, "disconnect"),
     )
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("disconnect") >= 1
+    assert result.code == 0, result.out + result.err
+    assert result.effects("disconnect") >= 1
     assert differences(before, snapshot(client=client)) == {}
 
 
@@ -197,60 +207,72 @@ def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
     """Simulates `docker compose down` during the run."""
     client = engine.client()
     binary = find_server("redis")
-    made = image.ensure(client, server_files(binary))
-    names = engine.compose(made, "gone", {"redis": [str(binary), "--protected-mode", "no"]})
+    image_name = image.build_if_missing(client, server_files(binary))
+    names = engine.compose(image_name, "gone", {"redis": [str(binary), "--protected-mode", "no"]})
     options = ("--compose-project", "gone", "--max-recovery", "5", "--time-limit", "6")
     with ThreadPoolExecutor() as pool:
-        running = pool.submit(run, engine, tmp_path, *options)
-        wait_until(lambda: b'"ok"' in recorded(tmp_path))
+        running = pool.submit(run_in_docker, engine, tmp_path, *options)
+        wait_until(lambda: b'"ok"' in read_history_bytes(tmp_path))
         client.containers.get(names[0]).remove(force=True)
-    ran = running.result()
-    assert ran.code == 2, ran.out + ran.err
-    assert "the log file of n1 was deleted" in ran.out
+    result = running.result()
+    assert result.code == 2, result.out + result.err
+    assert "the log file of n1 was deleted" in result.out
 
 
 @pytest.mark.soak
-def test_the_reference_in_containers_of_somebody_else_is_audited(
+def test_the_log_of_memorydb_in_existing_containers_is_audited(
     engine: Engine, tmp_path: Path
 ) -> None:
     client = engine.client()
     changes = [f"ENV PYTHONPATH={PACKAGES}", *(f"ENV {n}={v!r}" for n, v in SECRETS.items())]
-    engine.compose(image.ensure(client, package_files(), changes), "memorydb", memorydb_commands(3))
+    engine.compose(
+        image.build_if_missing(client, package_files(), changes), "memorydb", memorydb_commands(3)
+    )
     # A soak run adds a second run, whose transaction log starts with the entries of the first.
     for fault in ("partition-az", "pause")[: amount(1, 2)]:
-        ran = run(engine, tmp_path, "--target", "memorydb", "--compose-project", "memorydb",
-                  *sequential_fault_options(tmp_path, fault), env=SECRETS)  # fmt: skip
-        assert ran.code == 0, ran.out + ran.err
-        assert ran.effects(fault) >= 1
-        assert ran.results["claims"]["log-audit"]["valid"] is True
+        result = run_in_docker(
+            engine,
+            tmp_path,
+            "--target",
+            "memorydb",
+            "--compose-project",
+            "memorydb",
+            *sequential_fault_options(tmp_path, fault),
+            env=SECRETS,
+        )
+        assert result.code == 0, result.out + result.err
+        assert result.effects(fault) >= 1
+        assert result.results["claims"]["log-audit"]["valid"] is True
 
 
 @pytest.mark.real
 def test_containers_are_classified_by_their_replies(tmp_path: Path, redis_server: Path) -> None:
     """Nodes and Sentinels are recognized even if they require a password."""
-    reserved = Ports()
+    reserved = PortReservations()
     ports = [reserved.take() for _ in range(3)]
     file = tmp_path / "sentinel.conf"
     file.write_text("requirepass secret\n")
     servers = [
-        Daemon([redis_server, *words, "--port", str(port)], cwd=tmp_path)
-        for port, words in zip(ports, ([file, "--sentinel"], ["--requirepass", "secret"]),
+        Daemon([redis_server, *arguments, "--port", str(port)], cwd=tmp_path)
+        for port, arguments in zip(ports, ([file, "--sentinel"], ["--requirepass", "secret"]),
                                strict=False)
     ]  # fmt: skip
     listening = socket.create_server((LOOPBACK, ports[2]))  # accepts, but never replies
     try:
         for server, port in zip(servers, ports, strict=False):
             server.until_it_listens(port)
-        by = time.clock_gettime(time.CLOCK_REALTIME) + 10
+        deadline = time.clock_gettime(time.CLOCK_REALTIME) + 10
         credentials = Credentials(password="secret")
-        assert discovery._first_responding([(LOOPBACK, ports[1])], credentials, deadline=by) == (
+        assert discovery._find_responding_server(
+            [(LOOPBACK, ports[1])], credentials, deadline=deadline
+        ) == (
             "node",
             ports[1],
         )
-        assert discovery._kind_of((LOOPBACK, ports[0]), credentials) == "sentinel"
+        assert discovery._identify_server((LOOPBACK, ports[0]), credentials) == "sentinel"
         with pytest.raises(rx.AuthenticationError):
-            discovery._kind_of((LOOPBACK, ports[0]), Credentials(password="another"))
-        assert discovery._kind_of((LOOPBACK, ports[2]), Credentials()) is None
+            discovery._identify_server((LOOPBACK, ports[0]), Credentials(password="another"))
+        assert discovery._identify_server((LOOPBACK, ports[2]), Credentials()) is None
     finally:
         listening.close()
         for server in servers:
@@ -278,7 +300,7 @@ def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) ->
         (("--port", "7000"), "--port does not apply to --env docker"),
     ],
 )
-def test_wrong_options_are_refused_in_a_line(
+def test_invalid_options_are_a_one_line_error(
     options: tuple[str, ...], said: str, engine: Engine, refused: Refused, monkeypatch
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", engine.env["DOCKER_HOST"])
@@ -288,8 +310,8 @@ def test_wrong_options_are_refused_in_a_line(
 
 
 @pytest.mark.real
-def test_without_an_engine_it_says_what_to_do(tmp_path: Path) -> None:
-    ran = harness(tmp_path, *DOCKER, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
-    assert ran.code == 254
-    assert "cannot connect to Docker; start dockerd, or set DOCKER_HOST" in ran.err
-    assert len(ran.complaints()) == 1
+def test_the_error_for_a_missing_engine_suggests_a_fix(tmp_path: Path) -> None:
+    result = harness(tmp_path, *DOCKER, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
+    assert result.code == 254
+    assert "cannot connect to Docker; start dockerd, or set DOCKER_HOST" in result.err
+    assert len(result.error_lines()) == 1

@@ -13,11 +13,11 @@ import pytest
 import redis
 
 from harness.cli.run import environment_of
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.errors import UsageError
 from harness.results.listing import entries
 from harness.spec import Place, Spec
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.environments.conftest import Refused, harness
 from tests.environments.plans import sequential_fault_options
 from tests.support.conditions import closed_port
@@ -39,8 +39,8 @@ class Servers:
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[Servers]:
     """A primary and two replicas, with the DEBUG command enabled."""
-    binary = server("redis-7.0", "valkey-9.1")
-    reserved = Ports()
+    binary = require_server_binary("redis-7.0", "valkey-9.1")
+    reserved = PortReservations()
     ports = [reserved.take() for _ in range(3)]
     with contextlib.ExitStack() as stack:
         stack.callback(reserved.close)
@@ -52,9 +52,9 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
             stack.callback(process.stop)
             client = stack.enter_context(redis.Redis(LOOPBACK, port))
             process.until(partial(_replication_is_up, client), "the replica did not connect")
-        made = Servers(ports)
-        yield made
-        for client in made.clients:
+        started = Servers(ports)
+        yield started
+        for client in started.clients:
             client.close()
 
 
@@ -70,12 +70,12 @@ def _replication_is_up(client: redis.Redis) -> bool:
 )
 def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_path: Path) -> None:
     settings = [client.config_get("*") for client in servers.clients]
-    ran = harness(
+    result = harness(
         tmp_path, "--nodes", servers.nodes, *sequential_fault_options(tmp_path, fault, length_s=1.5)
     )
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects(fault) >= 1
-    assert ("reset (clients only)" in ran.out) is (fault == "reset")
+    assert result.code == 0, result.out + result.err
+    assert result.effects(fault) >= 1
+    assert ("reset (clients only)" in result.out) is (fault == "reset")
     assert sorted(servers.roles()) == ["master", "slave", "slave"]
     if fault != "server-failover":  # that fault changes `replicaof`
         assert [client.config_get("*") for client in servers.clients] == settings
@@ -87,28 +87,42 @@ def test_client_only_partition_is_labelled_in_every_output(
     servers: Servers, tmp_path: Path
 ) -> None:
     junit, summary = tmp_path / "junit.xml", tmp_path / "summary.md"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "partition", "--time-limit", "3",
-                  "--interval", "0.5", "--rate", "200", "--seed", "1",
-                  "--junit", str(junit), "--summary", str(summary))  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.folder is not None
-    told, page = "partition (clients only)", (ran.folder / "report.html").read_text()
-    (listed,) = entries(ran.folder)
-    for text in (ran.out, junit.read_text(), summary.read_text(), page, listed.faults):
-        assert told in text
-    assert ran.results["tested"]["links"].keys() == {"clients"}
+    result = harness(
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        "--nemesis",
+        "partition",
+        "--time-limit",
+        "3",
+        "--interval",
+        "0.5",
+        "--rate",
+        "200",
+        "--seed",
+        "1",
+        "--junit",
+        str(junit),
+        "--summary",
+        str(summary),
+    )
+    assert result.code == 0, result.out + result.err
+    assert result.folder is not None
+    label, page = "partition (clients only)", (result.folder / "report.html").read_text()
+    (listed,) = entries(result.folder)
+    for text in (result.out, junit.read_text(), summary.read_text(), page, listed.faults):
+        assert label in text
+    assert result.results["tested"]["links"].keys() == {"clients"}
 
 
 @pytest.mark.real
-def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
-    servers: Servers, tmp_path: Path
-) -> None:
+def test_a_custom_fault_command_has_a_measured_effect(servers: Servers, tmp_path: Path) -> None:
     file = tmp_path / "faults.toml"
     file.write_text(
         '[freeze]\nbegin = "touch $PWD/frozen; echo $HARNESS_PRIMARY > $PWD/$HARNESS_STEP"\n'
         'heal = "rm $PWD/frozen"\nprobe = "test -e $PWD/frozen"\n'
     )
-    ran = harness(
+    result = harness(
         tmp_path,
         "--nodes",
         servers.nodes,
@@ -119,13 +133,13 @@ def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
         "nothing",
         "begin=true;heal=true;probe=false",
     )
-    assert ran.effects("freeze") >= 1
-    assert ran.effects("nothing") == 0
-    assert (ran.code, ran.results["valid"]) == (2, "unknown")  # one kind had no effect
+    assert result.effects("freeze") >= 1
+    assert result.effects("nothing") == 0
+    assert (result.code, result.results["valid"]) == (2, "unknown")  # one kind had no effect
     assert (tmp_path / "begin").read_text() == f"{LOOPBACK}:{servers.ports[0]}\n"
     assert not (tmp_path / "frozen").exists()
-    assert ran.folder is not None
-    assert '"probe"' in (ran.folder / "history.jsonl").read_text()
+    assert result.folder is not None
+    assert '"probe"' in (result.folder / "history.jsonl").read_text()
 
 
 @pytest.mark.real
@@ -143,38 +157,38 @@ def test_second_fault_on_the_same_setting_is_skipped(servers: Servers, tmp_path:
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps(faults))
     command = "begin=touch on;heal=rm on;probe=test -e on"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--plan", str(plan), "--time-limit", "5",
+    result = harness(tmp_path, "--nodes", servers.nodes, "--plan", str(plan), "--time-limit", "5",
                   "--rate", "200", "--fault-command", "mine", command)  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    counts = ran.results["claims"]["coverage"]["evidence"]["faults"]
+    assert result.code == 0, result.out + result.err
+    counts = result.results["claims"]["coverage"]["evidence"]["faults"]
     assert (counts["config-set"]["effective"], counts["config-set"]["skipped"]) == (2, 2)
     assert (counts["mine"]["effective"], counts["mine"]["skipped"]) == (1, 1)
     assert servers.clients[0].config_get("*") == settings
 
 
 @pytest.mark.real
-def test_a_command_that_failed_halfway_is_healed_in_the_end(
+def test_a_fault_command_that_failed_halfway_is_eventually_healed(
     servers: Servers, tmp_path: Path
 ) -> None:
     """The first attempt to heal fails too, as it might over a lost connection."""
     heal = "if [ -e tried ]; then rm on; else touch tried; false; fi"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "half", "--fault-command",
+    result = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "half", "--fault-command",
                   "half", f"begin=touch on; false;heal={heal};probe=false",
                   "--time-limit", "3", "--interval", "1")  # fmt: skip
-    assert ran.code == 2, ran.out + ran.err
+    assert result.code == 2, result.out + result.err
     assert (tmp_path / "tried").exists()
     assert not (tmp_path / "on").exists()
 
 
 @pytest.mark.real
-def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path) -> None:
+def test_a_fault_command_may_leave_a_background_process(servers: Servers, tmp_path: Path) -> None:
     """A tool may load the machine in the background until the fault is healed."""
     probe = "grep -q sleep /proc/$(cat pid)/cmdline"  # a zombie's cmdline is empty
     command = f"begin=sleep 77 & echo $! >pid;heal=kill $(cat pid);probe={probe}"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--fault-command", "load", command,
+    result = harness(tmp_path, "--nodes", servers.nodes, "--fault-command", "load", command,
                   *sequential_fault_options(tmp_path, "load"))  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("load") >= 1
+    assert result.code == 0, result.out + result.err
+    assert result.effects("load") >= 1
 
 
 @pytest.mark.parametrize(
@@ -201,9 +215,7 @@ def test_unsupported_fault_gives_a_one_line_error(
 
 
 @pytest.mark.real
-def test_a_primary_or_a_password_that_was_not_given_is_asked_for(
-    servers: Servers, refused: Refused
-) -> None:
+def test_errors_explain_a_missing_primary_or_password(servers: Servers, refused: Refused) -> None:
     primary, *replicas = servers.nodes.split(",")
     code, line = refused("--nodes", ",".join(replicas))
     assert code == 254
@@ -214,7 +226,7 @@ def test_a_primary_or_a_password_that_was_not_given_is_asked_for(
     assert "n1 rejected the login (Authentication required): set the password with HAR" in line
 
 
-def test_a_fault_between_clients_and_a_server_with_tls_is_not_refused_for_the_proxys_name() -> None:
+def test_tls_through_the_proxy_verifies_the_name_of_the_server() -> None:
     """The certificate must name the server, not the proxy by which it is reached."""
     from harness.redis.client import Credentials, RedisConnection
 
@@ -225,14 +237,14 @@ def test_a_fault_between_clients_and_a_server_with_tls_is_not_refused_for_the_pr
     assert arguments["server_hostname"] == "db.example"
 
 
-def test_the_command_that_repeats_a_run_names_the_place_and_the_users_faults() -> None:
+def test_the_reproduction_command_includes_the_deployment_and_custom_faults() -> None:
     spec = Spec(
         environment="docker-attached", nemesis="mine",
         place=Place(compose_project="shop", labels=("a=b", "c=d")),
         fault_commands={"mine": "begin=a b;heal=c;probe=d"},
     )  # fmt: skip
-    words = shlex.split(spec.command())
-    after = words[words.index("--env") :]
+    arguments = shlex.split(spec.command())
+    after = arguments[arguments.index("--env") :]
     assert after == [
         "--env", "docker-attached", "--compose-project", "shop", "--label=a=b", "--label=c=d",
         "--fault-command", "mine", "begin=a b;heal=c;probe=d",

@@ -24,7 +24,7 @@ AZ2 = Endpoint(addresses=("10.9.0.2",), listens=(7100,), dials=(7101, 7199))
 REDIS = Endpoint(addresses=("10.9.0.2",), listens=(6379,))
 
 
-def matches(source: Endpoint, sink: Endpoint) -> list[str]:
+def rule_conditions(source: Endpoint, sink: Endpoint) -> list[str]:
     """Return the match expressions of the rules that drop traffic from `source` to `sink`."""
     text = firewall.ruleset("t", [Rule(source=source, sink=sink, counter="c0")], ["c0"])
     return [line.removeprefix("add rule inet t input ").removesuffix(" counter name c0 drop")
@@ -32,23 +32,23 @@ def matches(source: Endpoint, sink: Endpoint) -> list[str]:
 
 
 def test_exclusive_address_is_fully_blocked_in_ipv4_and_ipv6() -> None:
-    assert matches(N1, N2) == ["ip saddr 10.9.0.1"]
-    assert matches(N2, N1) == ["ip saddr 10.9.0.2", "ip6 saddr fd09::2"]
+    assert rule_conditions(N1, N2) == ["ip saddr 10.9.0.1"]
+    assert rule_conditions(N2, N1) == ["ip saddr 10.9.0.2", "ip6 saddr fd09::2"]
 
 
-def test_a_shared_address_is_told_apart_by_ports_of_connections_of_either_side() -> None:
-    assert matches(AZ1, AZ2) == [
+def test_processes_that_share_an_address_are_matched_by_ports_in_both_directions() -> None:
+    assert rule_conditions(AZ1, AZ2) == [
         "ip saddr 10.9.0.1 tcp dport { 7100 } tcp sport 7001-7099",
         "ip saddr 10.9.0.1 tcp sport { 7000 } tcp dport 7101-7199",
     ]
-    assert matches(AZ1, REDIS)[1] == "ip saddr 10.9.0.1 tcp sport { 7000 }"
+    assert rule_conditions(AZ1, REDIS)[1] == "ip saddr 10.9.0.1 tcp sport { 7000 }"
 
 
 def test_table_names_are_identifiers() -> None:
     assert firewall.table_name("a-b.c") == "harness_a_b_c"
 
 
-class Pair:
+class NamespacePair:
     """Two network namespaces, joined by a veth pair with IPv4 and IPv6 addresses."""
 
     names = ("firewalltest1", "firewalltest2")
@@ -80,9 +80,9 @@ class Pair:
 
 
 @pytest.fixture
-def pair(namespaces: None) -> Iterator[Pair]:
-    made = Pair()
-    one, two = made.names
+def pair(namespaces: None) -> Iterator[NamespacePair]:
+    joined = NamespacePair()
+    one, two = joined.names
     script = f"""set -e
     ip netns add {one}; ip netns add {two}
     ip -n {one} link add v type veth peer name v netns {two}
@@ -92,29 +92,31 @@ def pair(namespaces: None) -> Iterator[Pair]:
     """
     try:
         subprocess.run(["sh", "-c", script], check=True)
-        yield made
+        yield joined
     finally:
-        for name in made.names:
+        for name in joined.names:
             subprocess.run(["ip", "netns", "del", name], check=False)
 
 
-def cut(source: Endpoint, sink: Endpoint, lost: int = 1000) -> str:
+def drop_script(source: Endpoint, sink: Endpoint, lost: int = 1000) -> str:
     """Return a script that drops `lost` per mille of the packets from `source` to `sink`."""
     rule = Rule(source=source, sink=sink, counter="c0", lost=lost)
     return f"nft -f - <<'R'\n{firewall.ruleset('harness_t', [rule], ['c0'])}R\n"
 
 
-ALL = Endpoint(addresses=("10.9.0.1", "fd09::1"))
+N1_DUAL_STACK = Endpoint(addresses=("10.9.0.1", "fd09::1"))
 
 
 @pytest.mark.real
-def test_a_cut_drops_one_direction_counts_it_and_spares_foreign_rules(pair: Pair) -> None:
+def test_a_partition_drops_and_counts_packets_and_preserves_foreign_rules(
+    pair: NamespacePair,
+) -> None:
     pair.run(1, "nft add table inet theirs; nft add chain inet theirs x; "
                 "nft add rule inet theirs x counter accept")  # fmt: skip
-    theirs = pair.run(1, "nft list table inet theirs")
+    foreign_table = pair.run(1, "nft list table inet theirs")
     assert pair.reaches(0, "10.9.0.2")
     assert pair.reaches(0, "fd09::2")
-    pair.run(1, cut(ALL, Endpoint(addresses=("10.9.0.2",))))
+    pair.run(1, drop_script(N1_DUAL_STACK, Endpoint(addresses=("10.9.0.2",))))
     assert not pair.reaches(0, "10.9.0.2")
     assert not pair.reaches(0, "fd09::2")
     listed = pair.run(1, "nft -j list counters table inet harness_t")
@@ -126,12 +128,12 @@ def test_a_cut_drops_one_direction_counts_it_and_spares_foreign_rules(pair: Pair
     assert pair.reaches(0, "10.9.0.2")
     listed = pair.run(1, "nft -j list counters table inet harness_t")
     assert firewall.parse_counters(listed)["c0"] == (packets, size)
-    assert pair.run(1, "nft list table inet theirs") == theirs
+    assert pair.run(1, "nft list table inet theirs") == foreign_table
 
 
 @pytest.mark.real
-def test_loss_drops_a_share(pair: Pair) -> None:
-    pair.run(1, cut(ALL, Endpoint(addresses=("10.9.0.2",)), lost=500))
+def test_packet_loss_drops_the_configured_fraction(pair: NamespacePair) -> None:
+    pair.run(1, drop_script(N1_DUAL_STACK, Endpoint(addresses=("10.9.0.2",)), lost=500))
     pair.send(0, 200, "10.9.0.2")
     lost = firewall.parse_counters(pair.run(1, "nft -j list counters table inet harness_t"))["c0"][
         0
@@ -140,14 +142,14 @@ def test_loss_drops_a_share(pair: Pair) -> None:
 
 
 @pytest.mark.real
-def test_delay_class_receives_only_matching_packets(pair: Pair) -> None:
+def test_delay_class_receives_only_matching_packets(pair: NamespacePair) -> None:
     """Uses the pfifo qdisc instead of netem, which not every kernel has."""
     delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
                           bytes_per_s=0)  # fmt: skip
     pair.run(0, shaping.netem_script("harness_t", [delay], "pfifo limit 1000"))
     pair.send(0, 3, "10.9.0.2", 1000)
     pair.send(0, 3, "fd09::2", 1000)
-    sent = shaping.parse_sent_bytes(pair.run(0, shaping.sent_script()))
+    sent = shaping.parse_sent_bytes(pair.run(0, shaping.class_statistics_script()))
     assert 1000 < sent[1] < 3500  # an error of an earlier datagram may stop a later one
     pair.run(0, shaping.stop_script("harness_t"))
     assert "htb" not in pair.run(0, "tc qdisc show dev v")
@@ -155,7 +157,7 @@ def test_delay_class_receives_only_matching_packets(pair: Pair) -> None:
 
 
 @pytest.mark.real
-def test_a_queue_of_somebody_else_is_left_alone(pair: Pair) -> None:
+def test_a_foreign_qdisc_is_left_unchanged(pair: NamespacePair) -> None:
     def queue() -> str:  # Omit the packet count, which the kernel's own traffic changes.
         return re.sub("direct_packets_stat [0-9]+", "", pair.run(0, "tc qdisc show dev v"))
 
@@ -173,10 +175,10 @@ def test_delay_is_translated_to_netem_arguments() -> None:
     """The syntax is that of tc-netem(8): `delay TIME [JITTER]`, `rate RATE`."""
     sink = Endpoint(addresses=("10.9.0.2",))
     slow = shaping.Delay(sink=sink, delay_ms=100, jitter_ms=25, bytes_per_s=1000)
-    assert shaping.leaf(slow) == "netem delay 100ms 25ms rate 8000bit"
+    assert shaping.netem_qdisc(slow) == "netem delay 100ms 25ms rate 8000bit"
 
 
-def test_scripts_that_fail_say_why(tmp_path: Path) -> None:
+def test_a_failed_script_reports_its_exit_code_and_stderr(tmp_path: Path) -> None:
     with pytest.raises(EnvironmentFailed, match="exit code 3: no such thing"):
         asyncio.run(LocalShell().run("echo no such thing >&2; exit 3"))
     with pytest.raises(EnvironmentFailed, match="cannot run nosuchprogram"):

@@ -20,7 +20,7 @@ from harness.environments.guard import Guard, clean_leftovers
 def own_journals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    return guard.journals()
+    return guard.journal_directory()
 
 
 def touch(path: Path) -> list[str]:
@@ -30,11 +30,11 @@ def touch(path: Path) -> list[str]:
 @pytest.fixture
 def process(own_journals: Path) -> Iterator[subprocess.Popen[str]]:
     argv = [sys.executable, "-m", "harness.environments.guard", str(own_journals / "j.jsonl")]
-    made = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    yield made
-    made.kill()
-    made.wait()
-    for pipe in (made.stdin, made.stdout):
+    started = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    yield started
+    started.kill()
+    started.wait()
+    for pipe in (started.stdin, started.stdout):
         pipe.close()
 
 
@@ -60,27 +60,27 @@ def test_guard_runs_registered_cleanups_but_not_withdrawn_ones(
         await one.close()
 
     asyncio.run(main())
-    made = {path.name for path in tmp_path.iterdir() if path.is_file()}
-    assert made == {"guard.log", "a", "b again"}
+    created = {path.name for path in tmp_path.iterdir() if path.is_file()}
+    assert created == {"guard.log", "a", "b again"}
     assert list(own_journals.iterdir()) == []
 
 
 @pytest.mark.real
 def test_guard_cleans_up_despite_a_full_disk(tmp_path: Path, own_journals: Path) -> None:
     """The guard cannot write its journal, but still has the cleanup commands in memory."""
-    made = subprocess.Popen(
+    process = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.guard", str(own_journals / "j.jsonl")],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0)),
     )  # fmt: skip
-    send_to_guard(made, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
-    made.communicate()
-    assert made.returncode == 0
+    send_to_guard(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
+    process.communicate()
+    assert process.returncode == 0
     assert (tmp_path / "a").exists()
 
 
 @pytest.mark.real
-def test_a_command_that_fails_is_tried_again(
+def test_a_failed_cleanup_command_is_retried(
     tmp_path: Path, process: subprocess.Popen[str]
 ) -> None:
     script = f"[ -e {tmp_path}/first ] || {{ touch {tmp_path}/first; exit 1; }}; touch {tmp_path}/x"
@@ -91,7 +91,7 @@ def test_a_command_that_fails_is_tried_again(
 
 
 @pytest.mark.real
-def test_the_journal_of_a_killed_guard_is_worked_off_by_whoever_finds_it(
+def test_clean_leftovers_runs_the_journal_of_a_killed_guard(
     tmp_path: Path, own_journals: Path, process: subprocess.Popen[str]
 ) -> None:
     send_to_guard(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')

@@ -22,21 +22,21 @@ from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments import short_watchdog
 from tests.environments.test_external import Servers, servers  # noqa: F401
-from tests.environments.test_ssh import services, settled, state  # noqa: F401
-from tests.support.conditions import recorded, wait_until
+from tests.environments.test_ssh import hosts_snapshot, services, settled_snapshot  # noqa: F401
+from tests.support.conditions import read_history_bytes, wait_until
 from tests.support.dockerd import Engine
 from tests.support.exploration import seeds, soak
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import differences, snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
-GONE_S = 60.0
+CLEANUP_TIMEOUT_S = 60.0
 KILLS = 3  # per environment in a soak run, at random moments
-LATEST_S = 8.0  # the length of a run, from start to report
+LATEST_KILL_S = 8.0  # the length of a run, from start to report
 
 
 @dataclass
-class Case:
+class KillScenario:
     """A run to kill, and how to detect the resources that it leaves behind.
 
     Attributes:
@@ -47,14 +47,16 @@ class Case:
     """
 
     options: list[str]
-    see: Callable[[], dict[str, object]]
+    observe: Callable[[], dict[str, object]]
     prefix: list[str] = field(default_factory=list)
     env: dict[str, str] = field(default_factory=dict)
 
 
-def kill_when(case: Case, folder: Path, is_due: Callable[[], object], limit: str = "60") -> None:
+def kill_when(
+    case: KillScenario, folder: Path, is_due: Callable[[], object], limit: str = "60"
+) -> None:
     """Start a run, kill it as soon as a condition holds, and wait until nothing of it is left."""
-    before = case.see()
+    before = case.observe()
     argv = [*case.prefix, sys.executable, "-m", short_watchdog.__name__, "run", *case.options,
             "--time-limit", limit, "--interval", "0.7", "--rate", "100", "--results",
             str(folder)]  # fmt: skip
@@ -63,118 +65,122 @@ def kill_when(case: Case, folder: Path, is_due: Callable[[], object], limit: str
             wait_until(is_due)
         finally:
             process.kill()
-    until_restored(case, before)
+    wait_until_restored(case, before)
 
 
-def until_restored(case: Case, before: dict[str, object]) -> None:
+def wait_until_restored(case: KillScenario, before: dict[str, object]) -> None:
     began = time.monotonic()
-    while found := differences(before, case.see()):
-        assert time.monotonic() - began < GONE_S, found
+    while found := differences(before, case.observe()):
+        assert time.monotonic() - began < CLEANUP_TIMEOUT_S, found
         time.sleep(0.5)
 
 
-def kill_while_it_starts(case: Case, folder: Path) -> None:
+def kill_during_startup(case: KillScenario, folder: Path) -> None:
     """Kill a run as soon as its log folder exists, which the environment creates first."""
     results = folder / "starting"
     kill_when(case, results, lambda: list(results.glob("*/2*/logs")))
 
 
-def kill_in_a_fault(case: Case, folder: Path) -> None:
+def kill_during_first_fault(case: KillScenario, folder: Path) -> None:
     """Kill a run once the history has the invocation and the result of its first fault."""
     results = folder / "faulty"
-    kill_when(case, results, lambda: recorded(results).count(b'"start-') >= 2)
+    kill_when(case, results, lambda: read_history_bytes(results).count(b'"start-') >= 2)
 
 
-def kill_at_random(case: Case, folder: Path) -> None:
+def kill_at_random(case: KillScenario, folder: Path) -> None:
     for seed in seeds(KILLS, KILLS):
-        due = time.monotonic() + random.Random(seed).uniform(0.1, LATEST_S)
+        due = time.monotonic() + random.Random(seed).uniform(0.1, LATEST_KILL_S)
         kill_when(case, folder, lambda due=due: time.monotonic() > due, limit="5")
 
 
 @pytest.fixture(params=["local", "netns", "docker", soak("docker-attached"), "external"])
-def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Case]:
+def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KillScenario]:
     """A scenario for each environment that needs no SSH hosts."""
     name, own = request.param, [tmp_path]
     if name == "local":
         options = ["--target", "memorydb", "--nemesis", "partition,kill"]
-        yield Case(options, lambda: snapshot(folders=own))
+        yield KillScenario(options, lambda: snapshot(folders=own))
     elif name == "netns":
         request.getfixturevalue("namespaces")
         options = ["--target", "redis", "--env", "netns", "--nemesis", "partition,kill"]
-        yield Case(options, lambda: snapshot(folders=own))
+        yield KillScenario(options, lambda: snapshot(folders=own))
     elif name == "external":
-        theirs: Servers = request.getfixturevalue("servers")
+        external: Servers = request.getfixturevalue("servers")
         mark = tmp_path / "begun"
         command = f"begin=touch {mark};heal=rm -f {mark};probe=test -e {mark}"
-        options = ["--nodes", theirs.nodes, "--nemesis", "config-set,mine",
+        options = ["--nodes", external.nodes, "--nemesis", "config-set,mine",
                    "--fault-command", "mine", command]  # fmt: skip
-        yield Case(options, lambda: snapshot() | {"mark": mark.exists(), **_settings(theirs)})
+        yield KillScenario(
+            options, lambda: snapshot() | {"mark": mark.exists(), **_server_settings(external)}
+        )
     else:
         engine: Engine = request.getfixturevalue("engine")
         client = engine.client()
         options = ["--env", "docker", "--nemesis", "partition,pause"]
         if name == "docker-attached":
-            _composed(engine)
+            _ensure_compose_project(engine)
             options = ["--env", "docker", "--compose-project", "killed",
                        "--nemesis", "partition-primary,disconnect,kill"]  # fmt: skip
-        yield Case(options, lambda: snapshot(client=client, folders=own), engine.prefix, engine.env)
+        yield KillScenario(
+            options, lambda: snapshot(client=client, folders=own), engine.prefix, engine.env
+        )
 
 
-def _settings(theirs: Servers) -> dict[str, object]:
-    return {f"settings {i}": c.config_get("*") for i, c in enumerate(theirs.clients)}
+def _server_settings(external: Servers) -> dict[str, object]:
+    return {f"settings {i}": c.config_get("*") for i, c in enumerate(external.clients)}
 
 
-def _composed(engine: Engine) -> None:
+def _ensure_compose_project(engine: Engine) -> None:
     client = engine.client()
     if client.containers.list(filters={"label": "com.docker.compose.project=killed"}):
         return
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--dir", "/tmp",
               "--repl-diskless-sync-delay", "0"]  # fmt: skip
-    follows = [*server, "--replicaof", "a", "6379"]
-    engine.compose(image.ensure(client, server_files(binary)), "killed",
-                   {"a": server, "b": follows, "c": follows})  # fmt: skip
+    replica_command = [*server, "--replicaof", "a", "6379"]
+    engine.compose(image.build_if_missing(client, server_files(binary)), "killed",
+                   {"a": server, "b": replica_command, "c": replica_command})  # fmt: skip
     engine.until_replicated("killed-a-1", replicas=2)
 
 
-def test_killed_harness_leaves_no_resources(quick: Case, tmp_path: Path) -> None:
-    kill_while_it_starts(quick, tmp_path)
-    kill_in_a_fault(quick, tmp_path)
+def test_killed_harness_leaves_no_resources(quick: KillScenario, tmp_path: Path) -> None:
+    kill_during_startup(quick, tmp_path)
+    kill_during_first_fault(quick, tmp_path)
 
 
 @pytest.mark.soak
-def test_nothing_is_left_after_random_kills(quick: Case, tmp_path: Path) -> None:
+def test_nothing_is_left_after_random_kills(quick: KillScenario, tmp_path: Path) -> None:
     kill_at_random(quick, tmp_path)
 
 
 @pytest.fixture(params=["ssh-service", soak("ssh")])
-def hosts(request: pytest.FixtureRequest, ssh: SshHosts) -> Case:
+def hosts(request: pytest.FixtureRequest, ssh: SshHosts) -> KillScenario:
     options = ["--env", "ssh", *ssh.options, "--nemesis", "partition-primary,kill,pause"]
     if request.param == "ssh-service":
         request.getfixturevalue("services")
         options += ["--service", "redis"]
-    settled(ssh)
-    return Case(options, lambda: state(ssh))
+    settled_snapshot(ssh)
+    return KillScenario(options, lambda: hosts_snapshot(ssh))
 
 
-def test_nothing_is_left_on_hosts(hosts: Case, tmp_path: Path) -> None:
-    kill_in_a_fault(hosts, tmp_path)
+def test_nothing_is_left_on_hosts(hosts: KillScenario, tmp_path: Path) -> None:
+    kill_during_first_fault(hosts, tmp_path)
 
 
 @pytest.mark.soak
-def test_nothing_is_left_on_hosts_after_random_kills(hosts: Case, tmp_path: Path) -> None:
+def test_nothing_is_left_on_hosts_after_random_kills(hosts: KillScenario, tmp_path: Path) -> None:
     kill_at_random(hosts, tmp_path)
 
 
 def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
-    case = Case(["--target", "redis", "--nemesis", "partition"], snapshot)
-    before = case.see()
+    case = KillScenario(["--target", "redis", "--nemesis", "partition"], snapshot)
+    before = case.observe()
     argv = [sys.executable, "-m", "harness", "run", *case.options, "--results", str(tmp_path)]
     own = tmp_path / "tmp"  # otherwise a run of another test would clean it up
     own.mkdir()
     env = {**os.environ, "TMPDIR": str(own), "DOCKER_HOST": f"unix://{own}/none.sock"}
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True, env=env)
-    wait_until(lambda: b'"ok"' in recorded(tmp_path))
+    wait_until(lambda: b'"ok"' in read_history_bytes(tmp_path))
     guards = subprocess.run(["pgrep", "-P", str(process.pid), "-f", "environments.guard"],
                             capture_output=True, text=True, check=False).stdout.split()  # fmt: skip
     for pid in (*map(int, guards), process.pid):
@@ -186,4 +192,4 @@ def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
                           capture_output=True, text=True, check=True, env=env)  # fmt: skip
     assert "failed" not in done.stdout
     assert not list(tmp_path.glob("*/*/data/*"))
-    until_restored(case, before)
+    wait_until_restored(case, before)

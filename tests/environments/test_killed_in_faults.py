@@ -15,26 +15,26 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.docker.preloaded import machine_of
+from harness.environments.docker.preloaded import controller_for_container
 from tests.conftest import MACHINE
 from tests.environments import short_watchdog
-from tests.environments.test_effects import DURABLE, preloaded
-from tests.environments.test_killed import Case, until_restored
-from tests.environments.test_ssh import settled, state
+from tests.environments.test_fault_effects import DURABLE, start_preloaded_project
+from tests.environments.test_killed import KillScenario, wait_until_restored
+from tests.environments.test_ssh import hosts_snapshot, settled_snapshot
 from tests.support.dockerd import Engine
 from tests.support.exploration import random_for
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
-IN_NAMESPACES = ("slow", "throttle", "garble", "half-open")
-HERE = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync", "full-disk",
+NETNS_FAULTS = ("slow", "throttle", "garble", "half-open")
+LOCAL_FAULTS = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync", "full-disk",
         "unreadable-disk", "clock-jump", "clock-drift", "clock-freeze", "rewrite", "resync",
         "move-replica")  # fmt: skip
 
 
 def kill_during(
-    case: Case, faults: Sequence[str], folder: Path, later_s: float | None = None
+    case: KillScenario, faults: Sequence[str], folder: Path, later_s: float | None = None
 ) -> None:
     """Kill a run once its last fault is injected, and wait until everything is restored.
 
@@ -42,7 +42,7 @@ def kill_during(
         later_s: If set, kill the run this long after the injection began instead.
     """
     events = 2 if later_s is None else 1  # the invocation, and the result
-    before, seen = case.see(), set(folder.glob("*/2*/history.jsonl"))
+    before, seen = case.observe(), set(folder.glob("*/2*/history.jsonl"))
     plan = [{"at_s": 0.3 + i / 10, "fault": f, "until_s": 100} for i, f in enumerate(faults)]
     (folder / "plan.json").write_text(json.dumps(plan))
     argv = [*case.prefix, sys.executable, "-m", short_watchdog.__name__, "run", *case.options,
@@ -59,46 +59,48 @@ def kill_during(
             time.sleep(later_s or 0)
         finally:
             process.kill()
-    until_restored(case, before)
+    wait_until_restored(case, before)
 
 
-def case_of(fault: str, folder: Path) -> Case:
+def scenario_for_fault(fault: str, folder: Path) -> KillScenario:
     options = ["--target", "cluster" if fault == "move-replica" else "redis", *DURABLE]
-    options += ["--env", "netns" if fault in IN_NAMESPACES else "local"]
-    return Case(options, lambda: snapshot(folders=[folder]))
+    options += ["--env", "netns" if fault in NETNS_FAULTS else "local"]
+    return KillScenario(options, lambda: snapshot(folders=[folder]))
 
 
 @pytest.mark.usefixtures("namespaces")
 @pytest.mark.parametrize("fault", ["garble", "clock-freeze"])
 def test_kill_during_a_fault_leaves_no_resources(fault: str, tmp_path: Path) -> None:
-    kill_during(case_of(fault, tmp_path), [fault], tmp_path)
+    kill_during(scenario_for_fault(fault, tmp_path), [fault], tmp_path)
 
 
 @pytest.mark.soak
 @pytest.mark.usefixtures("namespaces")
-@pytest.mark.parametrize("fault", [*HERE, *IN_NAMESPACES])
+@pytest.mark.parametrize("fault", [*LOCAL_FAULTS, *NETNS_FAULTS])
 def test_nothing_is_left_after_a_kill_at_a_random_moment(fault: str, tmp_path: Path) -> None:
-    kill_during(case_of(fault, tmp_path), [fault], tmp_path, random_for(fault).random())
+    kill_during(scenario_for_fault(fault, tmp_path), [fault], tmp_path, random_for(fault).random())
 
 
-def test_containers_get_their_disks_clocks_and_links_back(engine: Engine, tmp_path: Path) -> None:
-    preloaded(engine, "killed-in-faults")
+def test_disks_clocks_and_links_of_containers_are_restored(engine: Engine, tmp_path: Path) -> None:
+    start_preloaded_project(engine, "killed-in-faults")
     client = engine.client()
 
-    def see() -> dict[str, object]:
+    def observe() -> dict[str, object]:
         found = snapshot(client=client, folders=[tmp_path])
         for container in client.containers.list():
-            machine = machine_of(container)
+            machine = controller_for_container(container)
             settings = Path(machine.data, ".harness", "disk").read_bytes()[:32]
-            found[container.name] = settings, asyncio.run(machine.order()).wall_ns
+            found[container.name] = settings, asyncio.run(machine.send_command()).wall_ns
         return found
 
     options = ["--env", "docker", "--compose-project", "killed-in-faults"]
     faults = ["clock-jump", "clock-drift", "slow-disk", "garble", "half-open"]
-    kill_during(Case(options, see, engine.prefix, engine.env), faults, tmp_path)
+    kill_during(KillScenario(options, observe, engine.prefix, engine.env), faults, tmp_path)
 
 
-def test_hosts_lose_the_delay_line_and_the_library(ssh: SshHosts, tmp_path: Path) -> None:
-    settled(ssh)
-    case = Case(["--env", "ssh", *ssh.options, *DURABLE], lambda: state(ssh))
+def test_the_delay_line_and_preload_library_are_removed_from_hosts(
+    ssh: SshHosts, tmp_path: Path
+) -> None:
+    settled_snapshot(ssh)
+    case = KillScenario(["--env", "ssh", *ssh.options, *DURABLE], lambda: hosts_snapshot(ssh))
     kill_during(case, ["clock-jump", "stalled-disk", "slow", "half-open"], tmp_path)

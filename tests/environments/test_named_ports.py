@@ -14,7 +14,7 @@ import pytest
 
 from harness.compat.plugins import adapt
 from harness.db import Database, TargetOptions
-from harness.environments.nodes import on_port
+from harness.environments.nodes import link_end_name
 from harness.environments.protocol import (
     CanAnnounce,
     EnvironmentOptions,
@@ -31,7 +31,9 @@ from tests.extensions.environment import InProcess
 PORTS = ("client", "peer")
 SOURCE = Path(relay.__file__).read_bytes()
 TIMEOUT_S = 20
-CUT_S = 0.1  # A partitioned link never replies, so a short timeout cannot fail the test.
+PARTITIONED_TIMEOUT_S = (
+    0.1  # A partitioned link never replies, so a short timeout cannot fail the test.
+)
 
 
 def make(name: str, folder: Path, **options):
@@ -41,7 +43,7 @@ def make(name: str, folder: Path, **options):
     )
 
 
-async def start(env, node: str, python: str) -> None:
+async def start_relay(env, node: str, python: str) -> None:
     host, _ = env.control_address(node)
     arguments = [node, host, *(str(env.control_address(node, port)[1]) for port in PORTS)]
     spec = ProcessSpec(
@@ -60,7 +62,7 @@ async def start(env, node: str, python: str) -> None:
             await asyncio.sleep(0.02)
 
 
-async def n1_to_n2(env, port: str, timeout_s: float = TIMEOUT_S) -> str:
+async def request_from_n1_to_n2(env, port: str, timeout_s: float = TIMEOUT_S) -> str:
     host, number = env.address("n2", seen_from="n1", port=port)
     return await relay.request(*env.control_address("n1"), f"{host} {number} {timeout_s}")
 
@@ -73,9 +75,9 @@ def check_links(env, *, announce: bool) -> None:
     async def scenario() -> None:
         await env.open()
         for node in env.nodes:
-            await start(env, node, python)
+            await start_relay(env, node, python)
         for port in PORTS:
-            assert await n1_to_n2(env, port) == f"n2 {port}"
+            assert await request_from_n1_to_n2(env, port) == f"n2 {port}"
             assert (
                 await relay.request(*env.address("n2", seen_from="c1", port=port)) == f"n2 {port}"
             )
@@ -84,18 +86,20 @@ def check_links(env, *, announce: bool) -> None:
 
         await env.network.apply({"n2": frozenset({"n1", "c1"})})
         for port in PORTS:
-            assert await n1_to_n2(env, port, CUT_S) == "timeout"
+            assert await request_from_n1_to_n2(env, port, PARTITIONED_TIMEOUT_S) == "timeout"
             with pytest.raises(TimeoutError):
-                async with asyncio.timeout(CUT_S):
+                async with asyncio.timeout(PARTITIONED_TIMEOUT_S):
                     await relay.request(*env.address("n2", seen_from="c1", port=port))
 
         if isinstance(env, CanAnnounce):
-            await env.network.apply({on_port("n2", "peer"): frozenset({on_port("n1", "peer")})})
-            assert await n1_to_n2(env, "peer", CUT_S) == "timeout"
-            assert await n1_to_n2(env, "client") == "n2 client"
+            await env.network.apply(
+                {link_end_name("n2", "peer"): frozenset({link_end_name("n1", "peer")})}
+            )
+            assert await request_from_n1_to_n2(env, "peer", PARTITIONED_TIMEOUT_S) == "timeout"
+            assert await request_from_n1_to_n2(env, "client") == "n2 client"
 
         await env.network.heal()
-        assert await n1_to_n2(env, "peer") == "n2 peer"
+        assert await request_from_n1_to_n2(env, "peer") == "n2 peer"
         with pytest.raises(UsageError, match="port 'admin', which is not in its `ports`"):
             env.address("n2", seen_from="n1", port="admin")
 
@@ -108,13 +112,13 @@ def check_links(env, *, announce: bool) -> None:
     env.run(main())
 
 
-def test_simulated_ports(tmp_path: Path) -> None:
+def test_named_ports_work_in_the_simulator(tmp_path: Path) -> None:
     check_links(make("simulated", tmp_path), announce=True)
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("announce", [False, True])
-def test_local_ports(tmp_path: Path, announce: bool) -> None:
+def test_named_ports_work_in_the_local_environment(tmp_path: Path, announce: bool) -> None:
     if announce and sys.platform != "linux":
         pytest.skip("only Linux identifies the process that opened a connection")
     check_links(make("local", tmp_path), announce=announce)
@@ -128,7 +132,7 @@ def test_ports_in_namespaces(tmp_path: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.soak
-def test_ports_in_containers(tmp_path: Path, engine) -> None:
+def test_named_ports_work_in_containers(tmp_path: Path, engine) -> None:
     """The check runs in the engine's network namespace, where the containers are reachable."""
     script = (
         f"from {__name__} import Path, check_links, make\n"
@@ -140,7 +144,7 @@ def test_ports_in_containers(tmp_path: Path, engine) -> None:
 
 @pytest.mark.real
 @pytest.mark.soak
-def test_ports_on_hosts(tmp_path: Path, ssh) -> None:
+def test_named_ports_work_on_ssh_hosts(tmp_path: Path, ssh) -> None:
     place = Place(
         hosts=",".join(f"root@{address}" for address in ssh.addresses[:2]),
         identity=str(ssh.identity),

@@ -15,51 +15,60 @@ from harness.errors import UsageError
 from tests.environments.conftest import Refused, harness
 from tests.environments.plans import lossy_failover, sequential_fault_options
 from tests.support.leftovers import differences, snapshot
-from tests.test_shop import TESTS
+from tests.test_shop import SHOP_TEST_COMMAND
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
 NETNS = ("--env", "netns")
 
 
 @pytest.mark.soak
-def test_memorydb_stays_linearizable_while_the_kernel_cuts_its_links(tmp_path: Path) -> None:
+def test_memorydb_stays_linearizable_under_kernel_partitions(tmp_path: Path) -> None:
     before = snapshot()
-    ran = harness(
+    result = harness(
         tmp_path,
         "--target",
         "memorydb",
         *NETNS,
         *sequential_fault_options(tmp_path, "partition-az", "partition-log"),
     )
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("partition-log") >= 1
-    assert ran.effects("partition-az") >= 1
+    assert result.code == 0, result.out + result.err
+    assert result.effects("partition-log") >= 1
+    assert result.effects("partition-az") >= 1
     assert differences(before, snapshot()) == {}
 
 
 @pytest.mark.soak
 def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path) -> None:
     """The nodes require a password, because other processes can reach them."""
-    ran = harness(tmp_path, *NETNS, "--target", "memorydb", "--nemesis", "kill", "--seed", "1",
-                  "--application", TESTS, env={"SHOP_DAY_S": "5"})  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("kill") >= 1
-    assert ran.results["claims"]["judged-keys"]["evidence"]["written_keys"] > 50
+    result = harness(tmp_path, *NETNS, "--target", "memorydb", "--nemesis", "kill", "--seed", "1",
+                  "--application", SHOP_TEST_COMMAND, env={"SHOP_DAY_S": "5"})  # fmt: skip
+    assert result.code == 0, result.out + result.err
+    assert result.effects("kill") >= 1
+    assert result.results["claims"]["judged-keys"]["evidence"]["written_keys"] > 50
 
 
-def test_redis_loses_what_wait_confirmed_when_a_cut_off_replica_is_promoted(tmp_path: Path) -> None:
-    ran = harness(tmp_path, "--workload", "wait", *NETNS, *lossy_failover(tmp_path))
-    assert ran.code == 1, ran.out + ran.err
-    assert ran.results["claims"]["linearizable"]["valid"] is False
-    assert ran.effects("failover") >= 1
+def test_redis_loses_writes_when_a_partitioned_replica_is_promoted_despite_wait(
+    tmp_path: Path,
+) -> None:
+    result = harness(tmp_path, "--workload", "wait", *NETNS, *lossy_failover(tmp_path))
+    assert result.code == 1, result.out + result.err
+    assert result.results["claims"]["linearizable"]["valid"] is False
+    assert result.effects("failover") >= 1
 
 
 def test_loss_kill_and_pause_have_an_effect(tmp_path: Path) -> None:
-    ran = harness(tmp_path, *NETNS, "--option", "appendonly=yes", "--option", "appendfsync=always",
-                  *sequential_fault_options(tmp_path, "pause", "lossy", "kill"))  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
+    result = harness(
+        tmp_path,
+        *NETNS,
+        "--option",
+        "appendonly=yes",
+        "--option",
+        "appendfsync=always",
+        *sequential_fault_options(tmp_path, "pause", "lossy", "kill"),
+    )
+    assert result.code == 0, result.out + result.err
     for fault in ("lossy", "kill", "pause"):
-        assert ran.effects(fault) >= 1
+        assert result.effects(fault) >= 1
 
 
 def test_control_path_survives_all_partitions(tmp_path: Path) -> None:
@@ -68,7 +77,7 @@ def test_control_path_survives_all_partitions(tmp_path: Path) -> None:
     assert done.stdout == "the control path is free\n", done.stderr
 
 
-def test_without_root_it_is_refused_in_a_line(
+def test_the_netns_environment_requires_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
@@ -76,13 +85,15 @@ def test_without_root_it_is_refused_in_a_line(
         NetnsEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
 
 
-def test_options_of_other_places_are_refused_in_a_line(tmp_path: Path, refused: Refused) -> None:
-    for options, said in (
+def test_options_of_other_environments_are_a_one_line_error(
+    tmp_path: Path, refused: Refused
+) -> None:
+    for options, message in (
         (("--env", "netns", "--image", "redis"), "--image cannot be used with --env netns"),
         (("--env", "netns", "--port", "7000"), "--port does not apply to --env netns"),
         (("--env", "netns", "--nodes", "./none.sock"), "--env netns starts its own nodes"),
     ):
         code, line = refused(*options)
         assert code == 254
-        assert said in line
+        assert message in line
     assert not os.listdir(tmp_path)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments import ports
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 
 
 def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
@@ -19,7 +19,7 @@ def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
 
     Such runs belong to another user, or to a container that shares the network.
     """
-    one, other = Ports(), Ports()
+    one, other = PortReservations(), PortReservations()
     try:
         taken = [one.take() for _ in range(5)] + [other.take() for _ in range(5)]
         assert len(set(taken)) == 10
@@ -35,25 +35,25 @@ def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
         other.close()
 
 
-def test_ports_are_outside_the_range_of_the_kernel() -> None:
+def test_ports_are_outside_the_ephemeral_range() -> None:
     low, high = ports._ephemeral_range()
-    held = Ports()
+    held = PortReservations()
     assert not low <= held.take() <= high
     held.close()
 
 
-def test_a_port_on_which_somebody_listens_is_not_taken() -> None:
+def test_a_port_with_a_listener_cannot_be_reserved() -> None:
     with socket.socket() as s:
         s.bind((LOOPBACK, 0))
         s.listen()
         with pytest.raises(OSError, match="in use"):
-            Ports().take(s.getsockname()[1])
+            PortReservations().take(s.getsockname()[1])
 
 
 def test_a_port_is_free_again_when_its_run_has_ended() -> None:
-    held = Ports()
+    held = PortReservations()
     port = held.take()
     held.close()
-    again = Ports()
+    again = PortReservations()
     assert again.take(port) == port
     again.close()

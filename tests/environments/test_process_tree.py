@@ -16,7 +16,7 @@ import pytest
 
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.process_tree import status
-from harness.environments.processes import Processes
+from harness.environments.processes import ProcessManager
 from harness.environments.protocol import Exit, ProcessSpec
 from harness.environments.ssh import scripts, supervisors
 from harness.environments.ssh.process_tree import FUNCTIONS
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reas
 # has its own process group, s its own session, and d is a daemon whose parent exits. In the mode
 # `launch`, the first process exits too. Every surviving process records its pid, and the last
 # process of each chain listens on a port.
-FAMILY = """
+PROCESS_TREE_SCRIPT = """
 import os, socket, sys, time
 def stay(listens):
     os.closerange(3, 256)
@@ -54,32 +54,32 @@ if sys.argv[1] != "launch":
 """
 
 
-def family(mode: str, *chains: str) -> tuple[list[str], int]:
+def process_tree_command(mode: str, *chains: str) -> tuple[list[str], int]:
     """Return the command that starts a process tree, and the number of surviving processes."""
-    argv = [sys.executable, "-IS", "-c", FAMILY, mode, *chains]
+    argv = [sys.executable, "-IS", "-c", PROCESS_TREE_SCRIPT, mode, *chains]
     return argv, sum(map(len, chains)) + (mode != "launch")
 
 
-def random_family(seed: int) -> tuple[list[str], int]:
+def random_process_tree_command(seed: int) -> tuple[list[str], int]:
     rng = random.Random(seed)
     chains = ["".join(rng.choices("cgsd", k=rng.randint(1, 3))) for _ in range(2)]
-    return family("launch" if seed % 2 else "stay", "d", *chains)
+    return process_tree_command("launch" if seed % 2 else "stay", "d", *chains)
 
 
-def states(pids: list[int]) -> set[str | None]:
+def process_states(pids: list[int]) -> set[str | None]:
     return {None if (found := status(pid)) is None else found.state for pid in pids}
 
 
-async def until(holds: Callable[[], object]) -> None:
+async def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 20
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline
         await asyncio.sleep(0.01)
 
 
-async def pids_in(folder: Path, count: int) -> list[int]:
+async def wait_for_pids(folder: Path, count: int) -> list[int]:
     file = folder / "pids"
-    await until(lambda: file.exists() and len(file.read_text().split()) == count)
+    await wait_until(lambda: file.exists() and len(file.read_text().split()) == count)
     return [int(word) for word in file.read_text().split()]
 
 
@@ -92,7 +92,7 @@ def bystander() -> Iterator[None]:
     """An unrelated process; asserts afterwards that it was neither killed nor stopped."""
     with subprocess.Popen(["sleep", "60"]) as process:
         yield
-        found = states([process.pid])
+        found = process_states([process.pid])
         process.kill()
     assert found <= {"S", "R"}
 
@@ -100,24 +100,24 @@ def bystander() -> Iterator[None]:
 @pytest.mark.usefixtures("bystander")
 @pytest.mark.parametrize("seed", range(6))
 def test_signals_reach_every_descendant(tmp_path: Path, seed: int) -> None:
-    argv, count = random_family(seed)
+    argv, count = random_process_tree_command(seed)
     exits: list[Exit] = []
 
     async def main() -> None:
-        processes = Processes(tmp_path, exits, time.monotonic_ns)
+        processes = ProcessManager(tmp_path, exits, time.monotonic_ns)
         try:
             await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
-            pids = await pids_in(tmp_path / "data" / "n1", count)
+            pids = await wait_for_pids(tmp_path / "data" / "n1", count)
             await asyncio.sleep(0.05)
-            await until(lambda: not exits)  # a launcher's exit is not the server's exit
+            await wait_until(lambda: not exits)  # a launcher's exit is not the server's exit
             await processes.pause("n1")
-            assert (processes.state("n1"), states(pids)) == ("paused", {"T"})
+            assert (processes.state("n1"), process_states(pids)) == ("paused", {"T"})
             os.kill(pids[-1], signal.SIGCONT)
             assert processes.state("n1") == "running"
             processes.resume("n1")
-            assert states(pids) <= {"S", "R"}
+            assert process_states(pids) <= {"S", "R"}
             await (processes.kill("n1") if seed < 4 else processes.stop_all())
-            assert (processes.state("n1"), states(pids)) == ("dead", {None})
+            assert (processes.state("n1"), process_states(pids)) == ("dead", {None})
         finally:
             await processes.stop_all()
 
@@ -127,19 +127,19 @@ def test_signals_reach_every_descendant(tmp_path: Path, seed: int) -> None:
 
 @pytest.mark.parametrize("mode", ["stay", "launch"])
 def test_an_exit_is_recorded_and_leaves_no_descendant(tmp_path: Path, mode: str) -> None:
-    argv, count = family(mode, "dd")
+    argv, count = process_tree_command(mode, "dd")
     exits: list[Exit] = []
 
     async def main() -> None:
-        processes = Processes(tmp_path, exits, time.monotonic_ns)
+        processes = ProcessManager(tmp_path, exits, time.monotonic_ns)
         try:
             await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
-            pids = await pids_in(tmp_path / "data" / "n1", count)
+            pids = await wait_for_pids(tmp_path / "data" / "n1", count)
             await asyncio.sleep(0.05)
-            await until(lambda: not exits)
+            await wait_until(lambda: not exits)
             listener = next(p for p in pids if len(os.listdir(f"/proc/{p}/fd")) > 3)
             os.kill(listener if mode == "launch" else processes.pid("n1"), signal.SIGTERM)
-            await until(lambda: states(pids) == {None})
+            await wait_until(lambda: process_states(pids) == {None})
             assert processes.state("n1") == "dead"
         finally:
             await processes.stop_all()
@@ -148,11 +148,11 @@ def test_an_exit_is_recorded_and_leaves_no_descendant(tmp_path: Path, mode: str)
     assert [(each.expected, each.code_known) for each in exits] == [(False, mode == "stay")]
 
 
-def test_a_kill_does_not_claim_an_earlier_exit(tmp_path: Path) -> None:
+def test_an_exit_before_a_kill_is_recorded_as_unexpected(tmp_path: Path) -> None:
     exits: list[Exit] = []
 
     async def main() -> None:
-        processes = Processes(tmp_path, exits, time.monotonic_ns)
+        processes = ProcessManager(tmp_path, exits, time.monotonic_ns)
         spec = ProcessSpec(name="n1", node="n1", argv=["sh", "-c", "echo a; echo b; exit 3"])
         for _ in range(2):
             await processes.start(spec)
@@ -165,18 +165,18 @@ def test_a_kill_does_not_claim_an_earlier_exit(tmp_path: Path) -> None:
 
 
 def test_the_proxy_kills_daemons_when_the_harness_is_gone(tmp_path: Path) -> None:
-    argv, count = family("launch", "d", "sd")
+    argv, count = process_tree_command("launch", "d", "sd")
 
     async def main() -> None:
-        processes = Processes(tmp_path, [], time.monotonic_ns)
+        processes = ProcessManager(tmp_path, [], time.monotonic_ns)
         proxy = ProxyControl(tmp_path / "proxy.log", 0)
         await proxy.open()
         try:
             await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
-            pids = await pids_in(tmp_path / "data" / "n1", count)
+            pids = await wait_for_pids(tmp_path / "data" / "n1", count)
             await proxy.guard("n1", processes.pid("n1"), guard=True, marker=processes.marker("n1"))
             await proxy.close()
-            await until(lambda: states(pids) == {None})
+            await wait_until(lambda: process_states(pids) == {None})
         finally:
             await proxy.close()
             await processes.stop_all()
@@ -187,30 +187,30 @@ def test_the_proxy_kills_daemons_when_the_harness_is_gone(tmp_path: Path) -> Non
 @pytest.mark.usefixtures("bystander")
 @pytest.mark.parametrize("seed", range(4))
 def test_the_scripts_for_hosts_reach_every_descendant(tmp_path: Path, seed: int) -> None:
-    argv, count = random_family(seed)
+    argv, count = random_process_tree_command(seed)
     path = tmp_path / "run"
     path.mkdir()
     (path / "beat").touch()
-    folder, undo = str(path), scripts.undo(str(path), "harness_test")
+    folder, undo = str(path), scripts.clean_up_run(str(path), "harness_test")
 
     def state() -> list[str]:
-        return sh(scripts.states(folder, ["n1"])).split()[1:]
+        return sh(scripts.print_states(folder, ["n1"])).split()[1:]
 
     async def main() -> None:
         sh(scripts.start(folder, "n1", argv, {}, {}, 1))
-        pids = await pids_in(path / "data" / "n1", count)
-        await until(lambda: int((path / "n1.pid").read_text()) in pids)
+        pids = await wait_for_pids(path / "data" / "n1", count)
+        await wait_until(lambda: int((path / "n1.pid").read_text()) in pids)
         sh(scripts.signal(folder, "n1", "STOP"))
-        await until(lambda: states(pids) == {"T"})
+        await wait_until(lambda: process_states(pids) == {"T"})
         assert state() == ["T"]
         sh(scripts.signal(folder, "n1", "CONT"))
-        assert states(pids) <= {"S", "R"}
+        assert process_states(pids) <= {"S", "R"}
         if seed < 2:
             sh(scripts.kill(folder, "n1"))
             assert state()[:3] == ["dead", "1", "?" if seed % 2 else "137"]
         else:
             sh(undo)
-        await until(lambda: states(pids) == {None})
+        await wait_until(lambda: process_states(pids) == {None})
 
     try:
         asyncio.run(main())
@@ -223,21 +223,21 @@ def test_without_a_pid_and_a_marker_the_scripts_select_nothing() -> None:
 
 
 def test_a_service_is_paused_and_killed_with_its_descendants(tmp_path: Path) -> None:
-    argv, count = family("stay", "sg", "c")
-    functions = supervisors.functions("db")
+    argv, count = process_tree_command("stay", "sg", "c")
+    functions = supervisors.service_functions("db")
 
     async def main(pid: int) -> None:
         fake = f"sv() {{ true; }}\nSVDIR={tmp_path}\nsystemctl() {{ false; }}\n{functions}"
         (tmp_path / "db" / "supervise").mkdir(parents=True)
         (tmp_path / "db" / "supervise" / "pid").write_text(str(pid))
-        pids = await pids_in(tmp_path, count)
+        pids = await wait_for_pids(tmp_path, count)
         sh(fake + supervisors.PAUSE)
-        await until(lambda: states(pids) == {"T"})
+        await wait_until(lambda: process_states(pids) == {"T"})
         assert sh(fake + supervisors.STATE).split() == ["T", str(pid)]
         sh(fake + supervisors.RESUME)
-        assert states(pids) <= {"S", "R"}
+        assert process_states(pids) <= {"S", "R"}
         sh(fake + supervisors.KILL)
-        await until(lambda: states(pids) == {None})
+        await wait_until(lambda: process_states(pids) == {None})
 
     with subprocess.Popen(argv, cwd=tmp_path) as process:
         try:

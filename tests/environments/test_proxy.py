@@ -24,10 +24,10 @@ from tests.support.conditions import closed_port
 pytestmark = pytest.mark.real
 
 # A grudge that blocks both directions between the client "c" and the server "s".
-BOTH = {"s": frozenset({"c"}), "c": frozenset({"s"})}
+BOTH_DIRECTIONS = {"s": frozenset({"c"}), "c": frozenset({"s"})}
 
 
-class Echo:
+class EchoServer:
     """A server that echoes what it reads, and keeps a copy."""
 
     def __init__(self) -> None:
@@ -46,18 +46,18 @@ class Echo:
         writer.close()
 
 
-Test = Callable[[ProxyControl, int, Echo], Awaitable[None]]
+ProxyScenario = Callable[[ProxyControl, int, EchoServer], Awaitable[None]]
 
 
-def with_proxy(tmp_path: Path, test: Test) -> None:
+def with_proxy(tmp_path: Path, test: ProxyScenario) -> None:
     """Run `test(proxy, port, echo)`, where `port` leads through the proxy to an echo server."""
 
     async def main() -> None:
-        echo, proxy = Echo(), ProxyControl(tmp_path / "proxy.log", 0)
+        echo, proxy = EchoServer(), ProxyControl(tmp_path / "proxy.log", 0)
         server = await asyncio.start_server(echo.serve, LOOPBACK, 0)
         await proxy.open()
         try:
-            port = await proxy.ask("link", source="c", sink="s", host=LOOPBACK,
+            port = await proxy.send_command("link", source="c", sink="s", host=LOOPBACK,
                                    port=server.sockets[0].getsockname()[1])  # fmt: skip
             async with asyncio.timeout(20):
                 await test(proxy, port, echo)
@@ -71,7 +71,7 @@ def with_proxy(tmp_path: Path, test: Test) -> None:
     asyncio.run(main())
 
 
-async def silent(reader: asyncio.StreamReader, seconds: float = 0.15) -> bool:
+async def stays_silent(reader: asyncio.StreamReader, seconds: float = 0.15) -> bool:
     """Return whether nothing arrives, and the connection stays open, for `seconds`."""
     try:
         async with asyncio.timeout(seconds):
@@ -81,13 +81,13 @@ async def silent(reader: asyncio.StreamReader, seconds: float = 0.15) -> bool:
     return False
 
 
-async def holds(proxy: ProxyControl, count: int) -> None:
+async def wait_for_held_bytes(proxy: ProxyControl, count: int) -> None:
     """Wait until the proxy holds back exactly `count` bytes from the client."""
     while (await proxy.stats())["c", "s"]["held_now"] != count:
         await asyncio.sleep(0.01)
 
 
-async def exchange(reader, writer, data: bytes) -> bytes:
+async def round_trip(reader, writer, data: bytes) -> bytes:
     writer.write(data)
     return await reader.readexactly(len(data))
 
@@ -96,7 +96,7 @@ def test_bytes_pass_both_ways_and_are_counted(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         big = os.urandom(3_000_000)
-        assert await exchange(reader, writer, big) == big
+        assert await round_trip(reader, writer, big) == big
         stats = await proxy.stats()
         assert stats["c", "s"]["passed"] == stats["s", "c"]["passed"] == len(big)
         writer.close()
@@ -104,16 +104,16 @@ def test_bytes_pass_both_ways_and_are_counted(tmp_path: Path) -> None:
     with_proxy(tmp_path, test)
 
 
-def test_a_cut_holds_the_bytes_and_healing_delivers_them_in_order(tmp_path: Path) -> None:
+def test_a_partition_holds_back_bytes_and_healing_delivers_them_in_order(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"before")
-        await proxy.apply(BOTH)
+        await round_trip(reader, writer, b"before")
+        await proxy.apply(BOTH_DIRECTIONS)
         writer.write(b"one")
-        await holds(proxy, 3)
+        await wait_for_held_bytes(proxy, 3)
         writer.write(b"two")
-        await holds(proxy, 6)
-        assert await silent(reader)
+        await wait_for_held_bytes(proxy, 6)
+        assert await stays_silent(reader)
         assert bytes(echo.seen) == b"before"
         await proxy.heal()
         assert await reader.readexactly(6) == b"onetwo"
@@ -124,15 +124,15 @@ def test_a_cut_holds_the_bytes_and_healing_delivers_them_in_order(tmp_path: Path
     with_proxy(tmp_path, test)
 
 
-def test_one_direction_can_be_cut_alone(tmp_path: Path) -> None:
+def test_a_partition_can_block_only_one_direction(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
+        await round_trip(reader, writer, b"x")
         await proxy.apply({"c": frozenset({"s"})})
         writer.write(b"arrives")
         while not (await proxy.stats())["s", "c"]["held_now"]:
             await asyncio.sleep(0.01)
-        assert await silent(reader)
+        assert await stays_silent(reader)
         assert bytes(echo.seen) == b"xarrives"
         await proxy.heal()
         assert await reader.readexactly(7) == b"arrives"
@@ -144,10 +144,10 @@ def test_one_direction_can_be_cut_alone(tmp_path: Path) -> None:
 def test_bytes_that_a_client_sent_before_it_closed_arrive_after_healing(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
-        await proxy.apply(BOTH)
+        await round_trip(reader, writer, b"x")
+        await proxy.apply(BOTH_DIRECTIONS)
         writer.write(b"last words")
-        await holds(proxy, 10)
+        await wait_for_held_bytes(proxy, 10)
         writer.close()
         await asyncio.sleep(0.1)
         assert bytes(echo.seen) == b"x"
@@ -159,16 +159,16 @@ def test_bytes_that_a_client_sent_before_it_closed_arrive_after_healing(tmp_path
     with_proxy(tmp_path, test)
 
 
-def test_a_connection_begun_during_a_cut_waits_and_is_dropped_if_closed(
+def test_a_connection_opened_during_a_partition_waits_and_is_dropped_if_closed(
     tmp_path: Path,
 ) -> None:
     async def test(proxy, port, echo) -> None:
-        await proxy.apply(BOTH)
+        await proxy.apply(BOTH_DIRECTIONS)
         _gone_reader, gone = await asyncio.open_connection(LOOPBACK, port)
         gone.write(b"gave up")
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         writer.write(b"waits")
-        assert await silent(reader)
+        assert await stays_silent(reader)
         assert not echo.writers, "nothing reached the server"
         gone.close()
         await asyncio.sleep(0.05)
@@ -195,7 +195,7 @@ def test_half_close_and_close_pass_through(tmp_path: Path) -> None:
 def test_a_reset_reaches_the_client_as_a_reset(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
+        await round_trip(reader, writer, b"x")
         assert await proxy.reset("c", "s") >= 1
         with pytest.raises(ConnectionResetError):
             await reader.read(1)
@@ -211,7 +211,7 @@ def test_connections_are_refused_by_the_system_and_then_accepted_again(tmp_path:
             await asyncio.open_connection(LOOPBACK, port)
         await proxy.ask("refuse", sink="s", refuse=False)
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        assert await exchange(reader, writer, b"again") == b"again"
+        assert await round_trip(reader, writer, b"again") == b"again"
         writer.close()
 
     with_proxy(tmp_path, test)
@@ -220,7 +220,7 @@ def test_connections_are_refused_by_the_system_and_then_accepted_again(tmp_path:
 def test_delay_and_jitter_slow_down_but_keep_order(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
+        await round_trip(reader, writer, b"x")
         await proxy.shape("c", "s", delay_s=0.1, jitter_s=0.1)
         loop = asyncio.get_running_loop()
         start = loop.time()
@@ -232,7 +232,7 @@ def test_delay_and_jitter_slow_down_but_keep_order(tmp_path: Path) -> None:
         assert loop.time() - start >= 0.15
         await proxy.heal()
         delayed = (await proxy.stats())["c", "s"]["delayed"]
-        await exchange(reader, writer, b"y")
+        await round_trip(reader, writer, b"y")
         assert (await proxy.stats())["c", "s"]["delayed"] == delayed > 0
         writer.close()
 
@@ -242,27 +242,27 @@ def test_delay_and_jitter_slow_down_but_keep_order(tmp_path: Path) -> None:
 def test_throttling_paces_bytes(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
+        await round_trip(reader, writer, b"x")
         await proxy.shape("c", "s", bytes_per_s=1_000_000)
         loop = asyncio.get_running_loop()
         start = loop.time()
-        await exchange(reader, writer, bytes(400_000))
+        await round_trip(reader, writer, bytes(400_000))
         assert loop.time() - start > 0.3
         writer.close()
 
     with_proxy(tmp_path, test)
 
 
-def test_held_bytes_of_a_killed_process_are_dropped_when_asked(tmp_path: Path) -> None:
+def test_held_bytes_of_a_killed_process_are_dropped_on_request(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
-        await proxy.apply(BOTH)
+        await round_trip(reader, writer, b"x")
+        await proxy.apply(BOTH_DIRECTIONS)
         writer.write(b"lost")
-        await holds(proxy, 4)
+        await wait_for_held_bytes(proxy, 4)
         await proxy.ask("drop", source="c")
         await proxy.heal()
-        assert await silent(reader)
+        assert await stays_silent(reader)
         assert bytes(echo.seen) == b"x"
         assert (await proxy.stats())["c", "s"]["dropped"] == 4
         writer.close()
@@ -270,11 +270,11 @@ def test_held_bytes_of_a_killed_process_are_dropped_when_asked(tmp_path: Path) -
     with_proxy(tmp_path, test)
 
 
-def test_a_cut_link_stops_reading_when_it_holds_too_much(tmp_path: Path) -> None:
+def test_a_partitioned_link_stops_reading_when_its_buffer_is_full(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
-        await proxy.apply(BOTH)
+        await round_trip(reader, writer, b"x")
+        await proxy.apply(BOTH_DIRECTIONS)
         writer.write(bytes(64 << 20))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(0.5):
@@ -301,7 +301,7 @@ def test_a_connection_to_a_dead_server_is_reset(tmp_path: Path) -> None:
         with_proxy(tmp_path, test)
 
 
-def test_a_wrong_command_is_an_error_and_the_proxy_goes_on(tmp_path: Path) -> None:
+def test_an_unknown_command_is_an_error_and_the_proxy_keeps_running(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         with pytest.raises(EnvironmentFailed, match="AttributeError"):
             await proxy.ask("nonsense")
@@ -354,12 +354,12 @@ def test_recording_stops_at_its_size_limit_while_traffic_continues(
 ) -> None:
     file = tmp_path / "traffic.bin"
 
-    async def test(proxy: ProxyControl, _: int, echo: Echo) -> None:
+    async def test(proxy: ProxyControl, _: int, echo: EchoServer) -> None:
         await proxy.record(file, **most)
-        port = await proxy.public("c", "s", [LOOPBACK])
+        port = await proxy.open_application_port("c", "s", [LOOPBACK])
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         for _ in range(50):  # the echoed bytes also parse as an integer reply
-            assert await exchange(reader, writer, b":1\r\n") == b":1\r\n"
+            assert await round_trip(reader, writer, b":1\r\n") == b":1\r\n"
         assert (await proxy.heard()).commands == 50
         with pytest.raises(
             EnvironmentFailed,
@@ -381,7 +381,7 @@ def test_closed_connections_leave_nothing_behind_in_the_proxy(tmp_path: Path) ->
         before = len(list(descriptors.iterdir()))
         for _ in range(50):
             reader, writer = await asyncio.open_connection(LOOPBACK, port)
-            await exchange(reader, writer, b"x")
+            await round_trip(reader, writer, b"x")
             writer.close()
             await writer.wait_closed()
         while len(list(descriptors.iterdir())) > before + 2:  # `with_proxy` has the timeout
@@ -402,11 +402,11 @@ def test_held_bytes_are_bounded_after_healing_if_the_sink_does_not_read(tmp_path
         server = await asyncio.start_server(never_reads, LOOPBACK, 0, limit=1024)
         await proxy.open()
         try:
-            port = await proxy.ask("link", source="c", sink="s", host=LOOPBACK,
+            port = await proxy.send_command("link", source="c", sink="s", host=LOOPBACK,
                                    port=server.sockets[0].getsockname()[1])  # fmt: skip
             _, writer = await asyncio.open_connection(LOOPBACK, port)
             await asyncio.sleep(0.1)
-            await proxy.apply(BOTH)
+            await proxy.apply(BOTH_DIRECTIONS)
             writer.write(bytes(200 << 20))
             await asyncio.sleep(0.5)
             await proxy.heal()
@@ -427,10 +427,10 @@ def test_a_socket_that_was_just_reset_does_not_stop_the_healing(tmp_path: Path) 
 
     async def test(proxy, port, echo) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(reader, writer, b"x")
+        await round_trip(reader, writer, b"x")
         gone_reader, gone = await asyncio.open_connection(LOOPBACK, port)
-        await exchange(gone_reader, gone, b"y")
-        await proxy.apply(BOTH)
+        await round_trip(gone_reader, gone, b"y")
+        await proxy.apply(BOTH_DIRECTIONS)
         gone.write_eof()
         echo.writers[-1].write_eof()
         await asyncio.sleep(0.05)
@@ -438,21 +438,21 @@ def test_a_socket_that_was_just_reset_does_not_stop_the_healing(tmp_path: Path) 
         echo.writers[-1].transport.abort()
         await asyncio.sleep(0.05)
         await proxy.heal()
-        assert await exchange(reader, writer, b"z") == b"z"
+        assert await round_trip(reader, writer, b"z") == b"z"
         writer.close()
 
     with_proxy(tmp_path, test)
 
 
 def test_silenced_connections_hide_eof_and_new_connections_work(tmp_path: Path) -> None:
-    async def test(proxy: ProxyControl, port: int, echo: Echo) -> None:
+    async def test(proxy: ProxyControl, port: int, echo: EchoServer) -> None:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         writer.write(b"a")
         assert await reader.read(1) == b"a"
         await proxy.silence([("c", "s")], silent=True)
         writer.write(b"b")
         writer.write_eof()
-        assert await silent(reader)
+        assert await stays_silent(reader)
         assert not echo.ended.is_set()
         new_reader, new_writer = await asyncio.open_connection(LOOPBACK, port)
         new_writer.write(b"c")
@@ -467,7 +467,7 @@ def test_silenced_connections_hide_eof_and_new_connections_work(tmp_path: Path) 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="others may not refuse at a bound port")
 def test_refusing_port_stays_reserved(tmp_path: Path) -> None:
-    async def test(proxy: ProxyControl, port: int, echo: Echo) -> None:
+    async def test(proxy: ProxyControl, port: int, echo: EchoServer) -> None:
         await proxy.refuse("s", refuse=True)
         with pytest.raises(ConnectionRefusedError):
             await asyncio.open_connection(LOOPBACK, port)

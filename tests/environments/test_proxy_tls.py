@@ -12,27 +12,27 @@ import pytest
 from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.ports import LOOPBACK
-from tests.environments.test_proxy import BOTH, Echo, exchange, with_proxy
+from tests.environments.test_proxy import BOTH_DIRECTIONS, EchoServer, round_trip, with_proxy
 
 pytestmark = pytest.mark.real
-BIG = 5 << 20  # larger than all buffers on the path
+PAYLOAD_BYTES = 5 << 20  # larger than all buffers on the path
 
 
-async def opened(proxy: ProxyControl, folder: Path) -> int:
+async def open_tls_port(proxy: ProxyControl, folder: Path) -> int:
     """Enable TLS in the proxy, and return the port that leads to the echo server."""
-    await proxy.secure(folder)
-    return await proxy.public("c", "s", [LOOPBACK])
+    await proxy.require_tls(folder)
+    return await proxy.open_application_port("c", "s", [LOOPBACK])
 
 
-def test_plain_bytes_reach_the_server_and_all_comes_back(tmp_path: Path) -> None:
-    async def test(proxy: ProxyControl, _: int, echo: Echo) -> None:
-        port = await opened(proxy, tmp_path)
-        sent = os.urandom(BIG)
+def test_the_server_receives_plain_bytes_and_the_client_gets_the_full_echo(tmp_path: Path) -> None:
+    async def test(proxy: ProxyControl, _: int, echo: EchoServer) -> None:
+        port = await open_tls_port(proxy, tmp_path)
+        sent = os.urandom(PAYLOAD_BYTES)
         for file in (CA, BUNDLE):
             context = ssl.create_default_context(cafile=str(tmp_path / file))
             reader, writer = await asyncio.open_connection(LOOPBACK, port, ssl=context)
             echo.seen.clear()
-            assert await exchange(reader, writer, sent) == sent
+            assert await round_trip(reader, writer, sent) == sent
             assert echo.seen == sent
             writer.close()
             await echo.ended.wait()
@@ -42,23 +42,23 @@ def test_plain_bytes_reach_the_server_and_all_comes_back(tmp_path: Path) -> None
 
 
 def test_partition_blocks_tls_handshakes(tmp_path: Path) -> None:
-    async def test(proxy: ProxyControl, _: int, echo: Echo) -> None:
-        port = await opened(proxy, tmp_path)
+    async def test(proxy: ProxyControl, _: int, echo: EchoServer) -> None:
+        port = await open_tls_port(proxy, tmp_path)
         context = ssl.create_default_context(cafile=str(tmp_path / CA))
-        await proxy.apply(BOTH)
+        await proxy.apply(BOTH_DIRECTIONS)
         opening = asyncio.create_task(asyncio.open_connection(LOOPBACK, port, ssl=context))
         assert not (await asyncio.wait([opening], timeout=0.3))[0]
         await proxy.heal()
         reader, writer = await opening
-        assert await exchange(reader, writer, b"a") == b"a"
+        assert await round_trip(reader, writer, b"a") == b"a"
         writer.close()
 
     with_proxy(tmp_path, test)
 
 
 def test_client_without_tls_or_trusted_ca_reaches_no_server(tmp_path: Path) -> None:
-    async def test(proxy: ProxyControl, _: int, echo: Echo) -> None:
-        port = await opened(proxy, tmp_path)
+    async def test(proxy: ProxyControl, _: int, echo: EchoServer) -> None:
+        port = await open_tls_port(proxy, tmp_path)
         with pytest.raises(ssl.SSLCertVerificationError):
             await asyncio.open_connection(LOOPBACK, port, ssl=ssl.create_default_context())
         reader, writer = await asyncio.open_connection(LOOPBACK, port)

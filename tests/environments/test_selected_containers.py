@@ -32,19 +32,21 @@ SENTINEL = container("sentinel", "10.0.0.9")
         ({"shop": {"db1", "db2"}, "elsewhere": {"10.9.9.9"}}, ["db1", "db2"], "cache"),
     ],
 )
-def test_nodes_are_those_that_sentinels_watch(monkeypatch, capsys, told, watched, left_out):
+def test_only_containers_that_sentinels_monitor_become_nodes(
+    monkeypatch, capsys, told, watched, left_out
+):
     monkeypatch.setattr(
         discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
     )
-    its = discovery._monitored_nodes(NODES, [SENTINEL], Credentials())
-    assert [each.container.name for each in its] == watched
+    selected = discovery._monitored_nodes(NODES, [SENTINEL], Credentials())
+    assert [each.container.name for each in selected] == watched
     assert f"ignoring container {left_out}" in capsys.readouterr().err
 
 
 def test_sentinels_of_two_primaries_are_refused(monkeypatch):
-    told = {"shop": {"db1"}, "cache": {"cache"}}
+    monitored = {"shop": {"db1"}, "cache": {"cache"}}
     monkeypatch.setattr(
-        discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
+        discovery, "_monitored_primaries", lambda sentinel, credentials: iter(monitored.items())
     )
     with pytest.raises(UsageError, match="several primaries \\(shop, cache\\); use --label"):
         discovery._monitored_nodes(NODES, [SENTINEL], Credentials())
@@ -53,12 +55,12 @@ def test_sentinels_of_two_primaries_are_refused(monkeypatch):
 @pytest.mark.parametrize(("failed", "code"), [([], None), (["container a: gone", "b"], 1)])
 def test_failure_to_restore_a_container_is_reported(monkeypatch, failed, code):
     monkeypatch.setattr(clean, "connect", lambda: "the engine")
-    asked = []
-    monkeypatch.setattr(clean, "restore", lambda *given: asked.append(given) or failed)
+    calls = []
+    monkeypatch.setattr(clean, "restore", lambda *given: calls.append(given) or failed)
     monkeypatch.setattr(clean.sys, "argv", ["clean", "restore", "table", json.dumps({"a": {}})])
     if code is None:
         clean.main()
     else:
         with pytest.raises(SystemExit, match="container a: gone; b"):
             clean.main()
-    assert asked == [("the engine", "table", {"a": {}})]
+    assert calls == [("the engine", "table", {"a": {}})]

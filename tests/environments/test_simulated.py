@@ -12,8 +12,8 @@ import pytest
 
 from harness.environments.protocol import (
     CanCutPower,
+    CanDropPackets,
     CanKill,
-    CanLose,
     CanPartition,
     CanPause,
     CanReplay,
@@ -30,17 +30,17 @@ from harness.topology import Shard, Topology
 from tests.simulation.worlds import Echo, Sink, server
 
 
-def environment(folder: Path) -> SimulatedEnvironment:
+def two_node_environment(folder: Path) -> SimulatedEnvironment:
     return SimulatedEnvironment(EnvironmentOptions(nodes=2, run_dir=folder, seed=1))
 
 
-class Target:
+class RestartableTarget:
     """A target that can restart its nodes."""
 
     def __init__(self, env: SimulatedEnvironment) -> None:
         self.env = env
-        self.refuses: set[str] = set()
-        self.made: list[Echo] = []
+        self.failing_nodes: set[str] = set()
+        self.servers: list[Echo] = []
 
     hands_over = False
 
@@ -51,18 +51,18 @@ class Target:
         return True
 
     async def restart(self, node: str) -> None:
-        if node in self.refuses:
+        if node in self.failing_nodes:
             raise EnvironmentFailed(f"{node} does not come up")
         await self.env.start(self.spec(node))
 
     def spec(self, node: str) -> ProcessSpec:
-        return ProcessSpec(name=node, node=node, main=server(Echo, self.made))
+        return ProcessSpec(name=node, node=node, main=server(Echo, self.servers))
 
 
-def play(folder: Path, scenario: Any) -> None:
+def run_scenario(folder: Path, scenario: Any) -> None:
     """Run `scenario(env, system)` with two running nodes."""
-    env = environment(folder)
-    system = System(env, Target(env))  # type: ignore[type-var]
+    env = two_node_environment(folder)
+    system = System(env, RestartableTarget(env))  # type: ignore[type-var]
 
     async def main() -> None:
         await env.open()
@@ -77,32 +77,40 @@ def play(folder: Path, scenario: Any) -> None:
     env.run(main())
 
 
-def chance(strength: int = 100) -> DrawContext:
+def draw_context(strength: int = 100) -> DrawContext:
     return DrawContext(rng=random.Random(1), strength_percent=strength)
 
 
-async def inject(system: System, name: str, drawn: DrawContext | None = None) -> Injected:
+async def inject(system: System, name: str, context: DrawContext | None = None) -> Injected:
     fault = catalogue.fault(name)
-    return await fault.inject(system, fault.draw(drawn or chance(), system))
+    return await fault.inject(system, fault.draw(context or draw_context(), system))
 
 
 async def connect(env: SimulatedEnvironment, node: str, source: str) -> Any:
     address = env.address(node, seen_from=source)
-    _, made = await asyncio.get_running_loop().create_connection(Sink, *address)
-    return made
+    _, connection = await asyncio.get_running_loop().create_connection(Sink, *address)
+    return connection
 
 
-def test_it_has_its_capabilities_and_addresses_by_link(tmp_path: Path) -> None:
-    env = environment(tmp_path)
-    for able in (CanKill, CanPause, CanPartition, CanLose, CanSkewClocks, CanCutPower, CanReplay):
-        assert isinstance(env, able)
+def test_the_simulator_has_all_capabilities_and_an_address_per_link(tmp_path: Path) -> None:
+    env = two_node_environment(tmp_path)
+    for capability in (
+        CanKill,
+        CanPause,
+        CanPartition,
+        CanDropPackets,
+        CanSkewClocks,
+        CanCutPower,
+        CanReplay,
+    ):
+        assert isinstance(env, capability)
     assert env.address("n1", seen_from="c2") == ("n1@c2", 6379)
     assert env.address("n1", seen_from="n2") == ("n1", 6379)
     assert env.control_address("n1") == ("n1@operator", 6379)
     assert asyncio.run(env.state("n1")) == "dead"
 
 
-def test_a_cut_acts_on_one_client_host_alone(tmp_path: Path) -> None:
+def test_a_partition_affects_only_the_named_client_host(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         one, other = await connect(env, "n1", "c1"), await connect(env, "n1", "c2")
         await env.network.apply({"n1": frozenset({"c2"})})
@@ -114,10 +122,10 @@ def test_a_cut_acts_on_one_client_host_alone(tmp_path: Path) -> None:
         assert stats["c2", "n1"]["held_now"] == 1
         assert stats["c1", "n1"]["held_total"] == 0
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
-def test_healing_removes_cuts_delays_limits_and_loss(tmp_path: Path) -> None:
+def test_healing_removes_partitions_delays_throttling_and_loss(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         await env.network.apply({"n1": frozenset({"c1"})})
         await env.network.shape("c2", "n1", delay_s=1, bytes_per_s=1)
@@ -131,7 +139,7 @@ def test_healing_removes_cuts_delays_limits_and_loss(tmp_path: Path) -> None:
             await asyncio.sleep(0.001)
         assert env.now() - began < 100_000_000
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
 def test_a_kill_may_drop_the_bytes_that_links_hold(tmp_path: Path) -> None:
@@ -151,21 +159,21 @@ def test_a_kill_may_drop_the_bytes_that_links_hold(tmp_path: Path) -> None:
             await asyncio.sleep(0.1)
         assert [e.expected for e in env.exits] == [True, True]
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
 @pytest.mark.parametrize(
     ("name", "strength", "effects"),
     [("clock-drift", 100, {True, False}), ("clock-jump", 1, {True})],  # a jump is 1 ms at least
 )
-def test_a_clock_error_below_a_millisecond_is_no_effect(
+def test_a_clock_error_below_a_millisecond_does_not_count_as_an_effect(
     tmp_path: Path, name: str, strength: int, effects: set
 ) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         seen, ahead = set(), set()
-        drawn = chance(strength)
+        context = draw_context(strength)
         for _ in range(40):
-            injected = await inject(system, name, drawn)
+            injected = await inject(system, name, context)
             await asyncio.sleep(0.05)
             effect = await injected.heal()
             ahead_ms = abs(effect.measured["ahead_ms"])
@@ -177,15 +185,15 @@ def test_a_clock_error_below_a_millisecond_is_no_effect(
         assert ahead == {True, False}, "clocks move both forward and backward"
         assert seen == effects
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("name", ["slow", "lossy"])
 def test_link_faults_have_no_effect_on_idle_links_and_heal(tmp_path: Path, name: str) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
-        drawn = chance(400)
-        assert (await (await inject(system, name, drawn)).heal()).effective is False
-        injected = await inject(system, name, drawn)
+        context = draw_context(400)
+        assert (await (await inject(system, name, context)).heal()).effective is False
+        injected = await inject(system, name, context)
         for _ in range(60):
             client = await connect(env, injected.did["node"], "c1")
             client.transport.write(b"x")
@@ -198,7 +206,7 @@ def test_link_faults_have_no_effect_on_idle_links_and_heal(tmp_path: Path, name:
             await asyncio.sleep(0.001)
         assert env.now() - began < 10_000_000
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
 def test_power_loss_of_all_includes_killed_nodes(tmp_path: Path) -> None:
@@ -213,23 +221,23 @@ def test_power_loss_of_all_includes_killed_nodes(tmp_path: Path) -> None:
         assert system.down == set()
         assert [await env.state(n) for n in env.nodes] == ["running", "running"]
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
-def test_a_node_that_does_not_start_keeps_no_other_down(tmp_path: Path) -> None:
+def test_other_nodes_restart_even_if_one_fails_to_start(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         power = await inject(system, "power-all")
-        system.target.refuses = {"n1"}  # type: ignore[attr-defined]
+        system.target.failing_nodes = {"n1"}  # type: ignore[attr-defined]
         with pytest.raises(EnvironmentFailed, match="n1 does not come up"):
             await power.heal()
         assert [await env.state(n) for n in env.nodes] == ["dead", "running"]
         assert system.down == {"n1"}
-        system.target.refuses = set()  # type: ignore[attr-defined]
+        system.target.failing_nodes = set()  # type: ignore[attr-defined]
         assert await power.heal() == (True, {"nodes": ["n1"]})
         assert system.down == set()
         assert (await power.heal()).effective is False, "no node was powered off"
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
 def test_slow_links_are_slow_in_both_directions(tmp_path: Path) -> None:
@@ -239,23 +247,23 @@ def test_slow_links_are_slow_in_both_directions(tmp_path: Path) -> None:
         for pair in ((node, "c1"), ("c1", node), (node, other), (other, node)):
             assert env.world.network.link(*pair).extra_ns >= 10_000_000
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
 def test_strength_scales_faults(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         for name, key, most in (("slow", "delay_ms", 400), ("clock-drift", "ppm", 200_000)):
-            drawn, sizes = chance(400), []
+            context, sizes = draw_context(400), []
             for _ in range(60):
-                injected = await inject(system, name, drawn)
+                injected = await inject(system, name, context)
                 sizes.append(abs(injected.did[key]))
                 await injected.heal()
             assert most // 4 < max(sizes) <= most
 
-    play(tmp_path, scenario)
+    run_scenario(tmp_path, scenario)
 
 
-def test_processes_and_harness_draw_from_separate_streams(tmp_path: Path) -> None:
+def test_processes_and_harness_use_separate_random_streams(tmp_path: Path) -> None:
     drawn: dict[int, bytes] = {}
 
     async def idle(host: Any) -> None:
@@ -265,7 +273,7 @@ def test_processes_and_harness_draw_from_separate_streams(tmp_path: Path) -> Non
         await asyncio.sleep(1000)
 
     for extra in (0, 1):
-        env = environment(tmp_path)
+        env = two_node_environment(tmp_path)
 
         async def main(env: SimulatedEnvironment = env, extra: int = extra) -> None:
             os.urandom(extra)

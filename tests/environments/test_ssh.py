@@ -15,15 +15,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import require
+from tests.conftest import skip_unless_available
 from tests.environments import short_watchdog
 from tests.environments.conftest import Refused, harness
 from tests.environments.plans import lossy_failover, sequential_fault_options
-from tests.support.conditions import closed_port, recorded, wait_until
+from tests.support.conditions import closed_port, read_history_bytes, wait_until
 from tests.support.daemon import Daemon
 from tests.support.hosts import DEVICE, SshHosts
 from tests.support.leftovers import differences, snapshot
-from tests.test_shop import TESTS
+from tests.test_shop import SHOP_TEST_COMMAND
 
 SSH = ("--env", "ssh")
 
@@ -31,23 +31,23 @@ SSH = ("--env", "ssh")
 @pytest.fixture
 def clean(ssh: SshHosts) -> Iterator[None]:
     """Assert that the test leaves the hosts unchanged."""
-    before = settled(ssh)
+    before = settled_snapshot(ssh)
     yield
     wait_until_restored(ssh, before, 30)
 
 
-def state(ssh: SshHosts) -> dict[str, object]:
+def hosts_snapshot(ssh: SshHosts) -> dict[str, object]:
     files = [str(p) for name in ssh.names for p in (ssh.folder / name / "tmp").iterdir()]
     return snapshot(namespaces=ssh.names) | {"on hosts": sorted(files)}
 
 
-def settled(ssh: SshHosts) -> dict[str, object]:
+def settled_snapshot(ssh: SshHosts) -> dict[str, object]:
     """Return a snapshot of the hosts once the watchdogs of earlier runs have exited.
 
     A watchdog polls once a second, so it briefly outlives its run.
     """
     for _ in range(50):
-        found = state(ssh)
+        found = hosts_snapshot(ssh)
         if not any(("watchdog.sh") in command for command in found["processes"]):  # type: ignore[attr-defined]
             return found
         time.sleep(0.2)
@@ -57,7 +57,7 @@ def settled(ssh: SshHosts) -> dict[str, object]:
 def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float) -> float:
     """Wait until the hosts are as they were before; return how long that took."""
     began = time.monotonic()
-    while found := differences(before, state(ssh)):
+    while found := differences(before, hosts_snapshot(ssh)):
         assert time.monotonic() - began < seconds, found
         time.sleep(0.3)
     return time.monotonic() - began
@@ -69,7 +69,7 @@ def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> 
 
     One fault isolates a node from the transaction log, and another isolates one AZ.
     """
-    ran = harness(
+    result = harness(
         tmp_path,
         "--target",
         "memorydb",
@@ -77,37 +77,46 @@ def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> 
         *ssh.options,
         *sequential_fault_options(tmp_path, "partition-az", "partition-log", "kill"),
     )
-    assert ran.code == 0, ran.out + ran.err
+    assert result.code == 0, result.out + result.err
     for fault in ("partition-az", "partition-log", "kill"):
-        assert ran.effects(fault) >= 1
-    assert ran.results["claims"]["log-audit"]["valid"] is True
+        assert result.effects(fault) >= 1
+    assert result.results["claims"]["log-audit"]["valid"] is True
 
 
 @pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_redis_loses_what_wait_confirmed(ssh: SshHosts, tmp_path: Path) -> None:
-    ran = harness(tmp_path, "--workload", "wait", *SSH, *ssh.options, *lossy_failover(tmp_path))
-    assert ran.code == 1, ran.out + ran.err
-    assert ran.results["claims"]["linearizable"]["valid"] is False
+    result = harness(tmp_path, "--workload", "wait", *SSH, *ssh.options, *lossy_failover(tmp_path))
+    assert result.code == 1, result.out + result.err
+    assert result.results["claims"]["linearizable"]["valid"] is False
 
 
 @pytest.mark.usefixtures("clean")
 def test_a_server_may_be_uploaded_with_its_libraries_and_accepts_debug(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
-    ran = harness(tmp_path, "--target", "valkey", "--upload", "--port", "7000", *SSH, *ssh.options,
-                  *sequential_fault_options(tmp_path, "debug-sleep", "pause"))  # fmt: skip
-    assert ran.code == 0, ran.out + ran.err
-    assert ran.effects("debug-sleep") >= 1
-    assert ran.effects("pause") >= 1
-    assert f"{ssh.addresses[0]}:7000" in (ran.folder / "test.json").read_text()
+    result = harness(
+        tmp_path,
+        "--target",
+        "valkey",
+        "--upload",
+        "--port",
+        "7000",
+        *SSH,
+        *ssh.options,
+        *sequential_fault_options(tmp_path, "debug-sleep", "pause"),
+    )
+    assert result.code == 0, result.out + result.err
+    assert result.effects("debug-sleep") >= 1
+    assert result.effects("pause") >= 1
+    assert f"{ssh.addresses[0]}:7000" in (result.folder / "test.json").read_text()
 
 
 @pytest.fixture
 def services(ssh: SshHosts) -> Iterator[None]:
     """A redis-server under runit on each host."""
     for tool, package in (("runsvdir", "runit"), ("redis-cli", "redis-server")):
-        require(shutil.which(tool), f"no {tool}: apt install {package}")
+        skip_unless_available(shutil.which(tool), f"no {tool}: apt install {package}")
     supervisors = []
     first = ssh.addresses[0]
     for i, (name, address) in enumerate(zip(ssh.names, ssh.addresses, strict=True)):
@@ -149,16 +158,16 @@ def _replication_is_up(address: str) -> bool:
 def test_servers_under_a_supervisor_are_stopped_and_given_back(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
-    before = settled(ssh)
+    before = settled_snapshot(ssh)
     options = (*SSH, *ssh.options, "--service", "redis")
-    ran = harness(
+    result = harness(
         tmp_path,
         *options,
         *sequential_fault_options(tmp_path, "partition-one-way", "pause", "kill"),
     )
-    assert ran.code == 0, ran.out + ran.err
+    assert result.code == 0, result.out + result.err
     for fault in ("partition-one-way", "kill", "pause"):
-        assert ran.effects(fault) >= 1
+        assert result.effects(fault) >= 1
     wait_until_restored(ssh, before, 30)
 
 
@@ -167,12 +176,14 @@ def test_servers_under_a_supervisor_are_stopped_and_given_back(
 def test_a_failover_of_services_loses_orders_of_an_application(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
-    ran = harness(tmp_path, *ssh.options, "--service", "redis", "--seed", "1", "--nemesis",
-                  "partition-primary,failover", "--application", TESTS,
+    result = harness(tmp_path, *ssh.options, "--service", "redis", "--seed", "1", "--nemesis",
+                  "partition-primary,failover", "--application", SHOP_TEST_COMMAND,
                   env={"SHOP_DAY_S": "6"})  # fmt: skip
-    assert ran.code == 1, ran.out + ran.err
-    assert ran.results["claims"]["kept-writes"]["valid"] is False
-    assert ran.results["claims"]["others"]["why"] == "no other program bypassed the recording proxy"
+    assert result.code == 1, result.out + result.err
+    assert result.results["claims"]["kept-writes"]["valid"] is False
+    assert (
+        result.results["claims"]["others"]["why"] == "no other program bypassed the recording proxy"
+    )
 
 
 @pytest.mark.usefixtures("services")
@@ -182,11 +193,11 @@ def test_a_server_that_ends_by_itself_is_noticed(ssh: SshHosts, tmp_path: Path) 
     options = (*SSH, *ssh.options, "--service", "redis", "--time-limit", "4", "--rate", "200")
     with ThreadPoolExecutor() as pool:
         running = pool.submit(harness, tmp_path, *options)
-        wait_until(lambda: b'"ok"' in recorded(tmp_path))
+        wait_until(lambda: b'"ok"' in read_history_bytes(tmp_path))
         os.kill(int(pid.read_text()), signal.SIGKILL)
-    ran = running.result()
-    assert ran.code == 2, ran.out + ran.err
-    assert "n2 exited unexpectedly" in ran.out
+    result = running.result()
+    assert result.code == 2, result.out + result.err
+    assert "n2 exited unexpectedly" in result.out
 
 
 @pytest.mark.usefixtures("services")
@@ -194,14 +205,14 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
     options = (*SSH, *ssh.options, "--service")
     stopped = str(ssh.folder / ssh.names[0] / "service" / "redis")
     subprocess.run(["sv", "-w", "5", "force-stop", stopped], check=True, capture_output=True)
-    before = settled(ssh)
-    for name, code, said in (
+    before = settled_snapshot(ssh)
+    for name, code, message in (
         ("redis", 254, "the service is not running on"),
         ("nothing-like-it", 253, "have no service named nothing-like-it"),
     ):
-        ran = harness(tmp_path, *options, name)
-        assert (ran.code, len(ran.complaints())) == (code, 1), ran.err
-        assert said in ran.err
+        result = harness(tmp_path, *options, name)
+        assert (result.code, len(result.error_lines())) == (code, 1), result.err
+        assert message in result.err
         wait_until_restored(ssh, before, 30)
 
 
@@ -213,7 +224,7 @@ def test_control_path_survives_all_partitions(ssh: SshHosts, tmp_path: Path) -> 
     assert done.stdout == "the control path is free\n", done.stderr
 
 
-def test_the_doctor_looks_at_hosts(ssh: SshHosts) -> None:
+def test_doctor_reports_on_each_host(ssh: SshHosts) -> None:
     argv = [sys.executable, "-m", "harness", "doctor", *ssh.options]
     done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, done.stderr
@@ -222,24 +233,24 @@ def test_the_doctor_looks_at_hosts(ssh: SshHosts) -> None:
     assert all(f"host root@{a} " in line for a, line in zip(ssh.addresses, lines, strict=True))
 
 
-def test_hosts_that_are_not_the_known_ones_are_refused(ssh: SshHosts, tmp_path: Path) -> None:
+def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Path) -> None:
     unknown, another = tmp_path / "unknown", tmp_path / "another"
     unknown.write_text("")
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key")],
                    check=True)  # fmt: skip
     key = (tmp_path / "key.pub").read_text().split()[1]
     another.write_text("".join(f"{address} ssh-ed25519 {key}\n" for address in ssh.addresses))
-    for file, said in (
+    for file, message in (
         (unknown, "host key is unknown"),
         (another, "host key does not match the key in"),
     ):
-        ran = harness(tmp_path, *SSH, *ssh.options[:-1], str(file))
-        assert (ran.code, len(ran.complaints())) == (254, 1), ran.err
-        assert said in ran.err
-    ran = harness(tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"),
+        result = harness(tmp_path, *SSH, *ssh.options[:-1], str(file))
+        assert (result.code, len(result.error_lines())) == (254, 1), result.err
+        assert message in result.err
+    result = harness(tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"),
                   *ssh.options[4:])  # fmt: skip
-    assert ran.code == 254
-    assert "SSH authentication failed" in ran.err
+    assert result.code == 254
+    assert "SSH authentication failed" in result.err
 
 
 @pytest.mark.parametrize(
@@ -252,7 +263,7 @@ def test_hosts_that_are_not_the_known_ones_are_refused(ssh: SshHosts, tmp_path: 
         (("--hosts", "a,b", "--nodes", "3"), 254, "--hosts already sets the number of nodes"),
     ],
 )
-def test_wrong_options_are_refused_in_a_line(
+def test_invalid_options_are_a_one_line_error(
     options: tuple[str, ...], code: int, said: str, refused: Refused
 ) -> None:
     with closed_port() as port:
@@ -264,7 +275,7 @@ def test_wrong_options_are_refused_in_a_line(
 def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
-    before = settled(ssh)
+    before = settled_snapshot(ssh)
     plan = tmp_path / "plan.json"
     plan.write_text('[{"at_s": 1, "until_s": 50, "fault": "partition-primary"}]')
     argv = [sys.executable, "-m", short_watchdog.__name__, "run", *SSH, *ssh.options,
@@ -272,12 +283,12 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
             "--results", str(tmp_path)]  # fmt: skip
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True)
     try:
-        wait_until(lambda: b'"start-partition-primary"' in recorded(tmp_path))
-        wait_until(lambda: "drop" in str(state(ssh)))
+        wait_until(lambda: b'"start-partition-primary"' in read_history_bytes(tmp_path))
+        wait_until(lambda: "drop" in str(hosts_snapshot(ssh)))
         subprocess.run(["ip", "link", "set", DEVICE, "down"], check=True)
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
-        took = wait_until_restored(ssh, before | {"devices": state(ssh)["devices"]}, 40)
+        took = wait_until_restored(ssh, before | {"devices": hosts_snapshot(ssh)["devices"]}, 40)
         # The delay shows that the watchdog's timeout, not the harness, caused the cleanup.
         assert took > short_watchdog.GONE_S / 2
     finally:
@@ -296,8 +307,8 @@ def test_next_run_cleans_up_after_a_dead_watchdog(ssh: SshHosts, tmp_path: Path)
     foreign.mkdir()
     foreign.chmod(0o777)
     (foreign / "undo.sh").write_text("rm -rf /var/tmp/harness-run-1111111111\n")
-    ran = harness(tmp_path, *SSH, *ssh.options, "--time-limit", "1")
-    assert ran.folder is not None, ran.err
+    result = harness(tmp_path, *SSH, *ssh.options, "--time-limit", "1")
+    assert result.folder is not None, result.err
     assert not folder.exists()
     assert foreign.exists()
     shutil.rmtree(foreign)

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.ports import Ports
+from harness.environments.ports import PortReservations
 from harness.environments.ssh import hosts, scripts, supervisors
-from tests.conftest import processes_of, server
+from tests.conftest import processes_using_folder, require_server_binary
 from tests.support.conditions import wait_until
 from tests.support.daemon import redis_process
 
@@ -28,24 +28,28 @@ def sh(script: str) -> subprocess.CompletedProcess[str]:
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The folder of a run whose harness never sends a heartbeat, with a timeout of 2 s."""
     monkeypatch.setattr(scripts, "HEARTBEAT_TIMEOUT_S", 2)
-    made = tmp_path / "harness-run-test"
-    assert sh(scripts.begin(str(made))).returncode == 0
-    (made / "watched").touch()
-    yield made
-    for process in processes_of(made):
+    run_folder = tmp_path / "harness-run-test"
+    assert sh(scripts.create_run_folder(str(run_folder))).returncode == 0
+    (run_folder / "watched").touch()
+    yield run_folder
+    for process in processes_using_folder(run_folder):
         with contextlib.suppress(ProcessLookupError):
             os.kill(int(process.split()[0]), signal.SIGTERM)
 
 
 def test_watchdog_retries_until_cleanup_succeeds(folder: Path) -> None:
     """For example, a server may at first fail to restart because the disk is full."""
-    mended, tried = folder.parent / "mended", folder.parent / "tried"
-    more = f"echo >> {tried}; [ -e {mended} ]"
-    installed = sh(scripts.install(str(folder), scripts.undo(str(folder), "harness_test", more)))
+    fixed, tried = folder.parent / "mended", folder.parent / "tried"
+    more = f"echo >> {tried}; [ -e {fixed} ]"
+    installed = sh(
+        scripts.install_watchdog(
+            str(folder), scripts.clean_up_run(str(folder), "harness_test", more)
+        )
+    )
     assert installed.returncode == 0, installed.stderr
     wait_until(tried.exists)
     assert folder.exists()
-    mended.touch()
+    fixed.touch()
     wait_until(lambda: not folder.exists())
 
 
@@ -54,12 +58,12 @@ def test_a_run_that_was_killed_before_it_had_a_watchdog_leaves_nothing(folder: P
     wait_until(lambda: not folder.exists())
 
 
-def test_the_next_run_removes_the_folder_of_one_that_never_began(
+def test_the_next_run_removes_the_stale_folder_of_a_run_that_never_started(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A restart of the host can leave such a folder behind."""
-    monkeypatch.setattr(scripts, "FOLDERS", str(folder.parent / "harness-run-"))
-    clean = scripts.clean(str(os.getuid()))
+    monkeypatch.setattr(scripts, "RUN_FOLDER_PREFIX", str(folder.parent / "harness-run-"))
+    clean = scripts.clean_up_earlier_runs(str(os.getuid()))
     sh(clean)
     assert folder.exists()
     os.utime(folder, (0, 0))
@@ -68,13 +72,13 @@ def test_the_next_run_removes_the_folder_of_one_that_never_began(
 
 
 @pytest.mark.parametrize("shell", ["sh", "/bin/sh"])  # systemd-run uses the full path of the shell.
-def test_a_run_that_goes_on_is_not_cleaned(folder: Path, monkeypatch: pytest.MonkeyPatch,
+def test_a_run_with_a_live_watchdog_is_not_cleaned_up(folder: Path, monkeypatch: pytest.MonkeyPatch,
                                            shell: str) -> None:  # fmt: skip
-    monkeypatch.setattr(scripts, "FOLDERS", str(folder.parent / "harness-run-"))
+    monkeypatch.setattr(scripts, "RUN_FOLDER_PREFIX", str(folder.parent / "harness-run-"))
     (folder / "undo.sh").write_text(f"rm -r {folder}\n")
     (folder / "watchdog.sh").write_text("sleep 60\n")
     watchdog = subprocess.Popen([shell, folder / "watchdog.sh"])
-    clean = scripts.clean(str(os.getuid()))
+    clean = scripts.clean_up_earlier_runs(str(os.getuid()))
     try:
         assert sh(clean).returncode == 0
         assert folder.exists()
@@ -93,7 +97,7 @@ def test_no_process_starts_after_watchdog_cleanup(folder: Path) -> None:
     start = scripts.start(str(folder), "n1", ["touch", "started"], {}, {}, 1)
     assert sh(start).returncode == 0
     wait_until((folder / "data" / "n1" / "started").exists)
-    assert sh(scripts.undo(str(folder), "harness_test")).returncode == 0
+    assert sh(scripts.clean_up_run(str(folder), "harness_test")).returncode == 0
     done = sh(start)
     assert (done.returncode, done.stderr) == (1, "the watchdog has already ended this run\n")
     assert not folder.exists()
@@ -111,26 +115,26 @@ def test_service_that_exits_at_once_is_reported() -> None:
     )
 
 
-def test_the_ports_of_a_server_are_those_of_its_sockets(tmp_path: Path) -> None:
+def test_the_ports_of_a_server_are_found_from_its_sockets(tmp_path: Path) -> None:
     """Redis Cluster nodes listen on a second port, the cluster bus."""
-    reserved = Ports()
+    reserved = PortReservations()
     ports = [reserved.take(), reserved.take()]
-    made = redis_process(
-        server("redis-7.0", "valkey-9.1"), tmp_path, ports[0],
+    daemon = redis_process(
+        require_server_binary("redis-7.0", "valkey-9.1"), tmp_path, ports[0],
         "--cluster-enabled", "yes", "--cluster-port", str(ports[1]),
     )  # fmt: skip
-    script = f"service_alive() {{ pid={made.process.pid}; }}\n{supervisors.PORTS}"
+    script = f"service_alive() {{ pid={daemon.process.pid}; }}\n{supervisors.PORTS}"
     try:
-        made.until(
+        daemon.until(
             lambda: {int(p.split(":")[1], 16) for p in sh(script).stdout.split()} == {*ports},
             "the script does not report the server's ports",
         )
     finally:
-        made.stop()
+        daemon.stop()
         reserved.close()
 
 
-def test_addresses_of_a_host_are_those_that_others_may_use() -> None:
+def test_host_addresses_exclude_loopback_broadcast_and_link_local() -> None:
     listed = """Main:
   +-- 127.0.0.0/8 2 0 2
            |-- 127.0.0.1
@@ -146,5 +150,5 @@ def test_addresses_of_a_host_are_those_that_others_may_use() -> None:
 fd090000000000000000000000000002 04 40 00 82     eth0
 fe8000000000000000fc00fffe000001 04 40 20 80     eth0
 """
-    assert hosts.own_addresses(listed) == ["10.1.0.2", "fd09::2"]
-    assert hosts.own_addresses(sh(scripts.addresses()).stdout)
+    assert hosts.parse_host_addresses(listed) == ["10.1.0.2", "fd09::2"]
+    assert hosts.parse_host_addresses(sh(scripts.print_addresses()).stdout)

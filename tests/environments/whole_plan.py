@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from harness.__main__ import main
 from harness.running import driving
 
-interpret = driving._interpret
+interpret = driving._run_generators
 
 
-class Faults:
+class PlanClockFaults:
     """Wraps the nemesis generator with a clock that stops while a fault operation is in flight."""
 
     def __init__(self, inner):
@@ -31,8 +31,8 @@ class Faults:
     def next(self, ctx, /):
         if (step := self.inner.next(self.clock(ctx))) is None:
             return None
-        answer, self.inner = step
-        return replace(answer, time=answer.time + self.stopped_ns), self
+        scheduled, self.inner = step
+        return replace(scheduled, time=scheduled.time + self.stopped_ns), self
 
     def update(self, ctx, op, /):
         if op.type == "invoke":
@@ -44,7 +44,7 @@ class Faults:
         return self
 
 
-class Clients:
+class PlanClockClients:
     """Wraps the client generator so that its time limit uses the clock of the fault plan."""
 
     def __init__(self, limited, faults):
@@ -53,8 +53,8 @@ class Clients:
     def next(self, ctx, /):
         if self.faults.clock(ctx).time >= self.limit or (step := self.inner.next(ctx)) is None:
             return None
-        answer, self.inner = step
-        return answer, self
+        scheduled, self.inner = step
+        return scheduled, self
 
     def update(self, ctx, op, /):
         self.inner = self.inner.update(ctx, op)
@@ -65,11 +65,11 @@ async def interpret_whole_plan(run, generator, streams="", faults=None):
     # The final reads have no faults, and clients in other processes keep their own time limit.
     if faults is None or run.spec.client_processes is not None:
         return await interpret(run, generator, streams, faults)
-    faults = Faults(faults)
-    await interpret(run, Clients(generator, faults), streams, faults)
+    faults = PlanClockFaults(faults)
+    await interpret(run, PlanClockClients(generator, faults), streams, faults)
     return faults.inner
 
 
 if __name__ == "__main__":
-    driving._interpret = interpret_whole_plan
+    driving._run_generators = interpret_whole_plan
     main()

@@ -22,11 +22,11 @@ from targets.engine.datatypes import keys, lists
 from targets.engine.protocol import Blocked, Context, Outcome
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.node.admission import TRYAGAIN
-from targets.memorydb_py.node.blocking import Blocking, Waits
+from targets.memorydb_py.node.blocking import Blocking, WaitingClients
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
-from tests.support.scripted import fault, operation
+from tests.support.scripted_runs import fault, operation
 
 Patch = pytest.MonkeyPatch
 BugInjector = Callable[[Patch], None]
@@ -35,18 +35,18 @@ REFUSED_EVERY = 50  # one in this many executed writes gets a TRYAGAIN reply
 
 def the_last_one_is_served_first(patch: Patch) -> None:
     """Wake the clients that are blocked on a key in reverse order of arrival."""
-    original = Blocking.of
-    patch.setattr(Blocking, "of", lambda self, key: original(self, key)[::-1])
+    original = Blocking.clients_blocked_on
+    patch.setattr(Blocking, "clients_blocked_on", lambda self, key: original(self, key)[::-1])
 
 
 def waits_for_the_first_key_only(patch: Patch) -> None:
     """Make a command that blocks on several keys wait only for the first key."""
-    original = Blocking.add
+    original = Blocking.block_session
 
     def add(self: Blocking, session: Connection, blocked: Blocked) -> None:
         original(self, session, blocked._replace(keys=blocked.keys[:1]))
 
-    patch.setattr(Blocking, "add", add)
+    patch.setattr(Blocking, "block_session", add)
 
 
 def skip_wakeups_for(*names: bytes) -> BugInjector:
@@ -54,7 +54,7 @@ def skip_wakeups_for(*names: bytes) -> BugInjector:
 
     def lie(patch: Patch) -> None:
         last = [b""]
-        execute, touch = PythonEngine.execute, Blocking.touch
+        execute, touch = PythonEngine.execute, Blocking.mark_keys_ready
 
         def noted(self: PythonEngine, command: Command, context: Context) -> Outcome:
             last[0] = command[0].upper()
@@ -65,7 +65,7 @@ def skip_wakeups_for(*names: bytes) -> BugInjector:
                 touch(self, keys)
 
         patch.setattr(PythonEngine, "execute", noted)
-        patch.setattr(Blocking, "touch", touched)
+        patch.setattr(Blocking, "mark_keys_ready", touched)
 
     return lie
 
@@ -118,10 +118,10 @@ def a_refused_move_loses_the_element(patch: Patch) -> None:
     def move(call: Any, source: bytes, target: bytes, from_left: bool, to_left: bool) -> Any:
         value = call.state.values.get(source)
         if value and type(call.state.values.get(target)) is bytes:
-            call.settle(source, value.popleft() and value)
+            call.touch_or_delete_empty(source, value.popleft() and value)
         return original(call, source, target, from_left, to_left)
 
-    patch.setattr(lists, "_move", move)
+    patch.setattr(lists, "_run_classic_migration", move)
 
 
 def an_aborted_transaction_is_executed(patch: Patch) -> None:
@@ -138,14 +138,14 @@ def an_aborted_transaction_is_executed(patch: Patch) -> None:
 
 def what_was_done_is_refused(patch: Patch) -> None:
     """Reply TRYAGAIN to every 50th write, although the write was executed."""
-    original, count = Execution.answer, [0]
+    original, count = Execution.reply_when_committed, [0]
 
     def answer(self: Execution, session: Any, reply: Any, outcome: Any, after: int = 0) -> None:
         count[0] += bool(outcome.effects)
         lies = outcome.effects and count[0] % REFUSED_EVERY == 0
         original(self, session, TRYAGAIN if lies else reply, outcome, after)
 
-    patch.setattr(Execution, "answer", answer)
+    patch.setattr(Execution, "reply_when_committed", answer)
 
 
 def a_renamed_key_lives_for_ever(patch: Patch) -> None:
@@ -178,19 +178,21 @@ def copies_forget_times_to_live(patch: Patch) -> None:
 
 def wait_forgets_what_is_not_committed(patch: Patch) -> None:
     """Make WAIT ignore the client's writes that are not yet committed."""
-    original = Waits.add
+    original = WaitingClients.block_session
 
-    def add(self: Waits, session: Connection, *rest) -> None:
+    def add(self: WaitingClients, session: Connection, *rest) -> None:
         session.written = min(session.written, self._log.committed)
         original(self, session, *rest)
 
-    patch.setattr(Waits, "add", add)
+    patch.setattr(WaitingClients, "block_session", add)
 
 
 def wait_counts_the_primary(patch: Patch) -> None:
     """Make WAIT report one replica too many."""
-    original = Waits.count_replicas_at
-    patch.setattr(Waits, "count_replicas_at", lambda self, position: original(self, position) + 1)
+    original = WaitingClients.count_replicas_at
+    patch.setattr(
+        WaitingClients, "count_replicas_at", lambda self, position: original(self, position) + 1
+    )
 
 
 def blocked_pops(pop: str, push: str) -> list[PlannedOperation]:

@@ -23,7 +23,7 @@ OWN: Commands = Commands()
 @OWN.command("TRIPLE", 2, "write denyoom fast", ONE)
 def _triple(call: Call, command: Command) -> Any:
     """Triple a key's number (1 if absent) modulo a million. The command is replicated unchanged."""
-    number = 3 * int(call.look(command[1], bytes) or 1) % 1_000_000
+    number = 3 * int(call.lookup_typed(command[1], bytes) or 1) % 1_000_000
     call.put(command[1], b"%d" % number)
     return number
 

@@ -47,9 +47,9 @@ SET = st.one_of(
 
 def steps(reads: st.SearchStrategy[Any], write: str) -> st.SearchStrategy[OperationValues]:
     """Generate transactions on the keys x and y. `histories` fills in the written values."""
-    one = st.tuples(st.sampled_from(["r", write]), st.sampled_from(["x", "y"]), reads)
+    micro_op = st.tuples(st.sampled_from(["r", write]), st.sampled_from(["x", "y"]), reads)
     names = st.sampled_from(["txn", "script", "read"])
-    return st.tuples(names, st.lists(one, min_size=1, max_size=3)).map(
+    return st.tuples(names, st.lists(micro_op, min_size=1, max_size=3)).map(
         lambda found: (
             found[0],
             [[what, key, None] for what, key, _ in found[1]],
@@ -67,20 +67,29 @@ def histories(draw: st.DrawFn, operations: st.SearchStrategy[OperationValues]) -
     for process in draw(st.lists(st.integers(0, 2), max_size=14)):
         at = len(ops)
         if process in pending:
-            f, asked, answer = pending.pop(process)
+            f, invoked_value, completed_value = pending.pop(process)
             kind = draw(st.sampled_from(["ok", "ok", "ok", "fail", "info"]))
-            ops.append(Op(at, at * 10, kind, process, f, answer if kind == "ok" else asked,
-                          None if kind == "ok" else "no route"))  # fmt: skip
+            ops.append(
+                Op(
+                    at,
+                    at * 10,
+                    kind,
+                    process,
+                    f,
+                    completed_value if kind == "ok" else invoked_value,
+                    None if kind == "ok" else "no route",
+                )
+            )
             continue
-        f, asked, answer = draw(operations)
+        f, invoked_value, completed_value = draw(operations)
         key = draw(KEYS)
-        if isinstance(asked, list) and asked and isinstance(asked[0], list):
-            for step, seen in zip(asked, answer, strict=True):
+        if isinstance(invoked_value, list) and invoked_value and isinstance(invoked_value[0], list):
+            for step, seen in zip(invoked_value, completed_value, strict=True):
                 if step[0] != "r":  # each value is written once
                     written += 1
                     step[2] = seen[2] = written
-        pending[process] = f, keyed_value(key, asked), keyed_value(key, answer)
-        ops.append(Op(at, at * 10, "invoke", process, f, keyed_value(key, asked)))
+        pending[process] = f, keyed_value(key, invoked_value), keyed_value(key, completed_value)
+        ops.append(Op(at, at * 10, "invoke", process, f, keyed_value(key, invoked_value)))
     return ops
 
 
@@ -196,8 +205,11 @@ def test_registers_are_exported_in_knossos_format(tmp_path: Path) -> None:
 
 
 def test_transactions_are_exported_in_elle_format(tmp_path: Path) -> None:
-    asked, seen = [["append", 0, 1], ["r", 1, None]], [["append", 0, 1], ["r", 1, [2, 3]]]
-    ops = [Op(0, 1, "invoke", 0, "script", [5, asked]), Op(1, 2, "ok", 0, "script", [5, seen])]
+    invoked, completed = [["append", 0, 1], ["r", 1, None]], [["append", 0, 1], ["r", 1, [2, 3]]]
+    ops = [
+        Op(0, 1, "invoke", 0, "script", [5, invoked]),
+        Op(1, 2, "ok", 0, "script", [5, completed]),
+    ]
     found = parse_edn_lines(export_history(ops, tmp_path, "edn").read_text())
     assert [(op[":f"], op[":value"]) for op in found] == [
         (":txn", [[":append", "5/0", 1], [":r", "5/1", None]]),
@@ -205,7 +217,7 @@ def test_transactions_are_exported_in_elle_format(tmp_path: Path) -> None:
     ]
 
 
-def test_each_key_gets_a_file_that_is_the_history_of_one_object(tmp_path: Path) -> None:
+def test_export_with_keys_writes_one_history_file_per_key(tmp_path: Path) -> None:
     export_history(OPS, tmp_path, "edn")
     keys = tmp_path / "keys"
     assert run_command(["export", str(tmp_path / "run"), "--keys", str(keys)]) == 0
@@ -237,12 +249,14 @@ def test_histories_of_other_tools_are_exported_too(
     assert [msgspec.json.decode(line)["value"] for line in lines] == [None, 31]
 
 
-def test_export_of_a_missing_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_exporting_a_missing_file_is_a_usage_error(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run_command(["export", str(tmp_path / "no.jsonl")]) == 254
     assert "cannot read" in capsys.readouterr().err
 
 
-def test_keys_of_a_history_of_jepsen_get_a_file_each(tmp_path: Path) -> None:
+def test_a_jepsen_history_is_exported_as_one_file_per_key(tmp_path: Path) -> None:
     source, keys = tmp_path / "a.edn", tmp_path / "keys"
     source.write_text("".join(
         f"{{:type :{kind}, :process {key}, :f :write, :value [{key} 1]}}\n"
@@ -254,7 +268,7 @@ def test_keys_of_a_history_of_jepsen_get_a_file_each(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("result", "code"), [(3, 0), (2, 1)])
-def test_exported_json_keeps_its_results_by_any_name(
+def test_exported_json_keeps_its_results_under_any_file_name(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], result: int, code: int
 ) -> None:
     (tmp_path / "run").mkdir()

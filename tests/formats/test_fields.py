@@ -33,7 +33,7 @@ NOISE = {
 SYNTAXES = ["csv", "jsonl", "json", "edn"]
 
 
-def operations(rng):
+def random_register_history(rng):
     """Return operations on two registers, and whether they are linearizable.
 
     In about half of the histories, the last read is stale.
@@ -57,7 +57,7 @@ def operations(rng):
     return [*found, last | {"result": state["x"] if is_valid else 100, "status": "ok"}], is_valid
 
 
-def events(ops):
+def to_events(ops):
     """Split operations into invocation and completion events, grouped by client.
 
     Because of the grouping, only the timestamps give the true order of the events.
@@ -85,7 +85,7 @@ def serialize_records(records, syntax, quoting=csv.QUOTE_MINIMAL):
     return "".join(f"{{{fields}}}\n" for fields in maps)
 
 
-def outcome(path, **options):
+def check_outcome(path, **options):
     """Check a file. Return the verdict, or `error` for a usage error, and the explanation."""
     try:
         verdict = check_file(
@@ -96,12 +96,13 @@ def outcome(path, **options):
     return verdict.valid, verdict.why
 
 
-def cases(shape, count):
-    """Yield a random source, a history as `events` or `operations`, and its expected verdict."""
+def random_cases(shape, count):
+    """Yield a random source, a history as `to_events` or `random_register_history`, and its
+    expected verdict."""
     for seed in seeds(count):
         rng = random.Random(seed)
-        ops, is_valid = operations(rng)
-        yield rng, events(ops) if shape == "events" else ops, is_valid
+        ops, is_valid = random_register_history(rng)
+        yield rng, to_events(ops) if shape == "events" else ops, is_valid
 
 
 @pytest.fixture(params=SYNTAXES)
@@ -119,77 +120,77 @@ def path(tmp_path, syntax):
     return tmp_path / f"history.{syntax}"
 
 
-def test_a_renamed_field_keeps_the_verdict_or_is_named(path, syntax, shape):
+def test_a_renamed_field_keeps_the_verdict_or_is_reported(path, syntax, shape):
     seen = Counter()
-    for rng, records, is_valid in cases(shape, 4):
+    for rng, records, is_valid in random_cases(shape, 4):
         for old in records[0]:
             new = rng.choice([*SYNONYMS[old], "zork", "zork"])
             renamed = [{new if k == old else k: v for k, v in r.items()} for r in records]
             path.write_text(serialize_records(renamed, syntax))
-            found, why = outcome(path)
+            found, why = check_outcome(path)
             seen[found] += 1
             if found != is_valid:
                 assert found in ("error", "unknown"), (old, new, why)
                 assert new in why, (old, new, why)
-                assert outcome(path, fields=((new, ROLES[old]),))[0] == is_valid, (old, new)
+                assert check_outcome(path, fields=((new, ROLES[old]),))[0] == is_valid, (old, new)
     assert seen.keys() >= {"unknown", "error"}
     assert seen[True] + seen[False] > 0
 
 
-def test_an_added_field_keeps_the_verdict_or_is_named(path, syntax, shape):
+def test_an_added_field_keeps_the_verdict_or_is_reported(path, syntax, shape):
     seen = Counter()
-    for rng, records, is_valid in cases(shape, 4):
+    for rng, records, is_valid in random_cases(shape, 4):
         for noise in NOISE.values():
             added = [record | {"zork": noise(rng, i)} for i, record in enumerate(records)]
             path.write_text(serialize_records(added, syntax))
-            found, why = outcome(path)
+            found, why = check_outcome(path)
             seen[found == is_valid] += 1
             if found != is_valid:
                 assert found == "unknown", why
                 assert "zork" in why
-                assert outcome(path, fields=(("zork", "ignore"),))[0] == is_valid
+                assert check_outcome(path, fields=(("zork", "ignore"),))[0] == is_valid
     assert seen[True] > 2 * seen[False], "an extra field should rarely make the verdict unknown"
 
 
-def test_a_dropped_field_is_named(path, syntax, shape):
+def test_a_missing_required_field_is_named_in_the_error(path, syntax, shape):
     required = {"operations": ["op", "value", "start", "end"], "events": ["f", "value", "type"]}
-    for _, records, _ in cases(shape, 4):
+    for _, records, _ in random_cases(shape, 4):
         for name in required[shape]:
             dropped = [{k: v for k, v in record.items() if k != name} for record in records]
             path.write_text(serialize_records(dropped, syntax))
-            found, why = outcome(path)
+            found, why = check_outcome(path)
             assert found == "error", (name, why)
             assert ROLES[name] in why
 
 
 def test_a_file_without_the_results_of_reads_is_never_valid(path, syntax, shape):
-    for _, records, _ in cases(shape, 4):
+    for _, records, _ in random_cases(shape, 4):
         dropped = [{k: v for k, v in record.items() if k != "result"} for record in records]
         path.write_text(serialize_records(dropped, syntax))
-        found, why = outcome(path)
+        found, why = check_outcome(path)
         assert found == "unknown", why
         assert "no read returned a value" in why
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_encodings_line_ends_and_quoting_keep_the_verdict(path, syntax, shape, encoding):
-    for _, records, is_valid in cases(shape, 2):
+    for _, records, is_valid in random_cases(shape, 2):
         for line_end in ("\n", "\r\n", "\r"):
             text = serialize_records(records, syntax, csv.QUOTE_ALL).replace("\n", line_end)
             path.write_bytes(text.encode(encoding))
-            assert outcome(path)[0] == is_valid
+            assert check_outcome(path)[0] == is_valid
 
 
 @pytest.mark.parametrize("suffix", [*SYNTAXES, "log", "txt", "out"])
 def test_content_overrides_a_wrong_file_extension(tmp_path, syntax, shape, suffix):
-    for _, records, is_valid in cases(shape, 2):
+    for _, records, is_valid in random_cases(shape, 2):
         path = tmp_path / f"history.{suffix}"
         path.write_text(serialize_records(records, syntax))
-        assert outcome(path)[0] == is_valid
+        assert check_outcome(path)[0] == is_valid
 
 
-def test_bad_data_gets_a_verdict_or_an_error_of_one_line(path, syntax, shape):
-    odd = [
+def test_malformed_values_give_a_verdict_or_a_one_line_error(path, syntax, shape):
+    malformed = [
         None,
         True,
         -1,
@@ -205,11 +206,11 @@ def test_bad_data_gets_a_verdict_or_an_error_of_one_line(path, syntax, shape):
         {},
         {"a": 1},
     ]
-    for rng, records, _ in cases(shape, 30):
+    for rng, records, _ in random_cases(shape, 30):
         for _ in range(rng.randint(1, 2)):
-            rng.choice(records[:3] + records)[rng.choice(list(records[0]))] = rng.choice(odd)
+            rng.choice(records[:3] + records)[rng.choice(list(records[0]))] = rng.choice(malformed)
         path.write_text(serialize_records(records, syntax))
-        found, why = outcome(path)
+        found, why = check_outcome(path)
         assert found in (True, False, "unknown", "error")
         assert "\n" not in why
 
@@ -230,4 +231,4 @@ def test_an_exception_is_ignored_only_if_the_type_states_the_outcome(path, compl
     if completion == "ok":
         records[-1]["type"] = "fail"
     path.write_text("".join(f"{json.dumps(record)}\n" for record in records))
-    assert outcome(path)[0] == verdict
+    assert check_outcome(path)[0] == verdict

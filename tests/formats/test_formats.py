@@ -56,7 +56,7 @@ def test_data_written_as_edn_is_read_back(data: object) -> None:
         ('"a\u2028b"', "a\u2028b"),
     ],
 )  # fmt: skip
-def test_edn(text: str, expected: object) -> None:
+def test_edn_forms_are_parsed(text: str, expected: object) -> None:
     assert parse_edn_form(text) == expected
 
 
@@ -85,11 +85,11 @@ def write_file(tmp_path: Path, name: str, text: str) -> Path:
     return path
 
 
-def rows(history: History) -> list[tuple]:
+def operation_tuples(history: History) -> list[tuple]:
     return [(op.type, op.process, op.f, op.value) for op in history]
 
 
-def test_jepsen_as_lines_and_as_a_list(tmp_path: Path) -> None:
+def test_jepsen_edn_is_read_as_lines_or_as_a_vector(tmp_path: Path) -> None:
     lines = """
     {:index 5, :time 10, :process 0, :type :invoke, :f :cas, :value [1 2]}
     {:process :nemesis, :type :info, :f :start, :value nil}
@@ -97,28 +97,30 @@ def test_jepsen_as_lines_and_as_a_list(tmp_path: Path) -> None:
     """
     expected = [("invoke", 0, "cas", [1, 2]), ("fail", 0, "cas", [1, 2])]
     history = jepsen.read_edn(write_file(tmp_path, "a.edn", lines))
-    assert rows(history) == expected
+    assert operation_tuples(history) == expected
     assert [(op.index, op.time, op.error) for op in history] == [(0, 10, None), (1, 12, "timeout")]
-    assert rows(jepsen.read_edn(write_file(tmp_path, "b.edn", f"[{lines}]"))) == expected
+    assert (
+        operation_tuples(jepsen.read_edn(write_file(tmp_path, "b.edn", f"[{lines}]"))) == expected
+    )
 
 
-def test_fields_that_are_left_out_have_elles_defaults(tmp_path: Path) -> None:
+def test_omitted_fields_get_the_defaults_of_elle(tmp_path: Path) -> None:
     text = '[{"type":"invoke","value":[["r",1,null]]},\n{"type":"ok","value":[["r",1,2]]}]'
-    assert rows(jepsen.read_json(write_file(tmp_path, "a.json", text))) == [
+    assert operation_tuples(jepsen.read_json(write_file(tmp_path, "a.json", text))) == [
         ("invoke", 0, "txn", [["r", 1, None]]),
         ("ok", 0, "txn", [["r", 1, 2]]),
     ]
 
 
-def test_a_read_of_nil_is_left_out_unless_nil_is_a_value(tmp_path: Path) -> None:
+def test_a_nil_read_is_dropped_unless_nil_is_a_value(tmp_path: Path) -> None:
     path = write_file(
         tmp_path, "a.edn", "{:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read}"
     )
-    assert rows(jepsen.read_edn(path)) == []
+    assert operation_tuples(jepsen.read_edn(path)) == []
     assert len(jepsen.read_edn(path, nil_is_a_value=True)) == 2
 
 
-def test_a_read_of_nil_of_a_key_is_left_out_too(tmp_path: Path) -> None:
+def test_a_nil_read_is_also_dropped_from_a_keyed_history(tmp_path: Path) -> None:
     path = write_file(tmp_path, "a.edn",
                    "{:process 0 :type :invoke :f :write :value [7 1]}"
                    "{:process 0 :type :ok :f :write :value [7 1]}"
@@ -129,7 +131,7 @@ def test_a_read_of_nil_of_a_key_is_left_out_too(tmp_path: Path) -> None:
     assert run_command([*check, "--nil-is-a-value"]) == 1
 
 
-def test_the_pair_of_a_cas_is_not_taken_for_a_key_and_a_value(tmp_path: Path) -> None:
+def test_cas_arguments_are_not_mistaken_for_a_key_and_a_value(tmp_path: Path) -> None:
     path = write_file(tmp_path, "a.edn",
                    "{:process 0 :type :invoke :f :cas :value [nil 1]}"
                    "{:process 0 :type :ok :f :cas :value [nil 1]}")  # fmt: skip
@@ -137,7 +139,7 @@ def test_the_pair_of_a_cas_is_not_taken_for_a_key_and_a_value(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("value", ["[1]", "[]", "7"])
-def test_a_value_that_the_model_does_not_accept_is_wrong_usage(
+def test_a_value_that_the_model_rejects_is_a_usage_error(
     tmp_path: Path, value: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = write_file(tmp_path, "a.edn", f"{{:process 0 :type :invoke :f :cas :value {value}}}")
@@ -145,9 +147,9 @@ def test_a_value_that_the_model_does_not_accept_is_wrong_usage(
     assert "cannot be checked with model cas-register: " in capsys.readouterr().err
 
 
-def test_processes_may_be_names_and_the_nemesis_is_left_out(tmp_path: Path) -> None:
+def test_processes_may_be_strings_and_nemesis_events_are_dropped(tmp_path: Path) -> None:
     text = '{:process "a" :type :invoke :f :read} {:process :nemesis :type :info :f :kill}'
-    assert rows(jepsen.read_edn(write_file(tmp_path, "a.edn", text))) == [
+    assert operation_tuples(jepsen.read_edn(write_file(tmp_path, "a.edn", text))) == [
         ("invoke", "a", "read", None)
     ]
 
@@ -157,7 +159,7 @@ def test_lock_operations_have_their_process_as_value(tmp_path: Path) -> None:
     assert [op.value for op in jepsen.read_edn(write_file(tmp_path, "a.edn", text))] == [7, 7]
 
 
-def test_a_log_of_etcd(tmp_path: Path) -> None:
+def test_a_jepsen_etcd_log_is_parsed(tmp_path: Path) -> None:
     text = (
         "some header\nINFO  jepsen.util - 0\t:invoke\t:write\t3\n"
         "INFO  jepsen.util - :nemesis\t:info\t:start\tnil\n"
@@ -166,7 +168,7 @@ def test_a_log_of_etcd(tmp_path: Path) -> None:
         "INFO  jepsen.util - 1\t:ok\t:cas\t[1 2]\n"
     )
     history = jepsen_logs.read_log(write_file(tmp_path, "a.log", text))
-    assert rows(history) == [
+    assert operation_tuples(history) == [
         ("invoke", 0, "write", 3), ("invoke", 1, "cas", [1, 2]),
         ("info", 0, "write", None), ("ok", 1, "cas", [1, 2]),
     ]  # fmt: skip
@@ -232,7 +234,7 @@ def test_a_malformed_file_is_an_error_with_its_line(
     assert re.search(why, capsys.readouterr().err)
 
 
-def test_a_missing_file_and_an_unknown_suffix_are_wrong_usage(
+def test_a_missing_file_and_an_unknown_extension_are_usage_errors(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["check", "--model", "register", str(tmp_path / "no.edn")]) == 254
@@ -261,7 +263,7 @@ def random_edn(rng: random.Random, depth: int = 0) -> str:
 
 def test_native_edn_parser_matches_python_or_declines() -> None:
     rng = random_for(1)
-    read = refused = 0
+    parsed = declined = 0
     for _ in range(20_000):
         text = " ".join(f"{{:k {random_edn(rng)}}}" for _ in range(rng.randint(1, 3)))
         text = f"[{text}]" if rng.random() < 0.3 else text
@@ -271,30 +273,32 @@ def test_native_edn_parser_matches_python_or_declines() -> None:
         except edn.EdnError:
             assert lines is None, text
             continue
-        each = [part for form in forms for part in (form if isinstance(form, list) else [form])]
+        expected = [part for form in forms for part in (form if isinstance(form, list) else [form])]
         if lines is None:
-            refused += 1
+            declined += 1
             continue
-        read += 1
-        assert [msgspec.json.decode(line) for line in lines.splitlines()] == each, text
-    assert read > 5000
-    assert refused > 1000
+        parsed += 1
+        assert [msgspec.json.decode(line) for line in lines.splitlines()] == expected, text
+    assert parsed > 5000
+    assert declined > 1000
 
 
-def test_both_readers_of_edn_return_the_same_histories(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_native_and_python_edn_parsers_return_the_same_histories(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     files = sorted(SHARED_HISTORIES.rglob("*.edn"))
     if not files:
         pytest.skip(NO_PUBLIC_HISTORIES)
-    quick = 0
+    parsed_natively = 0
     for path in [path for path in files if path.stat().st_size < amount(30_000, 300_000)]:
-        for how in ({}, {"independent": True}, {"nil_is_a_value": True}):
+        for options in ({}, {"independent": True}, {"nil_is_a_value": True}):
             monkeypatch.undo()
-            found = jepsen.read_edn(path, **how)
+            found = jepsen.read_edn(path, **options)
             monkeypatch.setattr(jepsen._core, "edn_lines", lambda text: None)
-            assert found == jepsen.read_edn(path, **how), path
+            assert found == jepsen.read_edn(path, **options), path
             monkeypatch.undo()
-            quick += _core.edn_lines(path.read_bytes()) is not None
-    assert quick > 3
+            parsed_natively += _core.edn_lines(path.read_bytes()) is not None
+    assert parsed_natively > 3
 
 
 COMMITTED = """{"type": "ok", "process": 0, "value": [["append", 1, 1]]}

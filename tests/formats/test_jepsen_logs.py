@@ -11,7 +11,7 @@ from harness.errors import HistoryError
 from harness.formats import FORMATS, format_of
 from harness.history import History
 
-STALE = (
+INVALID_HISTORY = (
     "0\t:invoke\t:write\t1\n"
     "0\t:ok\t:write\t1\n"
     ":nemesis\t:info\t:start\tnil\n"
@@ -23,7 +23,7 @@ STALE = (
     "2\t:invoke\t:read\tnil\n"
     "2\t:ok\t:read\t3\n"
 )
-LOGS = {
+LINE_TEMPLATES = {
     "printed": "{}",
     "with spaces": "{}",
     "old log": "INFO  jepsen.util - {}",
@@ -37,9 +37,11 @@ UNRELATED_LOG_LINES = (
 )
 
 
-@pytest.mark.parametrize("form", LOGS)
+@pytest.mark.parametrize("form", LINE_TEMPLATES)
 def test_printed_history_is_checked(tmp_path: Path, form: str) -> None:
-    text = "".join(f"{LOGS[form].format(line)}\n" for line in STALE.splitlines())
+    text = "".join(
+        f"{LINE_TEMPLATES[form].format(line)}\n" for line in INVALID_HISTORY.splitlines()
+    )
     is_log = "log" in form
     if form == "with spaces":
         text = text.replace("\t", "  ")
@@ -57,7 +59,7 @@ def test_printed_history_is_checked(tmp_path: Path, form: str) -> None:
     assert run_command([*check, "--nil-is-a-value", str(path)]) == 1
 
 
-def test_a_line_that_is_no_operation_is_an_error_in_a_history_txt(tmp_path: Path) -> None:
+def test_a_non_operation_line_in_history_txt_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "history.txt"
     path.write_text("0\t:invoke\t:write\t1\n0\t:o")
     with pytest.raises(
@@ -92,7 +94,7 @@ def test_a_drain_dequeues_each_element(tmp_path: Path, taken: str, code: int) ->
     assert {op.f for op in read_operations(path)} == {"enqueue", "dequeue"}
 
 
-def test_a_drain_beside_others_may_have_taken_its_elements_at_any_time(tmp_path: Path) -> None:
+def test_a_concurrent_drain_may_take_its_elements_at_any_time(tmp_path: Path) -> None:
     dequeue = (0, "invoke", "dequeue", "nil"), (0, "ok", "dequeue", "2")
     path = write_queue_history(
         tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), *dequeue, (1, "ok", "drain", "[1]")
@@ -129,7 +131,7 @@ def test_transactions_without_invocations_have_no_real_time_order(
     assert run_command(["check", "--model", "serializable", str(path)]) == 1
 
 
-def test_a_completion_must_be_that_of_its_invocation(tmp_path: Path) -> None:
+def test_a_completion_must_match_its_invocation(tmp_path: Path) -> None:
     path = tmp_path / "a.edn"
     path.write_text(
         "{:process 0 :type :invoke :f :read}\n{:process 0 :type :ok :f :write :value 1}"
@@ -153,26 +155,26 @@ def test_write_that_completes_with_a_different_value_warns(
         "{:process 0 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 7}\n"
     )
     assert run_command(["check", "--model", "register", str(path)]) == 0
-    said = capsys.readouterr()
+    output = capsys.readouterr()
     assert (
         "a.edn:2: write completed with 7 instead of 6; the checker uses the value of the "
-        "completion, not that of the invocation" in said.err + said.out
+        "completion, not that of the invocation" in output.err + output.out
     )
 
 
 @pytest.mark.parametrize(
     ("name", "text"),
     [
-        ("history", STALE),
+        ("history", INVALID_HISTORY),
         ("a.txt", '{:process 0, :type :invoke, :f :get, :key "k", :value nil}'),
         ("b.txt", "r(1,2,3,4)\n"),
         ("c.txt", "w 1 2\nr 1 2\n-----\n"),
         ("d.txt", "[{:type :invoke, :process 0}]"),
         ("e.out", '[\n {"process": 0, "type": "invoke"}]'),
-        ("f.history", f"{UNRELATED_LOG_LINES}{LOGS['log'].format(STALE)}"),
+        ("f.history", f"{UNRELATED_LOG_LINES}{LINE_TEMPLATES['log'].format(INVALID_HISTORY)}"),
     ],
 )
-def test_a_format_is_known_by_its_text_where_the_suffix_does_not_tell_it(
+def test_format_is_detected_from_content_if_the_extension_is_ambiguous(
     tmp_path: Path, name: str, text: str
 ) -> None:
     path = tmp_path / name
@@ -193,14 +195,14 @@ def test_a_format_is_known_by_its_text_where_the_suffix_does_not_tell_it(
     ],
 )
 @pytest.mark.parametrize("suffix", ["json", "jsonl"])
-def test_json_as_other_programs_write_it(
+def test_json_variants_of_other_programs_are_accepted(
     tmp_path: Path, changed: tuple[str, str], suffix: str
 ) -> None:
     text = "\n".join(
         f'{{"process": {process}, "type": "{kind}", "f": "{f}", "value": {value}}}'
-        for process, f, given, value in ((0, "write", 1, 1), (1, "write", 2, 2),
+        for process, f, invoked_value, value in ((0, "write", 1, 1), (1, "write", 2, 2),
                                          (0, "read", "null", 1))
-        for kind, value in (("invoke", given), ("ok", value))
+        for kind, value in (("invoke", invoked_value), ("ok", value))
     )  # fmt: skip
     path = tmp_path / f"a.{suffix}"
     path.write_text(text.replace(*changed, 3))
@@ -212,24 +214,24 @@ def test_json_as_other_programs_write_it(
 def test_string_timestamps_are_parsed(tmp_path: Path) -> None:
     path = tmp_path / "a.json"
     line = '{{"process": {0}, "type": "invoke", "f": "read", "time": {1}}}\n'
-    for one, other, expected in (
+    for first_time, second_time, expected in (
         ('"10"', '"20"', [10, 20]),
         ("0.25", "1", [250_000_000, 1_000_000_000]),
         ('"2024-05-17T09:30:00.000000001Z"', '"2024-05-17 11:30:00,000000003+02:00"',
          [1715938200000000001, 1715938200000000003]),
         ('"soon"', '"later"', [0, 1]),
     ):  # fmt: skip
-        path.write_text(line.format(0, one) + line.format(1, other))
+        path.write_text(line.format(0, first_time) + line.format(1, second_time))
         assert [op.time for op in read_operations(path)] == expected
 
 
-def test_a_text_with_the_line_ends_of_old_macs_is_read(tmp_path: Path) -> None:
+def test_carriage_return_line_endings_are_accepted(tmp_path: Path) -> None:
     path = tmp_path / "history.txt"
-    path.write_text(STALE.replace("\n", "\r"))
+    path.write_text(INVALID_HISTORY.replace("\n", "\r"))
     assert run_command(["check", "--model", "register", str(path)]) == 1
 
 
-def test_a_list_saved_as_lines_of_json_is_read(tmp_path: Path) -> None:
+def test_a_json_array_in_a_jsonl_file_is_accepted(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
     path.write_text('[\n{"type": "invoke", "process": 0, "f": "read"}\n]')
     assert len(read_operations(path)) == 1
@@ -241,6 +243,6 @@ def test_a_file_in_a_windows_code_page_is_refused_with_the_line_and_the_remedy(
     path = tmp_path / "a.edn"
     path.write_bytes('{:type :invoke, :process 0}\n{:f :read, :value "Zoë"}'.encode("cp1252"))
     assert run_command(["check", "--model", "register", str(path)]) == 254
-    said = capsys.readouterr().err
-    assert "line 2 is not valid UTF-8" in said
-    assert "save the file with UTF-8 encoding" in said
+    output = capsys.readouterr().err
+    assert "line 2 is not valid UTF-8" in output
+    assert "save the file with UTF-8 encoding" in output

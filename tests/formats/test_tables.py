@@ -43,12 +43,12 @@ EVENTS = """process,type,op,value,time
     lambda text: text.replace("\n", "\r"),
     lambda text: "".join(sorted(text.splitlines(keepends=True), key=lambda line: "op" not in line)),
 ])  # fmt: skip
-def test_a_table_of_events(tmp_path: Path, saved) -> None:
+def test_an_event_table_is_read_in_any_csv_dialect(tmp_path: Path, saved) -> None:
     assert check_table(tmp_path, saved(EVENTS.format(1))) == 0
     assert check_table(tmp_path, saved(EVENTS.format(2))) == 1
 
 
-def test_rows_of_events_need_not_be_in_the_order_of_time(tmp_path: Path) -> None:
+def test_event_rows_need_not_be_sorted_by_time(tmp_path: Path) -> None:
     header, *rows = EVENTS.format(1).splitlines()
     assert check_table(tmp_path, "\n".join([header, *reversed(rows)])) == 0
 
@@ -65,7 +65,9 @@ a,read,x,1,25,26,ok
     ("status", "code"),
     [("ok", 1), ("", 1), ("NULL", 1), ("failed", 0), ("timeout", 0), ("perhaps", 254)],
 )
-def test_a_table_of_operations_with_keys(tmp_path: Path, status: str, code: int) -> None:
+def test_the_status_column_determines_the_outcome_of_an_operation(
+    tmp_path: Path, status: str, code: int
+) -> None:
     assert check_table(tmp_path, OPERATIONS.format(status)) == code
 
 
@@ -88,11 +90,13 @@ STEPS = """session,txn,op,key,value
     ("seen", "end", "code"),
     [("", "commit", 1), ("1", "commit", 0), ("", "rollback", 0), ("1", "rollback", 1)],
 )
-def test_a_table_of_steps_of_transactions(tmp_path: Path, seen: str, end: str, code: int) -> None:
+def test_a_table_with_one_row_per_transaction_step_is_checked(
+    tmp_path: Path, seen: str, end: str, code: int
+) -> None:
     assert check_table(tmp_path, STEPS.format(seen, end), "serializable") == code
 
 
-def test_a_table_without_times_has_no_real_time(tmp_path: Path) -> None:
+def test_a_table_without_timestamps_has_no_real_time_order(tmp_path: Path) -> None:
     assert check_table(tmp_path, STEPS.format("1", "commit"), "strict-serializable") == 254
     assert check_table(tmp_path, "client,op,value\n1,write,1\n2,read,1\n", "sequential") == 0
 
@@ -129,58 +133,61 @@ def test_a_missing_column_is_named(tmp_path: Path, text: str, why: str) -> None:
         ("read,1,,3", "a.csv:3: the operation has no start"),
     ],
 )
-def test_a_wrong_row_is_named(
+def test_a_malformed_row_is_reported_with_its_line(
     tmp_path: Path, row: str, why: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert check_table(tmp_path, f"op,value,start,end\nwrite,1,1,2\n{row}\n") == 254
     assert why in capsys.readouterr().err
 
 
-CLIENTS = "client,op,value,start,end,error,result\n"
-SESSIONS = "session,txn,op,key,value,status\n"
-EVENTS_ALONE = "time,client,type,op,value\n"
+OPERATIONS_HEADER = "client,op,value,start,end,error,result\n"
+TRANSACTIONS_HEADER = "session,txn,op,key,value,status\n"
+EVENTS_HEADER = "time,client,type,op,value\n"
 
 
 @pytest.mark.parametrize(
     ("text", "model", "code"),
     [
         # A write that timed out may not have happened, and a failed CAS has no effect.
-        (CLIENTS + "a,write,1,0,5\na,write,2,6,7,timeout\nb,read,1,8,9\n", "register", 0),
-        (CLIENTS + "a,write,1,0,5\na,write,2,6,7,0\nb,read,1,8,9\n", "register", 1),
-        (CLIENTS + 'a,write,1,0,5\na,cas,"[0, 2]",6,7,,false\nb,read,1,8,9\n', "cas-register", 0),
-        (CLIENTS + 'a,write,1,0,5\na,cas,"[1, 2]",6,7,,true\nb,read,1,8,9\n', "cas-register", 1),
+        (OPERATIONS_HEADER + "a,write,1,0,5\na,write,2,6,7,timeout\nb,read,1,8,9\n", "register", 0),
+        (OPERATIONS_HEADER + "a,write,1,0,5\na,write,2,6,7,0\nb,read,1,8,9\n", "register", 1),
+        (OPERATIONS_HEADER + 'a,write,1,0,5\na,cas,"[0, 2]",6,7,,false\nb,read,1,8,9\n',
+         "cas-register", 0),
+        (OPERATIONS_HEADER + 'a,write,1,0,5\na,cas,"[1, 2]",6,7,,true\nb,read,1,8,9\n',
+         "cas-register", 1),
         # A read's result may be in the result column. A read of nil shows that the write was lost.
-        (CLIENTS + "a,write,1,0,5\nb,read,x,8,9,,1\n", "register", 0),
-        (CLIENTS + "a,write,1,0,5\nb,read,,8,9\n", "register", 1),
-        (CLIENTS + "b,read,None,0,1\na,write,1,2,5\nb,read,1,6,7\n", "register", 0),
+        (OPERATIONS_HEADER + "a,write,1,0,5\nb,read,x,8,9,,1\n", "register", 0),
+        (OPERATIONS_HEADER + "a,write,1,0,5\nb,read,,8,9\n", "register", 1),
+        (OPERATIONS_HEADER + "b,read,None,0,1\na,write,1,2,5\nb,read,1,6,7\n", "register", 0),
         # The owner of a lock is the client.
-        (CLIENTS + "a,acquire,,0,5\nb,acquire,,8,9\n", "reentrant-lock", 1),
-        (CLIENTS + "a,acquire,,0,5\na,acquire,,8,9\n", "reentrant-lock", 0),
-        (CLIENTS + "a,acquire,,0,5\nb,acquire,,8,9\n", "all", 1),
+        (OPERATIONS_HEADER + "a,acquire,,0,5\nb,acquire,,8,9\n", "reentrant-lock", 1),
+        (OPERATIONS_HEADER + "a,acquire,,0,5\na,acquire,,8,9\n", "reentrant-lock", 0),
+        (OPERATIONS_HEADER + "a,acquire,,0,5\nb,acquire,,8,9\n", "all", 1),
         # An op_id column is not the operation. The unit of one time column applies to all.
         ("op_id,client,op,value,start_ms,end\n7,a,write,1,0,5\n8,b,read,1,6,7\n", "register", 0),
         ("op_id,client,op,value,start,end_ms\n7,a,write,1,0,5\n8,b,read,,6,7\n", "register", 1),
         ("event_time,client,event,op,value\n1,a,invoke,read,\n2,a,ok,read,1\n", "register", 1),
         # Transactions with no session, with no commit row, or with a successful rollback.
         ("txn,op,key,value\n1,w,x,1\n1,w,y,1\n2,r,x,1\n2,r,y,\n", "read-atomic", 1),
-        (SESSIONS + "1,1,w,x,1\n1,2,r,x,\n1,2,commit\n", "strong-session-serializable", 0),
-        (SESSIONS + "1,1,w,x,1\n1,1,commit\n1,2,r,x,\n1,2,commit\n",
+        (TRANSACTIONS_HEADER + "1,1,w,x,1\n1,2,r,x,\n1,2,commit\n",
+         "strong-session-serializable", 0),
+        (TRANSACTIONS_HEADER + "1,1,w,x,1\n1,1,commit\n1,2,r,x,\n1,2,commit\n",
          "strong-session-serializable", 1),
-        (SESSIONS + "1,1,w,x,1,ok\n1,1,rollback,,,ok\n2,2,r,x,1\n2,2,commit\n",
+        (TRANSACTIONS_HEADER + "1,1,w,x,1,ok\n1,1,rollback,,,ok\n2,2,r,x,1\n2,2,commit\n",
          "read-committed", 1),
-        (SESSIONS + "1,1,w,x,1,timeout\n1,1,commit\n1,2,r,x,\n1,2,commit\n",
+        (TRANSACTIONS_HEADER + "1,1,w,x,1,timeout\n1,1,commit\n1,2,r,x,\n1,2,commit\n",
          "strong-session-serializable", 0),
         # Several operations of one client with the same timestamp, and fractional times.
-        (CLIENTS + "a,write,1,5,5\na,write,2,5,5\na,read,1,5,5\n", "register", 1),
-        (CLIENTS + "a,write,1,0.1,0.2\nb,read,,0.3,0.4\n", "register", 1),
-        (CLIENTS + "a,write,1,2024-05-17 09:30:00.1,2024-05-17 09:30:00.25\n"
+        (OPERATIONS_HEADER + "a,write,1,5,5\na,write,2,5,5\na,read,1,5,5\n", "register", 1),
+        (OPERATIONS_HEADER + "a,write,1,0.1,0.2\nb,read,,0.3,0.4\n", "register", 1),
+        (OPERATIONS_HEADER + "a,write,1,2024-05-17 09:30:00.1,2024-05-17 09:30:00.25\n"
          "b,read,,2024-05-17 09:30:00.5,2024-05-17 09:30:00.6\n", "register", 1),
         # Concatenated client logs: equal timestamps are concurrent. Rows may be newest first.
-        (EVENTS_ALONE + "1,a,invoke,write,1\n5,a,ok,write,1\n5,a,invoke,write,2\n9,a,ok,write,2\n"
+        (EVENTS_HEADER + "1,a,invoke,write,1\n5,a,ok,write,1\n5,a,invoke,write,2\n9,a,ok,write,2\n"
          "2,b,invoke,read,\n5,b,ok,read,2\n", "register", 0),
-        (EVENTS_ALONE + "1,a,invoke,write,1\n5,a,ok,write,1\n6,a,invoke,write,2\n9,a,ok,write,2\n"
+        (EVENTS_HEADER + "1,a,invoke,write,1\n5,a,ok,write,1\n6,a,invoke,write,2\n9,a,ok,write,2\n"
          "2,b,invoke,read,\n5,b,ok,read,2\n", "register", 1),
-        (EVENTS_ALONE + "3,b,ok,read,1\n2,b,invoke,read,\n2,a,ok,write,1\n2,a,invoke,write,1\n",
+        (EVENTS_HEADER + "3,b,ok,read,1\n2,b,invoke,read,\n2,a,ok,write,1\n2,a,invoke,write,1\n",
          "register", 0),
         ("ts,client,op,value\n3,a,read,2\n2,a,write,2\n1,a,write,1\n", "sequential", 0),
         # Tables in the text format that database shells print, and in Markdown.
@@ -193,7 +200,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
          "register", 1),
     ],
 )  # fmt: skip
-def test_a_table_is_read_as_its_writer_meant_it(
+def test_common_table_conventions_are_interpreted_correctly(
     tmp_path: Path, text: str, model: str, code: int
 ) -> None:
     assert check_table(tmp_path, text, model) == code

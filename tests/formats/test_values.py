@@ -29,7 +29,7 @@ VALUES = st.recursive(
 )  # fmt: skip
 
 
-def test_true_is_not_1_but_equal_to_a_bool_that_a_model_computes() -> None:
+def test_parsed_true_equals_python_true_but_not_1() -> None:
     read: Any = with_strict_bools([True, 1, {"a": False}])
     assert read == [True, 1, {"a": False}]
     assert read[0] != 1 != read[0]
@@ -58,9 +58,11 @@ def write_register_history(tmp_path: Path, name: str, written: str, read: str) -
         path.write_text(f"op;value;start;end\nwrite;{written};1;2\nread;{read};3;4\n")
     else:
         index = '"index":{0},"time":{0},' if name.endswith(".jsonl") else ""
-        lines = [f'"type":"{kind}","process":0,"f":"{f}","value":{value}'
-                 for f, given, value in (("write", written, written), ("read", "null", read))
-                 for kind, value in (("invoke", given), ("ok", value))]  # fmt: skip
+        lines = [
+            f'"type":"{kind}","process":0,"f":"{f}","value":{value}'
+            for f, invoked_value, value in (("write", written, written), ("read", "null", read))
+            for kind, value in (("invoke", invoked_value), ("ok", value))
+        ]
         path.write_text("".join(f"{{{index.format(i)}{line}}}\n" for i, line in enumerate(lines)))
     return path
 
@@ -79,7 +81,7 @@ def write_register_history(tmp_path: Path, name: str, written: str, read: str) -
         ("123456789012345678901", "123456789012345678902", False),
     ],
 )
-def test_values_are_equal_in_all_formats_alike(
+def test_value_equality_is_the_same_in_all_formats(
     tmp_path: Path, name: str, written: str, read: str, equal: bool
 ) -> None:
     path = write_register_history(tmp_path, name, written, read)
@@ -100,7 +102,7 @@ def test_values_are_equal_in_all_formats_alike(
         ("1/3", "1/4", False),
     ],
 )
-def test_numbers_as_clojure_prints_them(
+def test_clojure_number_literals_are_compared_by_value(
     tmp_path: Path, written: str, read: str, equal: bool
 ) -> None:
     path = write_register_history(tmp_path, "a.edn", written, read)
@@ -122,7 +124,7 @@ def test_numbers_as_clojure_prints_them(
         "##NaN",
     ],
 )
-def test_a_field_that_no_checker_needs_may_have_any_form(tmp_path: Path, printed: str) -> None:
+def test_an_unused_field_may_contain_any_clojure_form(tmp_path: Path, printed: str) -> None:
     path = write_register_history(tmp_path, "a.edn", "1", "1")
     path.write_text(path.read_text().replace(":f :read}", f":f :read :exception {printed}}}"))
     assert run_command(["check", "--model", "register", str(path)]) == 0
@@ -143,7 +145,7 @@ def test_a_value_in_edn_is_read_back_with_its_type(value: Any) -> None:
 
 
 @pytest.mark.parametrize("text", ["NULL", "true", "1", " a", "", "[1]", "\\N", '"', "1e5", "Nil"])
-def test_a_text_that_looks_like_something_else_stays_text(text: str) -> None:
+def test_a_string_that_looks_like_another_type_round_trips_as_a_string(text: str) -> None:
     assert tables.parse_cell(tables.format_cell(text)) == text
     assert type(tables.parse_cell(tables.format_cell(text))) is str
 
@@ -159,11 +161,11 @@ def test_oversized_value_is_rejected_in_one_line(
     path = write_register_history(tmp_path, name, value, "1")
     began = time.process_time()
     code = run_command(["check", "--model", "register", str(path)])
-    said = capsys.readouterr().err
+    stderr = capsys.readouterr().err
     assert time.process_time() - began < 5
     assert code == 254 or (name == "a.csv" and value[0] in "[{")  # CSV treats it as a string
-    assert len(said.splitlines()) <= 1
-    assert len(said) < 1_000
+    assert len(stderr.splitlines()) <= 1
+    assert len(stderr) < 1_000
 
 
 def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -244,7 +246,7 @@ def test_completion_without_a_value_uses_the_invocation_value() -> None:
     assert match_completion("txn", steps, None).value == [["w", 1, 2]]
 
 
-def test_decimals_are_kept_where_a_float_can_not_hold_them() -> None:
+def test_numbers_too_large_for_a_float_become_decimals() -> None:
     assert list(edn.read("1e400")) == [(1, Decimal("1e400"))]
     assert edn.write(Decimal("1e400")) == "1E+400M"
 
@@ -258,8 +260,6 @@ def test_decimals_are_kept_where_a_float_can_not_hold_them() -> None:
         ("['it\"s']", "['it\"s']"),
     ],
 )  # fmt: skip
-def test_lists_and_sets_in_cells_are_those_that_python_and_clojure_print(
-    cell: str, value: Any
-) -> None:
+def test_cells_may_contain_python_and_clojure_collections(cell: str, value: Any) -> None:
     assert tables.parse_cell(cell) == value
     assert tables.parse_cell(tables.format_cell(cell)) == cell

@@ -20,10 +20,10 @@ SEGV = (
     "{p} Accessing address: {address}\nEIP:\n{dir}/redis-server *:{n}(dictFind+0x26f)[{address}]"
 )
 ASSERTION = f"{REPORT}\n{{p}} === ASSERTION FAILED ===\n{{p}} ==> t_set.c:12 'len > 0' is not true"
-ASSERTED = "t_set.c:12 'len > 0' is not true"
+ASSERTION_CAUSE = "t_set.c:12 'len > 0' is not true"
 ABORT = "{p} valkey 9.1.2 crashed by signal: 6, si_code: -6"
 TRUNCATED = "Fatal error: the truncated file is not the last file"
-PORT = "{p} Could not create server TCP listening socket *:{n}: bind: Address already in use"
+PORT_IN_USE = "{p} Could not create server TCP listening socket *:{n}: bind: Address already in use"
 
 # Each case is a log, an exit code (None if the process is still running), and the expected crashes
 # as (kind, cause, whether the crash was fatal).
@@ -42,12 +42,12 @@ CASES = [
     (f"{SEGV}\n{END}\n{READY}", None, [("signal", "SIGSEGV in dictFind", False)]),
     # the crash handler itself segfaults
     (f"{REPORT}\n{ABORT}", -11, [("signal", "SIGABRT", True)]),
-    (f"{ASSERTION}\n{END}\n{READY}", 1, [("assertion", ASSERTED, False)]),
-    (f"{ASSERTION}\n{ABORT}\n{END}", -6, [("assertion", ASSERTED, True)]),
+    (f"{ASSERTION}\n{END}\n{READY}", 1, [("assertion", ASSERTION_CAUSE, False)]),
+    (f"{ASSERTION}\n{ABORT}\n{END}", -6, [("assertion", ASSERTION_CAUSE, True)]),
     # before Redis 6.2, assertions end in SIGSEGV
-    (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTED, True)]),
+    (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTION_CAUSE, True)]),
     (f"{ASSERTION.replace('{p}', '{c}')}\n{END}\n{{p}} Background saving terminated by signal 6",
-     -11, [("assertion", ASSERTED, False), ("signal", "SIGSEGV", True)]),
+     -11, [("assertion", ASSERTION_CAUSE, False), ("signal", "SIGSEGV", True)]),
     ("{p} Background AOF rewrite terminated by signal 11", None, [("signal", "SIGSEGV", False)]),
     ("{p} Guru Meditation: Unknown type of key{n} #rdb.c:510", -6,
      [("assertion", "panic at rdb.c:510", True)]),
@@ -71,9 +71,9 @@ CASES = [
     # The remaining logs and exit codes are not evidence of a crash.
     *((READY, code, []) for code in (-9, -15, 137, 143, 0, 1, 255, None)),
     ("{p} Background saving terminated by signal 9", None, []),
-    (PORT, 1, []),
+    (PORT_IN_USE, 1, []),
     ("config: assert-on-failure=no\nunknown option", 1, []),
-    (f"warning: an assertion failed in a plugin, which is ignored\n{PORT}", 1, []),
+    (f"warning: an assertion failed in a plugin, which is ignored\n{PORT_IN_USE}", 1, []),
     ("panic: listen tcp :{n}: bind: address already in use", 2, []),
     (f"{{p}} {TRUNCATED}", -9, []),
     (f"{{p}} Wrong RDB checksum\n{READY}", 1, []),

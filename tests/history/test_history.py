@@ -113,7 +113,7 @@ def test_a_full_disk_is_one_error_and_the_writer_still_closes(tmp_path: Path) ->
     writer.close()
 
 
-def test_pairs_join_by_process_and_keep_open_operations() -> None:
+def test_pairs_are_matched_by_process_and_include_pending_operations() -> None:
     history = History([
         Op(0, 0, "invoke", 0, "write", 1), Op(1, 1, "invoke", 1, "read"),
         Op(2, 2, "ok", 1, "read", 5), Op(3, 3, "invoke", NEMESIS, "start-kill"),

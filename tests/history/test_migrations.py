@@ -50,9 +50,9 @@ SPEC = {
 }  # fmt: skip
 
 
-def append_event(history: History, f: str, asked: object, done: object) -> None:
+def append_event(history: History, f: str, invoked_value: object, completed_value: object) -> None:
     """Append the invocation and the completion of a nemesis event, half a second apart."""
-    for kind, value in (("invoke", asked), ("info", done)):
+    for kind, value in (("invoke", invoked_value), ("info", completed_value)):
         at = len(history)
         history.append(Op(at, at * 10**9 // 2, kind, "nemesis", f, value))
 
@@ -60,8 +60,8 @@ def append_event(history: History, f: str, asked: object, done: object) -> None:
 def format_1_history() -> History:
     """Return a history in format 1, in which the faults are injected and healed one at a time."""
     history = History()
-    for name, (did, _) in FORMAT_1_FAULTS.items():
-        append_event(history, f"start-{name}", [name], did)
+    for name, (details, _) in FORMAT_1_FAULTS.items():
+        append_event(history, f"start-{name}", [name], details)
         append_event(history, f"stop-{name}", None, {"effective": True, "node": "n1"})
     append_event(history, "start-kill", ["kill"], {"skipped": "no node is up"})
     return history
@@ -101,9 +101,9 @@ def test_upgrade_numbers_fault_events_and_nests_their_details() -> None:
     assert all(ended is not None for _, ended in events.faults()[:-1])
     assert events.of(FaultEnded)[0].what.effect == {"node": "n1"}
     assert events.of(FaultBegan)[-1].what.skipped == "no node is up"
-    once = [(op.f, op.value) for op in history]
+    after_first_upgrade = [(op.f, op.value) for op in history]
     upgrade_events(history)
-    assert [(op.f, op.value) for op in history] == once
+    assert [(op.f, op.value) for op in history] == after_first_upgrade
 
 
 def test_upgrade_renames_keys_in_log_entries() -> None:
@@ -120,8 +120,10 @@ def test_upgrade_renames_keys_in_log_entries() -> None:
 
 def test_upgrade_converts_ports_to_addresses(tmp_path: Path) -> None:
     spec = {"target": "redis", "workload": "set", "time_limit_s": 1.0}
-    place = {"environment": "local", "ports": {"n1": 35953}}
-    upgraded_data = upgrade_run_record({"spec": spec, "environment": place}, tmp_path, History)
+    environment = {"environment": "local", "ports": {"n1": 35953}}
+    upgraded_data = upgrade_run_record(
+        {"spec": spec, "environment": environment}, tmp_path, History
+    )
     assert upgraded_data["environment"] == {
         "environment": "local", "simulated": False, "addresses": {"n1": "127.0.0.1:35953"},
     }  # fmt: skip

@@ -16,7 +16,7 @@ from harness.history.sentences import (
     join_with_and,
 )
 
-CUT = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
+N1_ISOLATED = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
 OFFSETS = {"old": "n1", "new": "n2", "old_offset": 21688, "new_offset": 13009}
 
 
@@ -26,7 +26,8 @@ OFFSETS = {"old": "n1", "new": "n2", "old_offset": 21688, "new_offset": 13009}
         ("failover", {**OFFSETS, "separated": True, "repointed": ["n3"]},
          "n2 was promoted, 8.7 kB behind the old primary"),
         ("failover", {"old": "n1", "new": None}, "no node was promoted"),
-        ("partition-one", {"kind": "one", "grudge": CUT}, "n1 was partitioned from n2 and n3"),
+        ("partition-one", {"kind": "one", "grudge": N1_ISOLATED},
+         "n1 was partitioned from n2 and n3"),
         ("partition", {"grudge": {"n1": ["n2"]}}, "traffic from n2 to n1 was blocked"),
         ("partition-client", {"grudge": {"c1": ["n1"], "n1": ["c1"]}},
          "clients on c1 were partitioned from n1"),

@@ -12,34 +12,41 @@ from itertools import product
 
 from harness.history.events import Primaries
 
-CAUSE = re.compile(
+CAUSE_PATTERN = re.compile(
     r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) failovers or restarts of the primary"
     r"|(?P<node>n\d) was (?P<fault>promoted|killed|paused|partitioned from n\d))"
 )
-ANY_CAUSE = re.compile(r"^(After|While) |\d (after|while) ")
-KEYS = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
-PYTHON = re.compile(r"\w+(Error|Exception)\b|Traceback|Undefined|object at 0x|\{[{%]|\bNone\b")
-FAULTS = {"killed": "kill", "paused": "pause", "partitioned": "partition"}
+ANY_CAUSE_PATTERN = re.compile(r"^(After|While) |\d (after|while) ")
+KEYS_PATTERN = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
+PYTHON_ARTIFACTS = re.compile(
+    r"\w+(Error|Exception)\b|Traceback|Undefined|object at 0x|\{[{%]|\bNone\b"
+)
+FAULT_BY_VERB = {"killed": "kill", "paused": "pause", "partitioned": "partition"}
 # A headline may use each term only if the history contains the corresponding operation.
-VOCABULARY = {"lease": "acquire", "owner": "acquire", "token": "acquire", "transfer": "transfer"}
-WRITES = ("write", "put", "append", "add", "push", "enqueue", "insert")
+OPERATION_BY_TERM = {
+    "lease": "acquire",
+    "owner": "acquire",
+    "token": "acquire",
+    "transfer": "transfer",
+}
+WRITE_OPERATIONS = ("write", "put", "append", "add", "push", "enqueue", "insert")
 
 
 def false_statements(headline, violation, recorded):
     """Return the statements of a headline that the history does not support."""
-    history = History(violation, recorded)
-    cause = CAUSE.search(headline)
+    history = ViolationHistory(violation, recorded)
+    cause = CAUSE_PATTERN.search(headline)
     text = headline if cause is None else headline.replace(cause[0], "", 1).strip(" ,")
     heading, _, summary = (part.strip() for part in text.partition(": "))
     checks = {
-        "it shows Python": not PYTHON.search(headline),
+        "it shows Python": not PYTHON_ARTIFACTS.search(headline),
         "the cause": history.cause_is_in_interval(cause)
         if cause
-        else not ANY_CAUSE.search(heading),
+        else not ANY_CAUSE_PATTERN.search(heading),
         "the key": history.has_keys(heading),
         "the vocabulary": all(
             any(p.invoke.f.startswith(f) for p in recorded.pairs)
-            for word, f in VOCABULARY.items()
+            for word, f in OPERATION_BY_TERM.items()
             if re.search(rf"\b{word}\b", headline)
         ),
         "the summary": _summary_holds(history, heading, summary),
@@ -53,13 +60,13 @@ def _summary_holds(history, heading, summary):
     for pattern_of_heading, pattern, holds in RULES:
         found = re.fullmatch(pattern, summary)
         if found and re.match(pattern_of_heading, heading):
-            keys = KEYS.search(heading)
+            keys = KEYS_PATTERN.search(heading)
             history.part = keys[1].partition("/")[2] if keys else ""
             return holds(history, "lost" in heading.lower(), **found.groupdict())
     return False
 
 
-class History:
+class ViolationHistory:
     """Answers queries about the operations that are involved in one violation.
 
     Attributes:
@@ -77,9 +84,9 @@ class History:
 
     def has_keys(self, heading):
         """Return whether every key that the heading names occurs in the counterexample."""
-        named = KEYS.search(heading)
+        named = KEYS_PATTERN.search(heading)
         names = re.split(", | and ", named[1]) if named else []
-        steps = [(p.value[0], step) for p in self.shown for step in _steps(p)]
+        steps = [(p.value[0], step) for p in self.shown for step in _transaction_steps(p)]
         return set(names) <= self.keys | {f"{group}/{step[1]}" for group, step in steps}
 
     def cause_is_in_interval(self, cause):
@@ -98,7 +105,10 @@ class History:
         if cause["fault"] == "promoted":
             return cause["node"] in promoted
         for began, healed in self.recorded.events.faults():
-            if began.what.fault != FAULTS[cause["fault"].split()[0]] or not healed.what.effective:
+            if (
+                began.what.fault != FAULT_BY_VERB[cause["fault"].split()[0]]
+                or not healed.what.effective
+            ):
                 continue
             overlaps = began.time <= end and healed.time >= start
             within = start <= began.time <= end
@@ -108,26 +118,32 @@ class History:
                 return True
         return False
 
-    def written(self, p):
+    def written_values(self, p):
         """Return the values that an operation wrote, as strings."""
         f, value = p.invoke.f, p.value[1]
-        if _steps(p):
-            return [str(v) for what, key, v in _steps(p) if what != "r" and str(key) == self.part]
+        if _transaction_steps(p):
+            return [
+                str(v)
+                for what, key, v in _transaction_steps(p)
+                if what != "r" and str(key) == self.part
+            ]
         if f.startswith("cas"):
             return [str(value[1])] if value[2:] in ([], value[:1]) else []
         if f.startswith("transfer"):
             return [str(value.get("number"))]
         if f == "set":  # the `ttl` workload sets each key to its own name
             return [str(p.value[0])]
-        return [str(p.invoke.value[1])] if f in WRITES else []
+        return [str(p.invoke.value[1])] if f in WRITE_OPERATIONS else []
 
-    def results(self, p):
+    def read_results(self, p):
         """Return the values that an operation read. A list counts as one value."""
         f, value = p.invoke.f, p.value[1]
         if p.type != "ok":
             return []
-        if _steps(p):
-            return [v for what, key, v in _steps(p) if what == "r" and str(key) == self.part]
+        if _transaction_steps(p):
+            return [
+                v for what, key, v in _transaction_steps(p) if what == "r" and str(key) == self.part
+            ]
         if f.startswith("cas"):
             return [value[2] if value[2:] else value[0]]
         if f == "left":
@@ -141,7 +157,7 @@ class History:
     def occurrences(self, p, value):
         """Return how often an operation returned a value."""
         counts = [0]
-        for result in self.results(p):
+        for result in self.read_results(p):
             if isinstance(result, list):
                 counts.append([str(each) for each in result].count(value))
             elif p.invoke.f == "get" and any(o.invoke.f == "append" for o in self.ops):
@@ -155,27 +171,29 @@ class History:
         None."""
         if node is None:
             return [p for p in self.shown if self.occurrences(p, value)]
-        return [p for p in self.at(node) if value in self.written(p)]
+        return [p for p in self.completed_at(node) if value in self.written_values(p)]
 
-    def at(self, node):
+    def completed_at(self, node):
         """Return the counterexample's operations that succeeded at the node."""
         return [p for p in self.shown if p.type == "ok" and p.done.node == node]
 
     def lacks(self, p, value):
         """Return whether an operation's read did not include the value."""
-        return any(value != str(r) for r in self.results(p)) and not self._all_have(p, value)
+        return any(value != str(r) for r in self.read_results(p)) and not self._includes(p, value)
 
-    def _all_have(self, p, value):
-        if _steps(p):  # a transaction may read a key again after it has written the value
-            first = self.results(p)[0]
+    def _includes(self, p, value):
+        if _transaction_steps(
+            p
+        ):  # a transaction may read a key again after it has written the value
+            first = self.read_results(p)[0]
             return value in map(str, first) if isinstance(first, list) else str(first) == value
         return self.occurrences(p, value) > 0
 
-    def later(self, p):
+    def operations_after(self, p):
         return [each for each in self.ops if _precedes(p, each)]
 
 
-def _steps(p):
+def _transaction_steps(p):
     value = p.value[1]
     is_steps = isinstance(value, list) and all(
         isinstance(step, list) and len(step) == 3 and step[0] in ("r", "w", "append")
@@ -188,7 +206,7 @@ def _precedes(a, b):
     return a.type == "ok" and a.done.index < b.invoke.index
 
 
-def _brief(value):
+def _format_like_headline(value):
     if value in (None, [], ""):
         return "nothing"
     return " and ".join(map(str, value)) if isinstance(value, list) else str(value)
@@ -202,13 +220,24 @@ def _verify_missing_value(h, lost, value, at, by=None, saw=None):
     return any(
         _precedes(first, read)
         and h.lacks(read, value)
-        and (saw is None or "values" in saw or saw in map(_brief, h.results(read)))
-        and not (lost and any(h.occurrences(p, value) for p in h.later(read) if _is_primary(p)))
-        for first, read in product(h.writers_or_readers_of(value, by), h.at(at))
+        and (
+            saw is None
+            or "values" in saw
+            or saw in map(_format_like_headline, h.read_results(read))
+        )
+        and not (
+            lost
+            and any(
+                h.occurrences(p, value)
+                for p in h.operations_after(read)
+                if _completed_at_primary(p)
+            )
+        )
+        for first, read in product(h.writers_or_readers_of(value, by), h.completed_at(at))
     )
 
 
-def _is_primary(p):
+def _completed_at_primary(p):
     return p.done is not None and p.done.role != "replica"
 
 
@@ -220,59 +249,79 @@ def _verify_value_gone(h, lost, value, by=None):
     )
 
 
-def _returned_after_removal(h, lost, value, by):
-    removals = [p for p in h.at(by) if p.invoke.f == "remove" and p.value[1] == [int(value), True]]
+def _verify_read_after_removal(h, lost, value, by):
+    removals = [
+        p for p in h.completed_at(by) if p.invoke.f == "remove" and p.value[1] == [int(value), True]
+    ]
     return any(
         _precedes(removal, read)
         and h.occurrences(read, value)
-        and not (lost and any(p.invoke.f == "read" and h.lacks(p, value) for p in h.later(read)))
+        and not (
+            lost
+            and any(p.invoke.f == "read" and h.lacks(p, value) for p in h.operations_after(read))
+        )
         for removal, read in product(removals, h.shown)
     )
 
 
 def _verify_duplicate(h, lost, value, at, times="twice"):
-    reads = [p for p in h.at(at) if h.occurrences(p, value) >= int(times.replace("twice", "2")[0])]
-    return bool(reads) and sum(h.written(p).count(value) for p in h.ops if p.type != "fail") == 1
+    reads = [
+        p
+        for p in h.completed_at(at)
+        if h.occurrences(p, value) >= int(times.replace("twice", "2")[0])
+    ]
+    return (
+        bool(reads)
+        and sum(h.written_values(p).count(value) for p in h.ops if p.type != "fail") == 1
+    )
 
 
 def _verify_failed_write(h, lost, value, at):
-    writes = [p for p in h.ops if value in h.written(p)]
-    reads = [p for p in h.at(at) if h.occurrences(p, value)]
+    writes = [p for p in h.ops if value in h.written_values(p)]
+    reads = [p for p in h.completed_at(at) if h.occurrences(p, value)]
     return any({w.type for w in writes if not _precedes(read, w)} == {"fail"} for read in reads)
 
 
 def _verify_unwritten_value(h, lost, value, at):
-    reads = [p for p in h.at(at) if value in map(_brief, h.results(p)) or h.occurrences(p, value)]
-    return bool(reads) and not any(value in h.written(p) for p in h.ops)
+    reads = [
+        p
+        for p in h.completed_at(at)
+        if value in map(_format_like_headline, h.read_results(p)) or h.occurrences(p, value)
+    ]
+    return bool(reads) and not any(value in h.written_values(p) for p in h.ops)
 
 
 def _verify_early_read(h, lost, value, at):
-    reads = [p for p in h.at(at) if h.occurrences(p, value)]
-    writes = [p for p in h.ops if value in h.written(p)]
+    reads = [p for p in h.completed_at(at) if h.occurrences(p, value)]
+    writes = [p for p in h.ops if value in h.written_values(p)]
     return any(all(_precedes(read, write) for write in writes) for read in reads)
 
 
-def _sum(p):
+def _counter_value(p):
     return p.value[1][1] if isinstance(p.value[1], list) else p.value[1]
 
 
 def _verify_low_counter(h, lost, at, low, by=None, high=None):
     def is_low(p):
         before = [a for a in h.ops if a.invoke.f == "add" and (_precedes(a, p) or a is p)]
-        return _sum(p) < sum(a.invoke.value[1] for a in before)
+        return _counter_value(p) < sum(a.invoke.value[1] for a in before)
 
-    for p in h.at(at):
-        if str(_sum(p)) == low and is_low(p):
-            recovered = any(each.type == "ok" and not is_low(each) for each in h.later(p))
-            seen = by is None or any(str(_sum(a)) == high and _precedes(a, p) for a in h.at(by))
+    for p in h.completed_at(at):
+        if str(_counter_value(p)) == low and is_low(p):
+            recovered = any(
+                each.type == "ok" and not is_low(each) for each in h.operations_after(p)
+            )
+            seen = by is None or any(
+                str(_counter_value(a)) == high and _precedes(a, p) for a in h.completed_at(by)
+            )
             return seen and lost != recovered
     return False
 
 
-def _absent_early(h, lost, at=None):
+def _verify_early_expiry(h, lost, at=None):
     read = h.shown[-1]
-    came_back = any(h.occurrences(p, str(read.value[0])) for p in h.later(read))
-    return h.results(read) == [None] and lost != came_back and at in (None, read.done.node)
+    came_back = any(h.occurrences(p, str(read.value[0])) for p in h.operations_after(read))
+    return h.read_results(read) == [None] and lost != came_back and at in (None, read.done.node)
 
 
 def _verify_lock_grants(h, lost, **fields):
@@ -281,7 +330,7 @@ def _verify_lock_grants(h, lost, **fields):
     return all(
         any(
             p.invoke.f == "acquire" and fields.get(token) in (None, str(p.value[1][1]))
-            for p in (h.at(fields[node]) if node in fields else h.shown)
+            for p in (h.completed_at(fields[node]) if node in fields else h.shown)
         )
         for node, token in named
     )
@@ -290,23 +339,23 @@ def _verify_lock_grants(h, lost, **fields):
 def _verify_node_reply(h, lost, at, did=""):
     """Verify that node `at` completed an operation that contains every number in `did`."""
     numbers = re.findall(r"\d+\b(?! values)", did)
-    return any(all(number in str(p.value) for number in numbers) for p in h.at(at))
+    return any(all(number in str(p.value) for number in numbers) for p in h.completed_at(at))
 
 
-def _returned_twice(h, lost, value, by, at):
-    both = product(h.at(by), h.at(at))
+def _verify_duplicate_delivery(h, lost, value, by, at):
+    both = product(h.completed_at(by), h.completed_at(at))
     return any(a is not b and h.occurrences(a, value) and h.occurrences(b, value) for a, b in both)
 
 
-def _anomaly(h, lost):
+def _verify_isolation_anomaly(h, lost):
     """Verify only that the counterexample consists of transactions.
 
     The tests in tests/checkers/isolation verify the descriptions of anomalies in detail.
     """
-    return all(_steps(p) for p in h.shown)
+    return all(_transaction_steps(p) for p in h.shown)
 
 
-def _mentions_hold(h, lost, sentence):
+def _verify_mentions(h, lost, sentence):
     """Verify that the clients, nodes and times in a sentence occur in the counterexample."""
     ops = [op for p in h.shown for op in (p.invoke, p.done) if op is not None]
     return (
@@ -319,8 +368,8 @@ def _mentions_hold(h, lost, sentence):
 
 NOUN = r"(?:transfer |the write of |the push of |element )?"
 AT, VALUE = r"(?P<at>n\d)", rf"{NOUN}(?P<value>.+?)"
-KNEW = rf"(?:(?P<by>n\d) acknowledged|a client had read) {VALUE}"
-LATER = rf"but a later read at {AT}"
+ACKNOWLEDGED_OR_READ = rf"(?:(?P<by>n\d) acknowledged|a client had read) {VALUE}"
+LATER_READ = rf"but a later read at {AT}"
 LOST_OR_STALE = "A lost write on|A stale read of"
 NOT_LINEARIZABLE, NO_ORDER = "A linearizability violation", "no order of the operations explains"
 # Each rule is (heading pattern, summary pattern, verifier). The verifier receives the history,
@@ -328,12 +377,12 @@ NOT_LINEARIZABLE, NO_ORDER = "A linearizability violation", "no order of the ope
 RULES = [
     (
         LOST_OR_STALE,
-        rf"{KNEW}, {LATER} (?:did not include it|returned (?P<saw>.+))",
+        rf"{ACKNOWLEDGED_OR_READ}, {LATER_READ} (?:did not include it|returned (?P<saw>.+))",
         _verify_missing_value,
     ),
     (
         LOST_OR_STALE,
-        rf"WAIT confirmed {VALUE} on every replica, {LATER} returned .+",
+        rf"WAIT confirmed {VALUE} on every replica, {LATER_READ} returned .+",
         lambda h, lost, value, at: any(
             _verify_missing_value(h, lost, value, at, p.done.node)
             for p in h.shown
@@ -342,13 +391,13 @@ RULES = [
     ),
     (
         "A lost write on",
-        rf"{KNEW}, but it (?:was never popped and )?is missing from the final read",
+        rf"{ACKNOWLEDGED_OR_READ}, but it (?:was never popped and )?is missing from the final read",
         _verify_value_gone,
     ),
     (
         "A lost removal on|A stale read of",
         rf"(?P<by>n\d) had removed {VALUE}, but a later read returned it",
-        _returned_after_removal,
+        _verify_read_after_removal,
     ),
     (
         "A duplicated",
@@ -382,16 +431,16 @@ RULES = [
         rf"but {AT} later returned (?P<low>\d+)",
         _verify_low_counter,
     ),
-    ("A lost value", r"the key had a TTL of .+, but was missing after .+", _absent_early),
+    ("A lost value", r"the key had a TTL of .+, but was missing after .+", _verify_early_expiry),
     (
         "A stale read of",
         rf"the key had a TTL of .+, but was missing at {AT} after .+",
-        _absent_early,
+        _verify_early_expiry,
     ),
     (
         "A late expiry",
         r"the key had a TTL of .+, but was still present after .+",
-        lambda h, lost: h.results(h.shown[-1]) != [None],
+        lambda h, lost: h.read_results(h.shown[-1]) != [None],
     ),
     (
         "Two owners",
@@ -416,7 +465,7 @@ RULES = [
     (
         "A duplicate delivery",
         rf"(?P<by>n\d) returned {VALUE}, and {AT} returned it again",
-        _returned_twice,
+        _verify_duplicate_delivery,
     ),
     (
         "A lost element",
@@ -426,20 +475,24 @@ RULES = [
     (
         "An incorrect empty pop",
         rf"{AT} returned nothing, although the queue held acknowledged elements",
-        lambda h, lost, at: any(p.value[1] is None for p in h.at(at)),
+        lambda h, lost, at: any(p.value[1] is None for p in h.completed_at(at)),
     ),
     (NOT_LINEARIZABLE, rf"{NO_ORDER} that a client (?P<did>.+) at {AT}", _verify_node_reply),
     (
         NOT_LINEARIZABLE,
         rf"{NO_ORDER} the reply of {AT} to (?P<did>.+)",
-        lambda h, lost, at, did: any(did in str(p.value[1]) for p in h.at(at)),
+        lambda h, lost, at, did: any(did in str(p.value[1]) for p in h.completed_at(at)),
     ),
     (NOT_LINEARIZABLE, f"{NO_ORDER} their replies", lambda h, lost: True),
-    ("", r"(?:a client|clients|a transaction|two transactions|each of) .+", _anomaly),
+    (
+        "",
+        r"(?:a client|clients|a transaction|two transactions|each of) .+",
+        _verify_isolation_anomaly,
+    ),
     (
         r"[Oo]n (key|lock) |[Kk]ey |[Ll]ock |[Aa]n? ",
         r"(?P<sentence>.*(?:client \d|\d\.\d{3} s).*|)",
-        _mentions_hold,
+        _verify_mentions,
     ),
-    (r"[Oo]n (key|lock) ", r"(?P<sentence>.+)", _mentions_hold),
+    (r"[Oo]n (key|lock) ", r"(?P<sentence>.+)", _verify_mentions),
 ]

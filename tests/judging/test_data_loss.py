@@ -31,7 +31,7 @@ def lossy(tmp_path_factory: pytest.TempPathFactory) -> Results:
     return run_with_failover(tmp_path_factory.mktemp("lossy"))
 
 
-def test_the_headline_has_the_failover_and_the_size_of_the_loss(lossy: Results) -> None:
+def test_the_headline_states_the_failover_and_the_size_of_the_loss(lossy: Results) -> None:
     counts = lossy.claims["set"].evidence
     size = f"lost {counts['lost']} of {counts['acknowledged']} acknowledged writes"
     assert lossy.headline.endswith(f". The run had 1 failover and {size}")
@@ -58,7 +58,7 @@ def test_tolerated_loss_is_still_reported(tmp_path: Path) -> None:
     assert lines(results.tested, results)[-1].endswith("at risk of loss")
 
 
-def test_writes_at_risk_in_a_clean_run_are_said_to_be_retained(lossy: Results) -> None:
+def test_a_valid_run_reports_that_no_write_at_risk_was_lost(lossy: Results) -> None:
     clean = Results(valid=True, why="", expect="valid", claims={})
     assert lines(lossy.tested, clean)[-1].endswith("at risk of loss, and no loss was found")
     assert lines(lossy.tested, lossy)[-1].endswith("at risk of loss")

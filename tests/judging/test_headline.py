@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.durability.wait import WaitDurability
+from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, Primaries, operations
@@ -16,12 +16,12 @@ from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
-from tests.support.claims import MS, Row, overlapping, sequential_history
 from tests.support.headlines import headline_problems
+from tests.support.history_builders import MS, Row, overlapping, sequential_history
 
 WRITTEN = Row("write", "ok", ["x", 1], ["x", 1], 10, 11, node="n1")
 READ = Row("read", "ok", ["x", None], ["x", None], 30, 31, node="n2")
-CUT = {"grudge": {"n1": ["n2"], "n2": ["n1"]}}
+PARTITION_DETAILS = {"grudge": {"n1": ["n2"], "n2": ["n1"]}}
 
 
 def check_history(recorded: Recorded, claims: dict[str, Verdict] | None = None) -> Results:
@@ -44,44 +44,46 @@ def with_events(recorded: Recorded, *events: tuple[int, Any]) -> Recorded:
 
 
 # The invocations name no node, because only operations routed to the primary are checked.
-def two() -> Recorded:
+def lost_write_history() -> Recorded:
     recorded = overlapping([WRITTEN, READ])
     for op in recorded.history:
         op.node = op.node if op.type == "ok" else None
     return recorded
 
 
-def valid_results(recorded, claims):
+def headline_of_valid_run(recorded, claims):
     results = Results(valid=True, why="", expect="valid", claims=claims)
     return with_headlines(results, recorded).headline
 
 
-def test_a_promotion_is_named_before_a_partition() -> None:
+def test_a_promotion_is_preferred_to_a_partition_as_the_cause() -> None:
     primaries = Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
-    cut = FaultBegan(fault="partition", did=CUT)
-    found = check_history(with_events(two(), (15, cut), (40, primaries)))
-    told = (
+    partition = FaultBegan(fault="partition", did=PARTITION_DETAILS)
+    found = check_history(with_events(lost_write_history(), (15, partition), (40, primaries)))
+    expected = (
         "A lost write on key x after n2 was promoted: n1 acknowledged the write of 1, but a later "
         "read at n2 returned "
     )
-    assert found.headline == f"{told}nothing"
+    assert found.headline == f"{expected}nothing"
 
 
 @pytest.mark.parametrize(("at_ms", "named"), [(5, False), (15, True), (35, False)])
-def test_a_fault_is_named_only_if_it_came_in_between(at_ms: int, named: bool) -> None:
+def test_a_fault_is_named_only_if_it_began_between_the_write_and_the_read(
+    at_ms: int, named: bool
+) -> None:
     killed = FaultBegan(fault="kill", did={"node": "n1", "was_primary": True})
-    found = check_history(with_events(two(), (at_ms, killed)))
+    found = check_history(with_events(lost_write_history(), (at_ms, killed)))
     assert ("after n1, the primary, was killed" in (found.headline or "")) is named
 
 
 def test_a_promotion_after_the_reply_is_not_named() -> None:
     primaries = Primaries(changes=[(0, "s1", "n1"), (35 * MS, "s1", "n3")])
     assert "promoted" not in (
-        check_history(with_events(two(), (40, primaries))).headline or "promoted"
+        check_history(with_events(lost_write_history(), (40, primaries))).headline or "promoted"
     )
 
 
-def test_the_write_that_every_replica_had_is_named() -> None:
+def test_headline_names_the_lost_write_that_wait_confirmed() -> None:
     """The headline must not name the older write, whose value the read returned."""
     rows = [("write", "ok", [0, value], [0, value]) for value in (200, 309)]
     recorded = sequential_history(*rows, ("read", "ok", [0, None], [0, 200]))
@@ -96,11 +98,11 @@ def test_the_write_that_every_replica_had_is_named() -> None:
     )
 
 
-def test_without_faults_nothing_is_blamed() -> None:
-    assert " after " not in (check_history(two()).headline or " after ")
+def test_headline_names_no_cause_without_faults() -> None:
+    assert " after " not in (check_history(lost_write_history()).headline or " after ")
 
 
-def test_names_and_values_of_any_length_fit() -> None:
+def test_long_keys_and_values_do_not_exceed_the_headline_limit() -> None:
     long = "x" * 500
     recorded = sequential_history(("write", "ok", [long, long], [long, long]),
                           ("read", "ok", [long, None], [long, long * 2]))  # fmt: skip
@@ -111,9 +113,9 @@ def test_names_and_values_of_any_length_fit() -> None:
 
 def test_a_violation_without_operations_uses_the_reason_of_its_check() -> None:
     late = Verdict(valid=False, why="not recovered 60 s after healing: n2 is silent")
-    mine = Verdict(valid=False, why="3 orders were sold twice")
-    found = check_history(sequential_history(), {"recovers": late, "sold-once": mine})
-    assert found.headline == f"The check sold-once failed: {mine.why}"
+    custom = Verdict(valid=False, why="3 orders were sold twice")
+    found = check_history(sequential_history(), {"recovers": late, "sold-once": custom})
+    assert found.headline == f"The check sold-once failed: {custom.why}"
     assert headline_problems(found.claims["recovers"].headline or "") == []
 
 
@@ -140,28 +142,36 @@ def test_valid_and_unknown_runs_have_a_headline() -> None:
         "acknowledged": Verdict(valid=True, why=""),
         "linearizable": Verdict(valid=False, judged=False, why=""),
     }
-    assert "The history is not linearizable" in valid_results(recorded, waited)
-    assert "not linearizable" not in valid_results(recorded, holds)
+    assert "The history is not linearizable" in headline_of_valid_run(recorded, waited)
+    assert "not linearizable" not in headline_of_valid_run(recorded, holds)
     few = {"coverage": Verdict(valid=UNKNOWN, why="no kill fault had an effect")}
     assert check_history(recorded, few).headline == "Inconclusive: no kill fault had an effect"
 
 
 def test_the_size_of_a_loss_is_reported_once() -> None:
     loss = Verdict(valid=False, judged=False, why="2 of 9 acknowledged writes are lost")
-    kept = Verdict(valid=False, why="", evidence={"lost": 2, "acknowledged": 9})
-    results = Results(valid=False, why="", expect="valid", claims={"set": kept, "loss": loss})
+    set_verdict = Verdict(valid=False, why="", evidence={"lost": 2, "acknowledged": 9})
+    results = Results(
+        valid=False, why="", expect="valid", claims={"set": set_verdict, "loss": loss}
+    )
     assert summarize_impact(results) == [loss.why]
 
 
-def test_a_value_that_was_written_again_is_not_older() -> None:
+def test_headline_blames_the_stale_cas_rather_than_the_later_read() -> None:
     """The read of 34 is correct. The violation is the CAS from 25, which missed the write of 26."""
-    asked = [("write", 24), ("cas", [24, 25]), ("write", 26), ("cas", [25, 33]), ("cas", [33, 34])]
+    operations = [
+        ("write", 24),
+        ("cas", [24, 25]),
+        ("write", 26),
+        ("cas", [25, 33]),
+        ("cas", [33, 34]),
+    ]
     rows = [Row(f, "ok", [1, value], [1, value], 10 * i, 10 * i + 5)
-            for i, (f, value) in enumerate(asked)]  # fmt: skip
+            for i, (f, value) in enumerate(operations)]  # fmt: skip
     recorded = overlapping([*rows, Row("read", "ok", [1, None], [1, 34], 43, 47)])
     claims = {"linearizable": Linearizable(CasRegister()).check(recorded)}
-    told = "n1 acknowledged the write of 26, but a later read at n1 returned 25"
-    assert told in (check_history(recorded, claims).headline or "")
+    expected = "n1 acknowledged the write of 26, but a later read at n1 returned 25"
+    assert expected in (check_history(recorded, claims).headline or "")
 
 
 def test_headline_names_the_value_of_the_first_counterexample() -> None:
@@ -169,10 +179,10 @@ def test_headline_names_the_value_of_the_first_counterexample() -> None:
     them."""
     wrote = [["append", 0, 1], ["append", 2, 5]]
     seen = [["r", 0, []], ["r", 2, []]]
-    asked = [[what, key, None] for what, key, _ in seen]
+    requested = [[what, key, None] for what, key, _ in seen]
     recorded = overlapping([
         Row("txn", "ok", [7, wrote], [7, wrote], 10, 11, node="n1"),
-        Row("read", "ok", [7, asked], [7, seen], 30, 31, node="n2"),
+        Row("read", "ok", [7, requested], [7, seen], 30, 31, node="n2"),
     ])  # fmt: skip
     for op in recorded.history:
         op.node = op.node if op.type == "ok" else None

@@ -13,14 +13,14 @@ from harness.judging.violation_time import element_presence, loss_window
 MS = 1_000_000
 
 
-def recorded(*rows: tuple[int, str, Any]) -> Recorded:
+def queue_history(*rows: tuple[int, str, Any]) -> Recorded:
     """Return a history of 1 ms operations, given as (start in ms, function, completion value)."""
-    made = History()
+    history = History()
     for process, (at, f, value) in enumerate(rows):
-        asked = value if f == "push" else None
-        made.append(Op(len(made), at * MS, "invoke", process, f, ["q", asked]))
-        made.append(Op(len(made), (at + 1) * MS, "ok", process, f, ["q", value], node="n1"))
-    return Recorded(made)
+        argument = value if f == "push" else None
+        history.append(Op(len(history), at * MS, "invoke", process, f, ["q", argument]))
+        history.append(Op(len(history), (at + 1) * MS, "ok", process, f, ["q", value], node="n1"))
+    return Recorded(history)
 
 
 @pytest.mark.parametrize(
@@ -32,8 +32,8 @@ def test_a_reply_shows_whether_an_element_was_still_in_its_queue(
     answer: tuple[str, Any], gone: int
 ) -> None:
     """Element 1 is lost. Element 0 was pushed before it, and element 2 after it."""
-    its = recorded(
+    history = queue_history(
         (0, "push", 0), (10, "push", 1), (20, "push", 2), (30, *answer), (90, "read", [])
     )
-    first, last = its.pairs[1], its.pairs[-1]
-    assert loss_window(element_presence(1, first), first, last, its).until == gone * MS
+    first, last = history.pairs[1], history.pairs[-1]
+    assert loss_window(element_presence(1, first), first, last, history).until == gone * MS

@@ -20,7 +20,7 @@ from harness.models.unordered_queue import UnorderedQueue
 
 NO = INCONSISTENT
 # Each case is (model, state, function, value, whether the outcome is known, expected next state).
-STEPS = [
+VERSIONED_MODEL_STEPS = [
     (Register(), None, "write", 1, True, 1),
     (Register(), 1, "read", 1, True, 1),
     (Register(), 1, "read", 2, True, NO),
@@ -82,7 +82,7 @@ STEPS = [
     (SortedSet(), frozenset({("a", 2)}), "remove", "a", True, frozenset()),
 ]
 
-CONTENTS = [
+OTHER_MODEL_STEPS = [
     (
         Transactions(),
         frozenset({("x", (1,))}),
@@ -168,12 +168,14 @@ CONTENTS = [
 ]
 
 
-@pytest.mark.parametrize(("model", "state", "f", "value", "known", "after"), STEPS + CONTENTS)
+@pytest.mark.parametrize(
+    ("model", "state", "f", "value", "known", "after"), VERSIONED_MODEL_STEPS + OTHER_MODEL_STEPS
+)
 def test_model_step_returns_the_expected_state(model, state, f, value, known, after) -> None:
     assert model.step(state, f, value, known) == after
 
 
-@pytest.mark.parametrize(("model", "state", "f", "value", "known", "after"), STEPS)
+@pytest.mark.parametrize(("model", "state", "f", "value", "known", "after"), VERSIONED_MODEL_STEPS)
 def test_versions_agree_with_step(model, state, f, value, known, after) -> None:
     assert isinstance(model, Versioned)
     versions = model.versions(f, value, known)

@@ -13,33 +13,33 @@ def is_linearizable_by_brute_force(entries: list[Entry]) -> bool:
     """Try every order, and every element that an operation of unknown outcome may have removed."""
     seen = set()
 
-    def extend(done: frozenset[int], inside: tuple[int, ...]) -> bool:
-        left = [i for i in range(len(entries)) if i not in done]
-        if all(entries[i].ret == OPEN for i in left):
+    def extend(done: frozenset[int], content: tuple[int, ...]) -> bool:
+        remaining = [i for i in range(len(entries)) if i not in done]
+        if all(entries[i].ret == OPEN for i in remaining):
             return True
-        if (done, inside) in seen:
+        if (done, content) in seen:
             return False
-        seen.add((done, inside))
-        deadline = min(entries[i].ret for i in left)
+        seen.add((done, content))
+        deadline = min(entries[i].ret for i in remaining)
         return any(
             extend(done | {i}, after)
-            for i in left
+            for i in remaining
             if entries[i].call <= deadline
-            for after in steps(entries[i], inside)
+            for after in next_states(entries[i], content)
         )
 
     return extend(frozenset(), ())
 
 
-def steps(e: Entry, inside: tuple[int, ...]) -> list[tuple[int, ...]]:
+def next_states(e: Entry, content: tuple[int, ...]) -> list[tuple[int, ...]]:
     """Return every queue content that the operation can produce from the given content."""
     if e.f == "enqueue":
-        return [tuple(sorted((*inside, e.value)))]
+        return [tuple(sorted((*content, e.value)))]
     if e.known and e.value is None:
-        return [] if inside else [()]
+        return [] if content else [()]
     return [
-        (*inside[:i], *inside[i + 1 :])
-        for i, value in enumerate(inside)
+        (*content[:i], *content[i + 1 :])
+        for i, value in enumerate(content)
         if not e.known or value == e.value
     ]
 
@@ -70,7 +70,7 @@ def test_verdicts_match_brute_force_search() -> None:
     assert min(verdicts.values()) > 500, verdicts
 
 
-def test_a_long_history_takes_no_search() -> None:
+def test_a_long_history_is_decided_without_search() -> None:
     """With 50 concurrent clients and empty dequeues, a search would have too many orders to try."""
     entries, at = [], 0
     for first in range(0, 20_000, 50):

@@ -12,28 +12,30 @@ from pathlib import Path
 import nanobind
 import pytest
 
-from tests.conftest import require
+from tests.conftest import skip_unless_available
 from tests.support.exploration import soak
 
 ROOT = Path(__file__).resolve().parents[2]
 pytestmark = [pytest.mark.build, pytest.mark.xdist_group("native")]
 
 
-def compile_with(*arguments: str | Path) -> None:
+def run_compiler(*arguments: str | Path) -> None:
     compiler = shutil.which("g++") or shutil.which("c++")
-    require(compiler, "no C++ compiler: apt install g++")
+    skip_unless_available(compiler, "no C++ compiler: apt install g++")
     argv = [str(compiler), "-std=c++20", "-Wall", "-Wextra", "-Wshadow", "-Werror", *arguments]
     built = subprocess.run(argv, capture_output=True, text=True, check=False)
-    require("doctest/doctest.h: No such" not in built.stderr, "no doctest: apt install doctest-dev")
+    skip_unless_available(
+        "doctest/doctest.h: No such" not in built.stderr, "no doctest: apt install doctest-dev"
+    )
     assert built.returncode == 0, built.stderr[-3000:]
 
 
 @pytest.fixture(scope="module")
 def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The object file with doctest's `main`. It is slow to compile, so all programs share it."""
-    made = tmp_path_factory.mktemp("doctest") / "main.o"
-    compile_with("-c", ROOT / "tests/native/main.cpp", "-o", made)
-    return made
+    object_file = tmp_path_factory.mktemp("doctest") / "main.o"
+    run_compiler("-c", ROOT / "tests/native/main.cpp", "-o", object_file)
+    return object_file
 
 
 @pytest.mark.timeout(900)
@@ -56,13 +58,15 @@ def test_native_unit_tests_pass_with_sanitizers(
     ThreadSanitizer runs only the cases that start threads.
     """
     program = tmp_path / "core"
-    compile_with("-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", "-I",
+    run_compiler("-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", "-I",
                  ROOT / "harness/native", *more, ROOT / "tests/native" / source, runner,
                  "-o", program, "-pthread")  # fmt: skip
     argv = [program, f"--test-case={cases}"]
-    done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, (done.stdout + done.stderr)[-3000:]
-    assert re.search(r"test cases: +[1-9]\d* \| +\d+ passed \| 0 failed", done.stdout), done.stdout
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, (result.stdout + result.stderr)[-3000:]
+    assert re.search(r"test cases: +[1-9]\d* \| +\d+ passed \| 0 failed", result.stdout), (
+        result.stdout
+    )
 
 
 @pytest.mark.soak
@@ -72,12 +76,16 @@ def test_the_core_compiles_with_an_old_libcxx() -> None:
 
     The test uses the libc++ of LLVM 16, which is older still.
     """
-    require(shutil.which("clang++-16"), "no Clang 16: apt install clang-16 libc++-16-dev")
+    skip_unless_available(
+        shutil.which("clang++-16"), "no Clang 16: apt install clang-16 libc++-16-dev"
+    )
     includes = [
         f"-isystem{each}" for each in (nanobind.include_dir(), sysconfig.get_path("include"))
     ]
     includes.append(f"-I{ROOT}/harness/native")
     sources = sorted(ROOT.glob("harness/native/**/*.cpp"))
     argv = ["clang++-16", "-std=c++20", "-stdlib=libc++", "-fsyntax-only", "-Wall", "-Werror"]
-    done = subprocess.run([*argv, *includes, *sources], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr[-3000:]
+    result = subprocess.run(
+        [*argv, *includes, *sources], capture_output=True, text=True, check=False
+    )
+    assert result.returncode == 0, result.stderr[-3000:]

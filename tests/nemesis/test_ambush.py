@@ -17,10 +17,10 @@ from harness.running.assembly import assemble
 from harness.spec import Spec
 
 MS = 10**6
-HANDS_OVER = "a primary handed over"
+FAILOVER_FAILPOINT = "a primary handed over"
 
 
-def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.CheckedRun, Any]:
+def run_with_ambush(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.CheckedRun, Any]:
     """Arm the fault just before a planned failover. Return the checked run and the heal event."""
     plan = folder / f"plan{seed}.json"
     plan.write_bytes(msgspec.json.encode([
@@ -29,47 +29,49 @@ def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.CheckedRun, An
     ]))  # fmt: skip
     spec = Spec(target="memorydb", environment="simulated", workload="counter", time_limit_s=1.5,
                 rate=100, seed=1, plan=str(plan), options={"snapshots": "0"})  # fmt: skip
-    made = plan_run(folder, spec.directory_name)
-    pipeline.execute(spec, made)
-    judged = pipeline.judge(made)
-    (ended,) = (e for b, e in judged.recorded.events.faults() if b.what.fault == "ambush")
-    return judged, ended.what
+    run_dir = plan_run(folder, spec.directory_name)
+    pipeline.execute(spec, run_dir)
+    checked = pipeline.judge(run_dir)
+    (ended,) = (e for b, e in checked.recorded.events.faults() if b.what.fault == "ambush")
+    return checked, ended.what
 
 
 @pytest.mark.parametrize(("way", "after_ms"), [("in", 0), ("out", 0), ("both", 0), ("in", 50)])
 def test_primary_is_partitioned_during_planned_failover(
     tmp_path: Path, way: str, after_ms: int
 ) -> None:
-    judged, ended = run(tmp_path, 1, way=way, after_ms=after_ms)
-    struck = ended.effect["struck"]
-    assert struck["point"] == HANDS_OVER
-    assert after_ms <= struck["after_ms"] < after_ms + 20
-    ends = {link.split(">").index(struck["node"]) for link in ended.effect["by_link"]}
+    checked, ended = run_with_ambush(tmp_path, 1, way=way, after_ms=after_ms)
+    trigger = ended.effect["struck"]
+    assert trigger["point"] == FAILOVER_FAILPOINT
+    assert after_ms <= trigger["after_ms"] < after_ms + 20
+    ends = {link.split(">").index(trigger["node"]) for link in ended.effect["by_link"]}
     assert ends == {"in": {1}, "out": {0}, "both": {0, 1}}[way]
-    began, _ = judged.recorded.events.faults()[0]
+    began, _ = checked.recorded.events.faults()[0]
     assert began.time >= (500 + after_ms) * MS
-    told = describe_fault_action("ambush", began.what.did)
-    assert str(told).endswith(f" {struck['node']} were blocked, just as {HANDS_OVER}")
-    assert (
-        likely_cause(judged.recorded, 1100 * MS, 1150 * MS, None, None).clause
-        == f"while {told.what}"
+    description = describe_fault_action("ambush", began.what.did)
+    assert str(description).endswith(
+        f" {trigger['node']} were blocked, just as {FAILOVER_FAILPOINT}"
     )
-    assert judged.results.valid is not False, judged.results.why
+    assert (
+        likely_cause(checked.recorded, 1100 * MS, 1150 * MS, None, None).clause
+        == f"while {description.what}"
+    )
+    assert checked.results.valid is not False, checked.results.why
 
 
 @pytest.mark.parametrize("after_ms", [0, 650], ids=["in time", "healed as it turns"])
 def test_partition_that_reverses_direction_is_fully_healed(tmp_path: Path, after_ms: int) -> None:
-    judged, ended = run(tmp_path, 1, way="turn", after_ms=after_ms)
-    assert ended.effect["struck"]["point"] == HANDS_OVER
-    assert judged.results.claims["recovers"].valid is True
+    checked, ended = run_with_ambush(tmp_path, 1, way="turn", after_ms=after_ms)
+    assert ended.effect["struck"]["point"] == FAILOVER_FAILPOINT
+    assert checked.results.claims["recovers"].valid is True
 
 
 def test_untriggered_fault_gives_unknown_verdict(tmp_path: Path) -> None:
-    judged, ended = run(tmp_path, 1, way="both", after_ms=5000)
+    checked, ended = run_with_ambush(tmp_path, 1, way="both", after_ms=5000)
     assert not ended.effective
     assert describe_fault_effect(ended.effect) == "no node reached the failpoint"
-    assert judged.results.valid == "unknown"
-    assert "ambush" not in likely_cause(judged.recorded, 0, 1150 * MS, None, None).clause
+    assert checked.results.valid == "unknown"
+    assert "ambush" not in likely_cause(checked.recorded, 0, 1150 * MS, None, None).clause
 
 
 def test_fault_is_rejected_without_failpoint_support(tmp_path: Path) -> None:

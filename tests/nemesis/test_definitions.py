@@ -23,8 +23,8 @@ from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Effect
 
 # Template fields that are not recorded, each mapped to the recorded field that it derives from.
-DERIVED = {"victim": "node", "links": "node", "partition": "grudge"}
-EXAMPLES = {
+DERIVED_FIELDS = {"victim": "node", "links": "node", "partition": "grudge"}
+EXAMPLE_DETAILS = {
     "grudge": {"n1": ["n2"]},
     "pauses": [{"node": "n1", "ms": 5}],
     "way": "in",
@@ -39,14 +39,14 @@ def test_a_definition_is_complete(name: str) -> None:
     assert fault.name == name
     assert all((type(fault).__doc__, fault.effective_if, fault.requires))
     assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
-    details = {field: EXAMPLES.get(field, 7) for field in fault.records}
+    details = {field: EXAMPLE_DETAILS.get(field, 7) for field in fault.records}
     assert not describe_fault_action(name, details).what.startswith("the fault ")
     if "deferred" not in fault.tags:  # a deferred fault gets further fields when it is triggered
         used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}
-        assert {DERIVED.get(field, field) for field in used} <= set(fault.records)
+        assert {DERIVED_FIELDS.get(field, field) for field in used} <= set(fault.records)
 
 
-def test_reading_a_history_loads_no_class_of_a_user(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_describing_a_fault_does_not_import_user_classes(monkeypatch: pytest.MonkeyPatch) -> None:
     installed = EntryPoint("meteor", "no_such_module:Meteor", catalogue.GROUP)
     entry_points = EntryPoints(
         [*registry._all_entry_points().select(group=catalogue.GROUP), installed]

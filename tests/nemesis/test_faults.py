@@ -29,7 +29,7 @@ from harness.topology import Shard, Topology
 from tests.extensions.reset import Reset
 from tests.simulation.worlds import world
 from tests.support.exploration import seeds
-from tests.support.simulator import invocations, simulate
+from tests.support.generator_simulator import invocations, simulate
 
 node_lists = st.integers(2, 9).map(lambda n: [f"n{i}" for i in range(1, n + 1)])
 rngs = st.integers(0, 99).map(random.Random)
@@ -70,7 +70,7 @@ def test_a_bridge_hears_everyone_and_the_halves_do_not_hear_each_other(nodes, rn
     assert grudges.blocked_links(grudge)
 
 
-def test_one_way_cuts_one_direction() -> None:
+def test_a_one_way_grudge_blocks_one_direction() -> None:
     assert grudges.blocked_links(grudges.one_way(["n1"], ["n2", "n3"])) == {
         ("n1", "n2"),
         ("n1", "n3"),
@@ -83,14 +83,14 @@ def test_a_grudge_is_read_back_from_json(nodes, rng) -> None:
     assert grudges.from_json(grudges.as_json(grudge)) == grudge
 
 
-def faults(*names):
+def faults_named(*names):
     return [catalogue.fault(name) for name in names]
 
 
 # --- availability
 
 
-class Network:
+class FakeNetwork:
     """Records the set of blocked links of each applied grudge. `held` is what `stats` returns."""
 
     def __init__(self) -> None:
@@ -121,7 +121,7 @@ class FakeEnv:
         self.nodes = tuple(f"n{i + 1}" for i in range(nodes))
         self.processes = {node: node for node in self.nodes}
         self.client_hosts = ("c1", "c2", "c3")
-        self.network = Network()
+        self.network = FakeNetwork()
         self.exits: list = []
         self.dead: set[str] = set()
         self.stopped: set[str] = set()
@@ -231,7 +231,7 @@ class FakeFailoverTarget(FakeTarget):
 EXTERNAL = ExternalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(), addresses="a:1,b:2,c:3"))
 
 
-def test_names_are_chosen_in_order_of_layer() -> None:
+def test_selected_faults_are_sorted_by_layer() -> None:
     chosen = chosen_by_name("failover,kill,partition", FakeFailoverTarget(), FakeEnv())
     assert [f.name for f in chosen] == ["partition", "kill", "failover"]
 
@@ -317,42 +317,42 @@ def test_external_servers_support_only_client_network_faults() -> None:
 # --- single faults
 
 
-def system(nodes: int = 3) -> System:
+def fake_system(nodes: int = 3) -> System:
     return System(FakeEnv(nodes), FakeFailoverTarget(nodes))
 
 
 def seeded_context(seed: int = 0, *together: str) -> DrawContext:
-    return DrawContext(rng=random.Random(seed), together=faults(*together))
+    return DrawContext(rng=random.Random(seed), together=faults_named(*together))
 
 
-async def inject(s: System, name: str, drawn: DrawContext | None = None, **given) -> Injected:
+async def inject(s: System, name: str, context: DrawContext | None = None, **overrides) -> Injected:
     """Inject a fault with randomly generated arguments, except for those passed as keywords."""
     fault = catalogue.fault(name)
-    return await fault.inject(s, {**fault.draw(drawn or seeded_context(), s), **given})
+    return await fault.inject(s, {**fault.draw(context or seeded_context(), s), **overrides})
 
 
 @pytest.mark.parametrize("seed", seeds(30))
 def test_random_partition_always_affects_the_primary(seed: int) -> None:
     for primary in ("n1", "n2", "n3"):
-        s = system()
+        s = fake_system()
         s.target.leads = primary
         asyncio.run(inject(s, "partition", seeded_context(seed)))
         assert any(primary in pair for pair in s.env.network.applied[-1])
 
 
 @pytest.mark.parametrize("seed", seeds(30))
-def test_with_a_failover_some_replica_is_cut_off_from_the_primary(seed: int) -> None:
+def test_partition_combined_with_failover_separates_a_replica_from_the_primary(seed: int) -> None:
     for primary in ("n1", "n2", "n3"):
-        s = system()
+        s = fake_system()
         s.target.leads = primary
         asyncio.run(inject(s, "partition", seeded_context(seed, "partition", "failover")))
         others = {"n1", "n2", "n3"} - {primary}
         assert any((primary, n) in s.env.network.applied[-1] for n in others)
 
 
-def test_two_partitions_add_up_and_each_heals_its_own() -> None:
+def test_overlapping_partitions_combine_and_heal_independently() -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         primary = await inject(s, "partition-primary")
         first = s.env.network.applied[-1]
         client = await inject(s, "partition-client")
@@ -365,21 +365,21 @@ def test_two_partitions_add_up_and_each_heals_its_own() -> None:
     asyncio.run(main())
 
 
-def test_a_partition_among_roles_follows_the_roles() -> None:
+def test_roles_in_a_grudge_are_resolved_to_the_current_nodes() -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         s.target.leads = "n2"
         grudge = {"primary": ["replica 1"], "n3": ["primary"]}
-        cut = await inject(s, "partition", kind="one-way", grudge=grudge)
+        partition = await inject(s, "partition", kind="one-way", grudge=grudge)
         assert s.env.network.applied[-1] == {("n1", "n2"), ("n2", "n3")}
-        assert cut.did["grudge"] == {"n2": ["n1"], "n3": ["n2"]}
+        assert partition.did["grudge"] == {"n2": ["n1"], "n3": ["n2"]}
 
     asyncio.run(main())
 
 
-def test_two_faults_of_processes_have_two_victims() -> None:
+def test_concurrent_process_faults_choose_different_victims() -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         together = seeded_context(0, "kill", "pause", "failover")
         assert (await inject(s, "kill", together)).did["node"] == "n1"
         assert (await inject(s, "pause", together)).did["node"] != "n1"
@@ -393,13 +393,13 @@ def test_two_faults_of_processes_have_two_victims() -> None:
      ("n3", "n3")],
 )  # fmt: skip
 def test_a_victim_is_resolved_by_the_current_roles(victim: str, found: str) -> None:
-    s = system()
+    s = fake_system()
     s.target.leads = "n2"
     assert victims.resolve(victim, s) == found
 
 
 def test_a_victim_that_is_down_is_replaced_or_the_fault_is_skipped() -> None:
-    s = system()
+    s = fake_system()
     s.down.add("n1")
     assert victims.resolve("primary", s) == "n2"
     with pytest.raises(Skipped, match="n1 is already stopped"):
@@ -407,7 +407,7 @@ def test_a_victim_that_is_down_is_replaced_or_the_fault_is_skipped() -> None:
     s.paused.update({"n2", "n3"})
     with pytest.raises(Skipped, match="no node is running"):
         victims.resolve("primary", s)
-    s = system()
+    s = fake_system()
     s.target.leads = None
     with pytest.raises(Skipped, match="no node is known to be the primary"):
         victims.resolve("primary", s)
@@ -422,29 +422,32 @@ def test_a_victim_that_is_down_is_replaced_or_the_fault_is_skipped() -> None:
         victims.resolve("helper 1", s)
 
 
-def start(fault: str, number: int = 0, **arguments) -> Op:
+def start_fault_op(fault: str, number: int = 0, **arguments) -> Op:
     f, value = encode_invocation(FaultBegan(fault=fault, number=number, arguments=arguments))
     return Op(0, 0, "invoke", NEMESIS, f, value)
 
 
-def stop(fault: str, number: int = 0) -> Op:
+def stop_fault_op(fault: str, number: int = 0) -> Op:
     f, value = encode_invocation(FaultEnded(fault=fault, number=number))
     return Op(0, 0, "invoke", NEMESIS, f, value)
 
 
 def test_a_heal_that_failed_is_retried() -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         s.target.refuses = 1
-        nemesis = Nemesis(faults("kill"), s)
-        await nemesis.invoke(start("kill", victim="primary"))
-        done = await nemesis.invoke(stop("kill"))
+        nemesis = Nemesis(faults_named("kill"), s)
+        await nemesis.invoke(start_fault_op("kill", victim="primary"))
+        done = await nemesis.invoke(stop_fault_op("kill"))
         assert done.error == "not yet"
         assert nemesis.faults_to_heal() == [FaultEnded(fault="kill")]
-        done = await nemesis.invoke(stop("kill"))
+        done = await nemesis.invoke(stop_fault_op("kill"))
         assert done.value["effective"] is True
         assert nemesis.faults_to_heal() == []
-        assert (await nemesis.invoke(stop("kill"))).value == {"effective": False, "effect": {}}
+        assert (await nemesis.invoke(stop_fault_op("kill"))).value == {
+            "effective": False,
+            "effect": {},
+        }
         assert s.down == set()
 
     asyncio.run(main())
@@ -452,24 +455,24 @@ def test_a_heal_that_failed_is_retried() -> None:
 
 def test_a_fault_may_overlap_with_itself() -> None:
     async def main() -> None:
-        s = system()
-        nemesis = Nemesis(faults("kill"), s)
+        s = fake_system()
+        nemesis = Nemesis(faults_named("kill"), s)
         for number, victim in enumerate(["n1", "n3"]):
-            await nemesis.invoke(start("kill", number, victim=victim))
+            await nemesis.invoke(start_fault_op("kill", number, victim=victim))
         assert s.down == {"n1", "n3"}
-        assert (await nemesis.invoke(stop("kill", 1))).value["effect"]["node"] == "n3"
+        assert (await nemesis.invoke(stop_fault_op("kill", 1))).value["effect"]["node"] == "n3"
         assert s.down == {"n1"}
-        assert (await nemesis.invoke(stop("kill", 0))).value["effect"]["node"] == "n1"
+        assert (await nemesis.invoke(stop_fault_op("kill", 0))).value["effect"]["node"] == "n1"
 
     asyncio.run(main())
 
 
 def test_a_fault_that_is_not_possible_now_is_skipped_with_the_reason() -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         s.down.update(s.env.nodes)
-        nemesis = Nemesis(faults("kill"), s)
-        invoke = start("kill", victim="primary")
+        nemesis = Nemesis(faults_named("kill"), s)
+        invoke = start_fault_op("kill", victim="primary")
         done = await nemesis.invoke(invoke)
         assert done.value == {"skipped": "no node is running"}
         assert nemesis.faults_to_heal() == []
@@ -479,9 +482,9 @@ def test_a_fault_that_is_not_possible_now_is_skipped_with_the_reason() -> None:
     asyncio.run(main())
 
 
-def test_a_partition_counts_only_the_bytes_that_it_held_itself() -> None:
+def test_a_partition_counts_only_the_bytes_blocked_on_its_own_links() -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         primary = await inject(s, "partition-primary")
         client = await inject(s, "partition-client")
         s.env.network.held = {("n1", "n2"): {"held_total": 70}}
@@ -499,17 +502,17 @@ class InjectionError(Exception):
     ("name", "method"),
     [("kill", "kill"), ("pause", "pause"), ("partition-primary", "apply"), ("slow", "shape")],
 )
-def test_a_fault_that_fails_half_way_leaves_nothing_behind(name: str, method: str) -> None:
+def test_a_partly_injected_fault_is_rolled_back(name: str, method: str) -> None:
     async def main() -> None:
-        s = system()
+        s = fake_system()
         owner = s.env if hasattr(s.env, method) else s.env.network
-        works, calls = getattr(owner, method), []
+        original, calls = getattr(owner, method), []
 
-        async def breaks_once(*args, **given):
+        async def breaks_once(*args, **kwargs):
             calls.append(args)
             if len(calls) == (1 if name != "slow" else 3):
                 raise InjectionError
-            return await works(*args, **given)
+            return await original(*args, **kwargs)
 
         setattr(owner, method, breaks_once)
         with pytest.raises(InjectionError):
@@ -524,7 +527,7 @@ def test_a_fault_that_fails_half_way_leaves_nothing_behind(name: str, method: st
     asyncio.run(main())
 
 
-def test_a_pause_that_takes_too_long_ends_with_the_node_running() -> None:
+def test_a_cancelled_pause_resumes_the_node() -> None:
     class Leased(FakeFailoverTarget):
         features = Features(lease_ms=1000)
 
@@ -559,7 +562,7 @@ def test_a_plan_is_executed_in_its_order_and_at_its_times() -> None:
     assert ops[3].value == {"number": 1}
 
 
-def test_a_fault_that_began_late_keeps_its_length() -> None:
+def test_a_fault_that_began_late_keeps_its_duration() -> None:
     plan = [fault_at(1, "wipe", 2), fault_at(3, "kill", 4), fault_at(6, "pause", 7)]
 
     def slow_to_heal(op: Op) -> tuple[int, str]:
@@ -576,7 +579,7 @@ def test_a_fault_that_was_not_injected_is_not_healed(how: dict) -> None:
     generator = schedule_faults([fault_at(1, "kill", 2), fault_at(3, "pause", 4)])
     ops = []
 
-    def play(time: int):
+    def step_generator_at(time: int):
         nonlocal generator
         from harness.generators import Context
 
@@ -584,16 +587,16 @@ def test_a_fault_that_was_not_injected_is_not_healed(how: dict) -> None:
         step = generator.next(ctx)
         if step is None:
             return None
-        answer, generator = step
-        if isinstance(answer, Op):
-            ops.append(answer.f)
-            generator = generator.update(ctx, answer)
-            done = how if answer.f == "start-kill" else {}
-            generator = generator.update(ctx, answer.completed("info", **done))
-        return answer
+        result, generator = step
+        if isinstance(result, Op):
+            ops.append(result.f)
+            generator = generator.update(ctx, result)
+            done = how if result.f == "start-kill" else {}
+            generator = generator.update(ctx, result.completed("info", **done))
+        return result
 
     for time in range(6):
-        play(time)
+        step_generator_at(time)
     assert ops == ["start-kill", "start-pause", "stop-pause"]
     assert generator.unstarted_faults() == []
 
@@ -608,19 +611,19 @@ def test_a_fault_due_after_the_time_limit_does_not_begin() -> None:
 
 @pytest.mark.parametrize("seed", seeds(20))
 def test_failover_is_not_combined_with_total_power_loss(seed: int) -> None:
-    candidates = faults("power-all", "failover", "pause-lease", "partition")
+    candidates = faults_named("power-all", "failover", "pause-lease", "partition")
     for i in range(20):
         shuffled = random.Random(f"{seed}/{i}").sample(candidates, len(candidates))
-        chosen, left = take_compatible_faults(shuffled, random.Random(i))
+        chosen, remaining = take_compatible_faults(shuffled, random.Random(i))
         names = {f.name for f in chosen}
         assert "power-all" not in names or not names & {"failover", "pause-lease"}
-        assert {*names, *(f.name for f in left)} == {f.name for f in candidates}
+        assert {*names, *(f.name for f in remaining)} == {f.name for f in candidates}
         assert sum(f.traits.layer is Layer.PROCESSES for f in chosen) <= 1
         assert [f.traits.layer for f in chosen] == sorted(f.traits.layer for f in chosen)
 
 
 def test_seeds_choose_different_combinations() -> None:
-    every = faults("partition", "kill", "pause", "restart", "failover")
+    every = faults_named("partition", "kill", "pause", "restart", "failover")
     combinations = set()
     for i in range(200):
         rng = random.Random(i)
@@ -631,24 +634,24 @@ def test_seeds_choose_different_combinations() -> None:
 
 
 def test_two_faults_that_stop_processes_are_incompatible() -> None:
-    kill, pause, partition = faults("kill", "pause", "partition")
+    kill, pause, partition = faults_named("kill", "pause", "partition")
     assert incompatible(kill, pause)
     assert not incompatible(kill, partition)
 
 
 def test_a_fault_on_the_primary_waits_for_an_election(monkeypatch: pytest.MonkeyPatch) -> None:
     """The nemesis retries for a limited time while no primary is known."""
-    monkeypatch.setattr("harness.nemesis.nemesis.ELECTION_S", 0.3)
+    monkeypatch.setattr("harness.nemesis.nemesis.ELECTION_WAIT_S", 0.3)
 
     async def main() -> None:
-        s = system()
+        s = fake_system()
         nemesis = Nemesis([catalogue.fault("kill")], s)
         s.target.leads = None
-        done = await nemesis.invoke(start("kill", 0, victim="primary"))
+        done = await nemesis.invoke(start_fault_op("kill", 0, victim="primary"))
         assert "no node is known to be the primary" in str(done.value)
         asyncio.get_running_loop().call_later(0.1, setattr, s.target, "leads", "n2")
-        asked = start("kill", 1, victim="primary")
-        (began,) = read([Pair(asked, await nemesis.invoke(asked))])
+        invocation = start_fault_op("kill", 1, victim="primary")
+        (began,) = read([Pair(invocation, await nemesis.invoke(invocation))])
         assert s.env.dead == {"n2"}
         assert began.time >= 0.09 * NANOS, "the fault must be recorded after the election"
 

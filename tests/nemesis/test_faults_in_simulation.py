@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.environments.processes import Processes
+from harness.environments.processes import ProcessManager
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.disk import BIT_POSITIONS
@@ -18,14 +18,14 @@ from harness.spec import Spec
 from targets.memorydb_py.log import store
 from targets.memorydb_py.log.storage import segments
 from tests.support.exploration import seeds
-from tests.support.scripted import fault, operation, simulate
+from tests.support.scripted_runs import fault, operation, simulate
 
 SHORT_LEASE = {"lease-ms": "200", "backoff-ms": "350"}
 
 
 # These faults have an effect only on a process with traffic, so they target the primary. All other
 # fault arguments are generated at random.
-ARGUMENTS = {"throttle": {"victim": "primary"}, "half-open": {"victim": "primary"}}
+FIXED_ARGUMENTS = {"throttle": {"victim": "primary"}, "half-open": {"victim": "primary"}}
 # An operation every 20 ms: the clients take turns, and every seventh operation is a read.
 OPERATIONS = [
     operation(n / 50, n % 10, *(("read", [0, None]) if n % 7 == 6 else ("add", [0, n])))
@@ -61,14 +61,14 @@ def test_reference_database_tolerates_effective_faults(
     """The plan leaves two seconds for recovery. After `power-all` that takes about 1.5 s: nodes
     start before the host of the object store, and TCP retransmits their SYN after a second."""
     faults = [
-        fault(name, 0.8 + 0.4 * n, 1.8, **ARGUMENTS.get(name, {}))
+        fault(name, 0.8 + 0.4 * n, 1.8, **FIXED_ARGUMENTS.get(name, {}))
         for n, name in enumerate(nemesis.split(","))
     ]
-    judged = simulate(tmp_path, *faults, operations=OPERATIONS, workload="set", time_limit_s=3.8,
+    checked = simulate(tmp_path, *faults, operations=OPERATIONS, workload="set", time_limit_s=3.8,
                       seed=seed, options={"snapshots": "20", **SHORT_LEASE})  # fmt: skip
-    assert judged.results.valid is True, judged.results.why
-    added = [p.invoke.time for p in judged.recorded.pairs if (p.invoke.f, p.type) == ("add", "ok")]
-    for _, (began, healed) in zip(faults, judged.recorded.events.faults(), strict=True):
+    assert checked.results.valid is True, checked.results.why
+    added = [p.invoke.time for p in checked.recorded.pairs if (p.invoke.f, p.type) == ("add", "ok")]
+    for _, (began, healed) in zip(faults, checked.recorded.events.faults(), strict=True):
         assert healed.what.effective
         assert min(added) < began.time < healed.time < max(added)
 
@@ -89,35 +89,35 @@ def test_stale_read_under_clock_freeze_gives_unknown_verdict(tmp_path: Path, see
     assert results.claims["linearizable"].valid is False
 
 
-MOVE = {"slot": 0, "count": 4000, "to": 0, "aimed": True}
-LEAVES = {**MOVE, "replica": "replica 1 of s1"}
+MIGRATION_ARGUMENTS = {"slot": 0, "count": 4000, "to": 0, "aimed": True}
+MEMBERSHIP_ARGUMENTS = {**MIGRATION_ARGUMENTS, "replica": "replica 1 of s1"}
 SHARD_CHANGES = {
-    "move-slots": [fault("move-slots", 0.5, 1.5, **MOVE)],
+    "move-slots": [fault("move-slots", 0.5, 1.5, **MIGRATION_ARGUMENTS)],
     "move-and-kill": [
-        fault("move-and-kill", 0.5, 1.0, whose="source", after_ms=5, **MOVE),
-        fault("move-and-kill", 2.0, 2.5, whose="target", after_ms=5, **MOVE),
+        fault("move-and-kill", 0.5, 1.0, whose="source", after_ms=5, **MIGRATION_ARGUMENTS),
+        fault("move-and-kill", 2.0, 2.5, whose="target", after_ms=5, **MIGRATION_ARGUMENTS),
     ],
     "membership": [
-        fault("membership", 0.4, 0.8, founds=False, **LEAVES),
-        fault("membership", 1.6, 2.4, founds=True, **LEAVES),
+        fault("membership", 0.4, 0.8, founds=False, **MEMBERSHIP_ARGUMENTS),
+        fault("membership", 1.6, 2.4, founds=True, **MEMBERSHIP_ARGUMENTS),
     ],
     "membership,move-slots": [
-        fault("membership", 0.4, 1.6, founds=True, **LEAVES),
-        fault("move-slots", 1.0, 2.0, **MOVE | {"slot": 16000}),
+        fault("membership", 0.4, 1.6, founds=True, **MEMBERSHIP_ARGUMENTS),
+        fault("move-slots", 1.0, 2.0, **MIGRATION_ARGUMENTS | {"slot": 16000}),
     ],
 }
 
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", SHARD_CHANGES)
-def test_shards_change_while_clients_use_them(tmp_path: Path, name: str, seed: int) -> None:
+def test_resharding_under_load_is_valid(tmp_path: Path, name: str, seed: int) -> None:
     faults = SHARD_CHANGES[name]
     options = {"snapshots": "60", "shards": "2", **SHORT_LEASE}
-    judged = simulate(tmp_path, *faults, nodes=4, time_limit_s=3, rate=100, keys=50, seed=seed,
+    checked = simulate(tmp_path, *faults, nodes=4, time_limit_s=3, rate=100, keys=50, seed=seed,
                       options=options)  # fmt: skip
-    assert judged.results.valid is True, judged.results.why
-    assert "agree on slot ownership" in judged.results.claims["slots"].why
-    for planned, (began, ended) in zip(faults, judged.recorded.events.faults(), strict=True):
+    assert checked.results.valid is True, checked.results.why
+    assert "agree on slot ownership" in checked.results.claims["slots"].why
+    for planned, (began, ended) in zip(faults, checked.recorded.events.faults(), strict=True):
         assert began.what.did, began.what.skipped
         assert ("founded" in began.what.did) is planned.arguments.get("founds", False)
         assert ended is not None
@@ -129,52 +129,52 @@ def test_unreported_corruption_is_a_violation(
 ) -> None:
     load = store.Store._load
 
-    async def silent(self: store.Store) -> bool:
+    async def load_ignoring_damage(self: store.Store) -> bool:
         try:
             return await load(self)
-        except store.Damaged:
+        except store.DamagedData:
             return False
 
-    async def give_up(host, file, broken, later):
+    async def fail_recovery(host, file, broken, later):
         raise broken
 
-    monkeypatch.setattr(store.Store, "_load", silent)
-    monkeypatch.setattr(store, "recover", give_up)
+    monkeypatch.setattr(store.Store, "_load", load_ignoring_damage)
+    monkeypatch.setattr(store, "recover_segment", fail_recovery)
     flip = fault("damage", 0.5, 1.0, number=1, place=BIT_POSITIONS // 2)
     claim = simulate(tmp_path, flip, time_limit_s=1.2, rate=100, keys=0).results.claims["damage"]
     assert claim.valid is False
     assert "did not detect" in claim.why
 
 
-def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
-    async def stay(self, names):
+def test_damage_to_a_trimmed_segment_is_not_a_violation(tmp_path, monkeypatch):
+    async def skip_removal(self, names):
         """Keep the segments, as if the process were killed before removing them."""
 
-    def oldest(disk):
+    def oldest_segment(disk):
         name = min(n for n in disk.names() if "segment" in n and "damaged" not in n)
         return name, disk.size(name)
 
-    monkeypatch.setattr(segments.Segments, "remove", stay)
-    monkeypatch.setattr(SimulatedDisk, "largest", oldest)
+    monkeypatch.setattr(segments.Segments, "delete_obsolete", skip_removal)
+    monkeypatch.setattr(SimulatedDisk, "largest", oldest_segment)
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=6, rate=100, seed=1,
                 options={"snapshots": "60"})  # fmt: skip
     late = PlannedFault(at_s=4, fault="damage", arguments={"number": 1, "place": 5}, until_s=5)
     pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
-    judged = pipeline.judge(Run(tmp_path / "run"))
-    assert judged.results.claims["damage"].valid is True
-    ((_, healed),) = judged.recorded.events.faults()
+    checked = pipeline.judge(Run(tmp_path / "run"))
+    assert checked.results.claims["damage"].valid is True
+    ((_, healed),) = checked.recorded.events.faults()
     assert not healed.what.effective
 
 
 @pytest.mark.parametrize("place", [0, BIT_POSITIONS - 1])
-def test_damage_of_the_last_records_is_noticed(tmp_path: Path, place: int) -> None:
+def test_damage_to_the_last_records_is_detected(tmp_path: Path, place: int) -> None:
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, keys=0)
     arguments = {"number": 1, "place": place, "last": True}
     flip = PlannedFault(at_s=1, fault="damage", arguments=arguments, until_s=2)
     pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
-    judged = pipeline.judge(Run(tmp_path / "run"))
-    assert judged.results.valid is True, judged.results.why
-    ((_, healed),) = judged.recorded.events.faults()
+    checked = pipeline.judge(Run(tmp_path / "run"))
+    assert checked.results.valid is True, checked.results.why
+    ((_, healed),) = checked.recorded.events.faults()
     assert healed.what.effective
     assert healed.what.effect["noticed"]
 
@@ -205,28 +205,39 @@ def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> N
     folder.mkdir(parents=True)
     for name, size in (("s1-segment-0-1", 900), ("s1-segment-0-7", 300), ("s1-segment-0-9", 0)):
         (folder / name).write_bytes(bytes(size))
-    assert Processes(tmp_path, [], lambda: 0).damage("az1", -1 / BIT_POSITIONS) == "s1-segment-0-7"
+    assert (
+        ProcessManager(tmp_path, [], lambda: 0).damage("az1", -1 / BIT_POSITIONS)
+        == "s1-segment-0-7"
+    )
     assert (folder / "s1-segment-0-7").read_bytes() == bytes(299) + b"\x80"
 
 
-def planned(folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500) -> CheckedRun:
+def run_fault_plan(
+    folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500
+) -> CheckedRun:
     """Run and check a single simulated node under faults given as (start, name, arguments, end)."""
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
                 nodes=1, seed=1, rate=rate)  # fmt: skip
-    plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]
+    plan = [
+        PlannedFault(at_s=a, fault=f, arguments=arguments, until_s=b)
+        for a, f, arguments, b in faults
+    ]
     pipeline.execute(spec, Run(folder), plan=Plan(faults=tuple(plan)))
     return pipeline.judge(Run(folder))
 
 
-def test_a_throttle_outlasts_a_delay_of_the_same_links(tmp_path: Path) -> None:
+def test_healing_a_delay_does_not_remove_a_throttle_on_the_same_links(tmp_path: Path) -> None:
     throttle = (0.5, "throttle", {"victim": "n1", "kb_per_s": 1}, 6.0)
     slow = (1.0, "slow", {"victim": "n1", "delay_ms": 1}, 1.2)
-    alone, both = planned(tmp_path / "a", throttle), planned(tmp_path / "b", throttle, slow)
+    alone, both = (
+        run_fault_plan(tmp_path / "a", throttle),
+        run_fault_plan(tmp_path / "b", throttle, slow),
+    )
     assert len(both.recorded.pairs) < 1.3 * len(alone.recorded.pairs) < 2000
 
 
-def test_a_clock_that_drifts_is_not_frozen(tmp_path: Path) -> None:
+def test_clock_freeze_is_skipped_while_the_clock_drifts(tmp_path: Path) -> None:
     drift = (0.5, "clock-drift", {"victim": "n1", "ppm": 1000}, 3.0)
     freezes = [(at, "clock-freeze", {"victim": "n1", "ms": 500}, at + 1) for at in (1.0, 4.0)]
-    faults = planned(tmp_path / "run", drift, *freezes, rate=20).recorded.events.faults()
+    faults = run_fault_plan(tmp_path / "run", drift, *freezes, rate=20).recorded.events.faults()
     assert [began.happened for began, _ in faults] == [True, False, True]

@@ -10,10 +10,10 @@ from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.topology import slot_of
 
-MANY = [f"key {n}" for n in range(200)]
+MANY_KEYS = [f"key {n}" for n in range(200)]
 
 
-def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> SlotMigration:
+def resolve_for_keys(keys: list[str], slot: int, count: int, aimed: bool = True) -> SlotMigration:
     """Return the migration that the fault chooses when the workload has used the given keys."""
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
     system = assemble(spec, Path("/nonexistent")).system
@@ -21,23 +21,29 @@ def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> SlotMigr
     return resolve_migration(system, {"slot": slot, "count": count, "to": 0, "aimed": aimed})
 
 
-def test_without_keys_the_range_is_the_one_that_was_drawn() -> None:
-    assert move([], 3000, 2000) == SlotMigration(2000, 3999, "s1", "s2")
+def test_without_keys_the_generated_range_is_used() -> None:
+    assert resolve_for_keys([], 3000, 2000) == SlotMigration(2000, 3999, "s1", "s2")
 
 
-def test_a_plan_that_names_slots_gets_them(tmp_path: Path) -> None:
-    assert move(MANY, 3000, 2000, aimed=False) == SlotMigration(2000, 3999, "s1", "s2")
+def test_explicit_slots_in_a_plan_are_not_adjusted(tmp_path: Path) -> None:
+    assert resolve_for_keys(MANY_KEYS, 3000, 2000, aimed=False) == SlotMigration(
+        2000, 3999, "s1", "s2"
+    )
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
-    for given in ({"slot": 1, "count": 9, "to": 0}, {"slot": 1}):
-        plan = Plan(faults=(PlannedFault(fault="move-slots", at_s=1, until_s=2, arguments=given),))
+    for arguments in ({"slot": 1, "count": 9, "to": 0}, {"slot": 1}):
+        plan = Plan(
+            faults=(PlannedFault(fault="move-slots", at_s=1, until_s=2, arguments=arguments),)
+        )
         assert "aimed" not in assemble(spec, tmp_path, plan=plan).plan.faults[0].arguments
 
 
 def test_a_range_begins_and_ends_with_slots_that_have_keys() -> None:
-    inside = sorted(slot for slot in map(slot_of, MANY) if 2000 <= slot <= 3999)
-    assert move(MANY, 3000, 2000) == SlotMigration(inside[0], inside[-1], "s1", "s2")
+    inside = sorted(slot for slot in map(slot_of, MANY_KEYS) if 2000 <= slot <= 3999)
+    assert resolve_for_keys(MANY_KEYS, 3000, 2000) == SlotMigration(
+        inside[0], inside[-1], "s1", "s2"
+    )
 
 
-def test_a_range_goes_where_the_only_key_is_and_keeps_its_size() -> None:
+def test_an_empty_range_is_shifted_to_the_only_key_and_keeps_its_size() -> None:
     assert slot_of("foo") == 12182
-    assert move(["foo"], 3000, 2000) == SlotMigration(11182, 13181, "s2", "s1")
+    assert resolve_for_keys(["foo"], 3000, 2000) == SlotMigration(11182, 13181, "s2", "s1")

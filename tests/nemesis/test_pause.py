@@ -19,7 +19,7 @@ from harness.nemesis.process import Pause, PauseAtLease
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 from tests.support.check_history import judge
-from tests.support.claims import record
+from tests.support.history_builders import make_run_record
 
 BEGIN, STOPPED, HEAL = 100, 110, 200  # the injection takes from BEGIN until STOPPED
 
@@ -38,7 +38,7 @@ def history_with_pause(*requests: tuple[int, int, str, str]) -> Recorded:
     return Recorded(History(ops))
 
 
-def test_only_a_reply_of_the_node_within_the_pause_refutes_it() -> None:
+def test_a_pause_is_ineffective_only_if_the_node_replies_during_it() -> None:
     rng, seen = random.Random(1), set()
     for _ in range(300):
         requests = [
@@ -57,7 +57,7 @@ def test_only_a_reply_of_the_node_within_the_pause_refutes_it() -> None:
 
 
 def test_the_verdict_names_the_node_that_replied() -> None:
-    run = replace(record(workload="register", nemesis="pause"), faults=["pause"])
+    run = replace(make_run_record(workload="register", nemesis="pause"), faults=["pause"])
     results = judge(history_with_pause((120, 121, "n1", "ok")), run)
     assert results.valid == "unknown"
     assert "pause had no effect (1 injected): n1 replied during the pause" in results.why

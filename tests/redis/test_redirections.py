@@ -19,8 +19,14 @@ from harness.redis.application.recording import frames
 from harness.redis.redirections import AddressRewriter
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.conftest import server
-from tests.environments.test_recorded import ClientOf, encoded, of_cluster, of_sentinel, recorded
+from tests.conftest import require_server_binary
+from tests.environments.test_traffic_recording import (
+    ClientFactory,
+    cluster_client,
+    encode_command,
+    record_application,
+    sentinel_client,
+)
 from tests.support import external_servers
 from tests.support.exploration import soak
 from tests.support.external_servers import addresses, send_command
@@ -28,20 +34,20 @@ from tests.support.external_servers import addresses, send_command
 PUBLIC = ("127.0.0.1", 7)
 
 
-def text(said: bytes) -> bytes:
-    return b"$%d\r\n%s\r\n" % (len(said), said)
+def bulk_string(payload: bytes) -> bytes:
+    return b"$%d\r\n%s\r\n" % (len(payload), payload)
 
 
-def message(channel: bytes, said: bytes) -> bytes:
-    return b">3\r\n" + text(b"message") + text(channel) + text(said)
+def pubsub_message(channel: bytes, payload: bytes) -> bytes:
+    return b">3\r\n" + bulk_string(b"message") + bulk_string(channel) + bulk_string(payload)
 
 
 @pytest.fixture
 def names() -> AddressRewriter:
-    made = AddressRewriter()
-    made.add("n1", ["10.0.0.1", "db1"], 6379, PUBLIC)
-    made.add("n2", ["10.0.0.2", "::2"], 6380, ("127.0.0.1", 8))
-    return made
+    rewriter = AddressRewriter()
+    rewriter.add("n1", ["10.0.0.1", "db1"], 6379, PUBLIC)
+    rewriter.add("n2", ["10.0.0.2", "::2"], 6380, ("127.0.0.1", 8))
+    return rewriter
 
 
 @pytest.mark.parametrize(
@@ -53,8 +59,8 @@ def names() -> AddressRewriter:
         (b"-MOVED 12 10.0.0.2:63801\r\n", b"-MOVED 12 10.0.0.2:63801\r\n"),
         (b"-REDIRECT db1:6379\r\n", b"-REDIRECT 127.0.0.1:7\r\n"),
         (  # host names in CLUSTER NODES
-            text(b"a 10.0.0.1:6379@16379,db1 master\nb 10.0.0.2:6380@16380,,x=y slave\n"),
-            text(b"a 127.0.0.1:7@16379,127.0.0.1 master\nb 127.0.0.1:8@16380,,x=y slave\n"),
+            bulk_string(b"a 10.0.0.1:6379@16379,db1 master\nb 10.0.0.2:6380@16380,,x=y slave\n"),
+            bulk_string(b"a 127.0.0.1:7@16379,127.0.0.1 master\nb 127.0.0.1:8@16380,,x=y slave\n"),
         ),
         (  # a node's metadata in CLUSTER SLOTS
             b"*4\r\n$8\r\n10.0.0.1\r\n:6379\r\n$1\r\na\r\n%1\r\n$8\r\nhostname\r\n$3\r\ndb1\r\n",
@@ -71,12 +77,12 @@ def names() -> AddressRewriter:
             b"%3\r\n$4\r\nport\r\n:8\r\n$2\r\nip\r\n$9\r\n127.0.0.1\r\n$8\r\nendpoint\r\n$9\r\n127.0.0.1\r\n",
         ),
         (  # CLUSTER NODES and INFO
-            text(b"a 10.0.0.2:6380@16380 master\nb :6379@16379 myself\n"),
-            text(b"a 127.0.0.1:8@16380 master\nb 127.0.0.1:7@16379 myself\n"),
+            bulk_string(b"a 10.0.0.2:6380@16380 master\nb :6379@16379 myself\n"),
+            bulk_string(b"a 127.0.0.1:8@16380 master\nb 127.0.0.1:7@16379 myself\n"),
         ),
         (
-            text(b"master_host:db1\r\nmaster_port:6379\r\nslave0:ip=10.0.0.2,port=6380,lag=0\r\n"),
-            text(b"master_host:127.0.0.1\r\nmaster_port:7\r\nslave0:ip=127.0.0.1,port=8,lag=0\r\n"),
+            bulk_string(b"master_host:db1\r\nmaster_port:6379\r\nslave0:ip=10.0.0.2,port=6380,lag=0\r\n"),
+            bulk_string(b"master_host:127.0.0.1\r\nmaster_port:7\r\nslave0:ip=127.0.0.1,port=8,lag=0\r\n"),
         ),
         (  # ROLE and SENTINEL
             b"*3\r\n$5\r\nslave\r\n$8\r\n10.0.0.1\r\n:6379\r\n",
@@ -87,15 +93,15 @@ def names() -> AddressRewriter:
             b"*4\r\n$2\r\nip\r\n$9\r\n127.0.0.1\r\n$4\r\nport\r\n$1\r\n7\r\n",
         ),
         (
-            message(b"+switch-master", b"m 10.0.0.1 6379 10.0.0.2 6380"),
-            message(b"+switch-master", b"m 127.0.0.1 7 127.0.0.1 8"),
+            pubsub_message(b"+switch-master", b"m 10.0.0.1 6379 10.0.0.2 6380"),
+            pubsub_message(b"+switch-master", b"m 127.0.0.1 7 127.0.0.1 8"),
         ),
         (  # an application's own message is not rewritten
-            message(b"news", b"10.0.0.1 6379"), message(b"news", b"10.0.0.1 6379"),
+            pubsub_message(b"news", b"10.0.0.1 6379"), pubsub_message(b"news", b"10.0.0.1 6379"),
         ),
     ],
 )  # fmt: skip
-def test_addresses_in_replies_become_public(
+def test_server_addresses_in_replies_are_rewritten_to_proxy_addresses(
     names: AddressRewriter, reply: bytes, becomes: bytes
 ) -> None:
     assert names.renamed("n1", reply) == becomes
@@ -105,17 +111,17 @@ def test_addresses_in_replies_become_public(
 @pytest.mark.parametrize(
     ("servers", "target", "client_of"),
     [
-        (external_servers.cluster, "cluster", of_cluster),
-        (external_servers.sentinels, "sentinel", of_sentinel),
+        (external_servers.cluster, "cluster", cluster_client),
+        (external_servers.sentinels, "sentinel", sentinel_client),
     ],
     ids=["cluster", "sentinel"],
 )
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
-def test_servers_that_run_already_send_applications_to_recorded_links(
+def test_external_servers_redirect_applications_to_the_recording_proxies(
     tmp_path: Path,
     servers: Callable,
     target: str,
-    client_of: ClientOf,
+    client_of: ClientFactory,
     tls: bool,
 ) -> None:
     names = "abcdefgh"
@@ -127,12 +133,14 @@ def test_servers_that_run_already_send_applications_to_recorded_links(
             assert await client.get("a") == b"1"
 
     files = {"tls_ca": str(tmp_path / "cert.pem"), "tls_cert": str(tmp_path / "client.pem")}
-    with servers(tmp_path, server("redis-7.0"), tls=tls) as ports:
+    with servers(tmp_path, require_server_binary("redis-7.0"), tls=tls) as ports:
         spec = Spec(target=target, addresses=addresses(ports), tls=tls, **(files if tls else {}))
-        got = recorded(tmp_path, spec, application)
-    requests = dict.fromkeys(frame.data for frame in got if frame.kind == frames.REQUEST)
+        recorded_frames = record_application(tmp_path, spec, application)
+    requests = dict.fromkeys(
+        frame.data for frame in recorded_frames if frame.kind == frames.REQUEST
+    )
     assert [each for each in requests if b"SET\r\n" in each] == [
-        encoded("SET", name, "1") for name in names
+        encode_command("SET", name, "1") for name in names
     ]
 
 
@@ -156,7 +164,9 @@ while True:
 @contextlib.contextmanager
 def cluster_with_host_names(folder: Path) -> Iterator[list[int]]:
     """Start two primaries that announce themselves as localhost; yield their ports."""
-    with contextlib.closing(external_servers.Servers(folder, server("redis-7.0"))) as servers:
+    with contextlib.closing(
+        external_servers.Servers(folder, require_server_binary("redis-7.0"))
+    ) as servers:
         ports = [servers.ports.take(), servers.ports.take()]
         for half, port in enumerate(ports):
             servers.start(
@@ -178,7 +188,9 @@ def cluster_with_host_names(folder: Path) -> Iterator[list[int]]:
 
 @pytest.mark.real
 @pytest.mark.parametrize("late", [False, soak(True)], ids=["rewritten", "bypass-detected"])
-def test_a_cluster_that_announces_host_names(tmp_path: Path, late: bool) -> None:
+def test_announced_host_names_are_rewritten_or_the_bypass_is_detected(
+    tmp_path: Path, late: bool
+) -> None:
     """A name that is announced only after the start is not rewritten, but its use is detected."""
     with cluster_with_host_names(tmp_path) as ports:
         program = tmp_path / "app.py"

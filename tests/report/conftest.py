@@ -18,7 +18,7 @@ from harness.report.overview import write_overview
 from harness.results.listing import entries
 from harness.serve.app import application
 from tests.campaigns.hunt.test_page import write_hunt
-from tests.redis.bench.test_bench import results as benchmarks
+from tests.redis.bench.test_bench import sample_results as benchmarks
 from tests.support.browsing import Page
 
 # Maps each workload to 1 if it runs with faults, which make it invalid, and to 0 otherwise.
@@ -28,9 +28,9 @@ FAULTS = ["--nemesis", "partition,failover", "--interval", "0.3"]  # several fai
 
 @pytest.fixture(scope="module")
 def page(browser: Chrome) -> Iterator[Page]:
-    made = Page(browser)
-    yield made
-    made.leave()
+    browser_page = Page(browser)
+    yield browser_page
+    browser_page.reset_browser()
 
 
 @pytest.fixture(scope="session")
@@ -38,9 +38,9 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A results folder with some simulated runs and their pages."""
     folder = tmp_path_factory.mktemp("results")
     for workload, fails in RUNS.items():
-        words = ["run", "--env", "simulated", "--target", "redis-model", "--workload", workload,
+        arguments = ["run", "--env", "simulated", "--target", "redis-model", "--workload", workload,
                  "--time-limit", "2", "--seed", "1", "--results", str(folder)]  # fmt: skip
-        assert run_command([*words, *FAULTS * fails]) == fails
+        assert run_command([*arguments, *FAULTS * fails]) == fails
     histories = [str(path) for path in folder.glob("*/2*/history.jsonl")]
     run_command(["check", "--model", "all", "--report", str(folder / "check.html"), *histories])
     write_overview(folder / "index.html", entries(folder), title="3 runs")

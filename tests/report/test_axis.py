@@ -24,8 +24,10 @@ from harness.spec import Spec
 from tests.support.browsing import NARROW, Keys, Page
 
 MS, SECOND = 1_000_000, 1_000_000_000
-CUT = {"did": {"kind": "one", "primaries": ["n1"], "grudge": {"n1": ["n2"], "n2": ["n1"]}}}
-SPIED = """
+PARTITION_RESULT = {
+    "did": {"kind": "one", "primaries": ["n1"], "grudge": {"n1": ["n2"], "n2": ["n1"]}}
+}
+RECORD_EVENTS_JS = """
 window.heard = [];
 for (const name of ["range", "jump"])
   window.addEventListener(name, ({detail}) => window.heard.push([name, detail]));
@@ -46,7 +48,7 @@ def make_write_history(count: int, every: int = 10 * MS) -> History:
         began = i * every
         if began == 2 * SECOND:
             add(began, "invoke", NEMESIS, "start-partition", {"number": 0})
-            add(began, "info", NEMESIS, "start-partition", CUT)
+            add(began, "info", NEMESIS, "start-partition", PARTITION_RESULT)
         if began == 4 * SECOND:
             add(began, "invoke", NEMESIS, "stop-partition", {"number": 0})
             add(began, "info", NEMESIS, "stop-partition", {"effective": True})
@@ -60,7 +62,7 @@ def make_write_history(count: int, every: int = 10 * MS) -> History:
     return history
 
 
-def results(history: History, lost: list[int]) -> Results:
+def make_results(history: History, lost: list[int]) -> Results:
     claims = {
         "loss": Verdict(valid=False, judged=False, why="x", evidence={"lost_writes": lost}),
         "availability": Availability().check(Recorded(history)),
@@ -78,7 +80,7 @@ def write_report(
     )  # fmt: skip
     path = folder / "report.html"
     shown = document(
-        record, results(history, lost), Recorded(history), lambda op: [str(op.value[0])]
+        record, make_results(history, lost), Recorded(history), lambda op: [str(op.value[0])]
     )
     if lanes is not None:
         shown.axis.lanes = lanes
@@ -86,17 +88,17 @@ def write_report(
     return path
 
 
-def lanes(told: Axis) -> dict[str, list[tuple[float, float, str]]]:
+def periods_by_lane(time_axis: Axis) -> dict[str, list[tuple[float, float, str]]]:
     return {
         lane.name: [(p.begin / 1e6, p.end / 1e6, p.sentence) for p in lane.periods]
-        for lane in told.lanes
+        for lane in time_axis.lanes
     }
 
 
 def test_lanes_show_losses_outages_faults_and_roles() -> None:
     history = make_write_history(600)
-    told = axis(Recorded(history), ["n1", "n2", "n3"], results(history, [402, 2]))
-    assert lanes(told) == {
+    time_axis = axis(Recorded(history), ["n1", "n2", "n3"], make_results(history, [402, 2]))
+    assert periods_by_lane(time_axis) == {
         "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
         "outages": [(3.0, 4.001, "no operation on the primary succeeded")],
         "partition": [(2.0, 4.0, "n1 was partitioned from n2")],
@@ -104,19 +106,19 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
         "n2": [(4.0, 6.0, "n2 is the primary")],
         "n3": [],
     }
-    assert told.lost == [402, 2]
-    assert told.end == 6_000_000
+    assert time_axis.lost == [402, 2]
+    assert time_axis.end == 6_000_000
 
 
-def lane_for_roles(*said: tuple[str | None, str]) -> list[tuple[str, float, float]]:
+def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, float]]:
     """Return n1's lane, given the roles that it reported each second. It is primary until 4 s."""
     changes = [NodeRole(since=i * SECOND, node="n1", role=role, history=history)
-               for i, (role, history) in enumerate(said)]  # fmt: skip
+               for i, (role, history) in enumerate(reports)]  # fmt: skip
     history = make_write_history(800)
     for op in operations(RolesSeen(changes=changes), None, len(history), 8 * SECOND):
         history.append(op)
-    told = axis(Recorded(history), [], results(history, []))
-    (periods,) = (lane.periods for lane in told.lanes if lane.name == "n1")
+    time_axis = axis(Recorded(history), [], make_results(history, []))
+    (periods,) = (lane.periods for lane in time_axis.lanes if lane.name == "n1")
     return [(each.kind, each.begin / 1e6, each.end / 1e6) for each in periods]
 
 
@@ -164,7 +166,7 @@ def drawn(page: Page, run: Path) -> Page:
 def open_report(page: Page, run: Path, width: int = 1280) -> Page:
     page.open(run, width=width)
     page.until("return document.querySelector('.axis-range')?.textContent")
-    page.run(SPIED)
+    page.run(RECORD_EVENTS_JS)
     return page
 
 
@@ -175,7 +177,7 @@ def new_events(page: Page, name: str) -> list[dict[str, float]]:
     return [detail for event, detail in found if event == name]
 
 
-def seconds(page: Page) -> tuple[float, float]:
+def visible_range_s(page: Page) -> tuple[float, float]:
     """Return the visible range, from the event that the axis sent."""
     detail = new_events(page, "range")[-1]
     return round(detail["from"] / 1e6, 2), round(detail["to"] / 1e6, 2)
@@ -198,7 +200,7 @@ def axis_status_text(page: Page) -> str:
     return page.run("return document.querySelector('.axis-said').textContent")
 
 
-def plot(page: Page):
+def plot_element(page: Page):
     return page.browser.find_element(By.CLASS_NAME, "axis-plot")
 
 
@@ -208,9 +210,9 @@ def test_dragging_selects_times(drawn: Page) -> None:
         offset_of_time(drawn, 4.5, "partition"),
     )
     mouse = ActionChains(drawn.browser)
-    mouse.move_to_element_with_offset(plot(drawn), x, y).click_and_hold()
+    mouse.move_to_element_with_offset(plot_element(drawn), x, y).click_and_hold()
     mouse.move_by_offset(until - x, 5).release().perform()
-    assert seconds(drawn) == pytest.approx((1.5, 4.5), abs=0.02)
+    assert visible_range_s(drawn) == pytest.approx((1.5, 4.5), abs=0.02)
     assert drawn.run("return document.querySelector('.axis-range').textContent") == (
         "1.50 s to 4.50 s"
     )
@@ -224,7 +226,7 @@ def test_the_wheel_zooms_with_ctrl_only(drawn: Page) -> None:
           {ctrlKey, deltaY: -200, clientX: left + width / 3, clientY: top, cancelable: true})));
     """)
     assert drawn.run("return window.turned") == [True, False], "only a plain wheel event scrolls"
-    begin, end = seconds(drawn)
+    begin, end = visible_range_s(drawn)
     assert end - begin == pytest.approx(6 / 2.718, abs=0.02)
     assert (2 - begin) / (end - begin) == pytest.approx(1 / 3, abs=0.01)
 
@@ -232,28 +234,28 @@ def test_the_wheel_zooms_with_ctrl_only(drawn: Page) -> None:
 def test_keys_and_buttons_zoom(drawn: Page) -> None:
     drawn.run("document.querySelector('.axis-plot').focus()")
     drawn.press("+", "+")
-    assert seconds(drawn) == (2.25, 3.75)
+    assert visible_range_s(drawn) == (2.25, 3.75)
     drawn.press(Keys.ARROW_RIGHT)
-    assert seconds(drawn) == (2.4, 3.9)
+    assert visible_range_s(drawn) == (2.4, 3.9)
     assert axis_status_text(drawn).endswith("n1 was partitioned from n2; n1 is the primary")
     drawn.press("-")
-    assert seconds(drawn) == (1.65, 4.65)
+    assert visible_range_s(drawn) == (1.65, 4.65)
     drawn.press(Keys.HOME)
-    assert seconds(drawn) == (0, 6)
+    assert visible_range_s(drawn) == (0, 6)
     for name, expected in (("zoom in", (1.575, 4.575)), ("zoom out", (0, 6)), ("show all", (0, 6))):
         drawn.browser.find_element(By.CSS_SELECTOR, f"[aria-label='{name}']").click()
-        assert seconds(drawn) == pytest.approx(expected, abs=0.01), name
+        assert visible_range_s(drawn) == pytest.approx(expected, abs=0.01), name
 
 
 def test_hovering_describes_the_item_under_the_pointer(drawn: Page) -> None:
-    def point(time_s: float, row: str) -> str:
+    def hover(time_s: float, row: str) -> str:
         x, y = offset_of_time(drawn, time_s, row)
-        ActionChains(drawn.browser).move_to_element_with_offset(plot(drawn), x, y).perform()
+        ActionChains(drawn.browser).move_to_element_with_offset(plot_element(drawn), x, y).perform()
         return axis_status_text(drawn)
 
-    assert point(3.0, "partition") == "2.000 s to 4.000 s: n1 was partitioned from n2"
-    assert point(5.0, "n2").endswith("n2 is the primary")
-    assert point(2.0, "lost writes") == "2.001 s to 2.011 s: 2 acknowledged writes were lost"
+    assert hover(3.0, "partition") == "2.000 s to 4.000 s: n1 was partitioned from n2"
+    assert hover(5.0, "n2").endswith("n2 is the primary")
+    assert hover(2.0, "lost writes") == "2.001 s to 2.011 s: 2 acknowledged writes were lost"
 
 
 def test_an_operation_is_reached_by_keys_and_a_click(drawn: Page) -> None:
@@ -265,24 +267,24 @@ def test_an_operation_is_reached_by_keys_and_a_click(drawn: Page) -> None:
     assert index == 2 * 300 + 2
     y = drawn.run("return document.querySelector('circle.axis-mark').getAttribute('cy')")
     x, _ = offset_of_time(drawn, 3.0, "latency")
-    height = plot(drawn).size["height"]
+    height = plot_element(drawn).size["height"]
     mouse = ActionChains(drawn.browser)
-    mouse.move_to_element_with_offset(plot(drawn), x, round(float(y) - height / 2)).click()
+    mouse.move_to_element_with_offset(plot_element(drawn), x, round(float(y) - height / 2)).click()
     mouse.perform()
     assert abs(new_events(drawn, "jump")[-1]["index"] - index) <= 10
 
 
-def test_a_jump_centres_and_marks(drawn: Page) -> None:
+def test_a_jump_event_centres_the_axis_and_marks_the_time(drawn: Page) -> None:
     for detail, moment in (({"index": 300}, 1.501), ({"time": 4_200_000}, 4.2)):
         drawn.run("dispatchEvent(new CustomEvent('jump', {detail: arguments[0]}))", detail)
-        begin, end = seconds(drawn)
+        begin, end = visible_range_s(drawn)
         assert (begin + end) / 2 == pytest.approx(moment, abs=0.01)
         assert end - begin < 1
         assert drawn.run("return document.querySelectorAll('line.axis-mark').length") == 1
 
 
 def test_series_are_switched_off_by_their_legend(drawn: Page) -> None:
-    def inked() -> int:
+    def count_drawn_pixels() -> int:
         drawn.settle()
         return drawn.run("""
             const canvas = document.querySelector(".axis-plot canvas");
@@ -290,13 +292,13 @@ def test_series_are_switched_off_by_their_legend(drawn: Page) -> None:
             return data.filter((value, i) => i % 4 === 3 && value).length;
         """)
 
-    amounts = [inked()]
+    pixel_counts = [count_drawn_pixels()]
     for name in ("succeeded", "failed"):
         button = drawn.browser.find_element(By.XPATH, f"//button[normalize-space()='{name}']")
         button.click()
         assert button.get_dom_attribute("aria-pressed") == "false"
-        amounts.append(inked())
-    assert amounts[0] > amounts[1] > amounts[2] == 0
+        pixel_counts.append(count_drawn_pixels())
+    assert pixel_counts[0] > pixel_counts[1] > pixel_counts[2] == 0
 
 
 RANGE = "document.querySelector('.axis-range')?.textContent"
@@ -340,7 +342,7 @@ def test_a_bad_fragment_is_ignored(page: Page, run: Path, fragment: str) -> None
     assert page.console_messages() == []
 
 
-def test_all_rows_are_there_on_a_narrow_screen(page: Page, run: Path) -> None:
+def test_a_narrow_screen_shows_all_rows(page: Page, run: Path) -> None:
     names = "return [...document.querySelectorAll('.axis-name')].map(each => each.textContent)"
     open_report(page, run)
     wide = page.run(names)
@@ -349,7 +351,7 @@ def test_all_rows_are_there_on_a_narrow_screen(page: Page, run: Path) -> None:
     assert {"latency", "lost writes", "partition", "n1", "n2"} <= set(wide)
 
 
-FRAMES = """
+ZOOM_20_FRAMES_JS = """
 const plot = document.querySelector(".axis-plot"), [done] = arguments;
 const next = frame => {
   if (frame === 20) return done();
@@ -362,17 +364,17 @@ next(0);
 
 def cpu_s(page: Page) -> float:
     """Return the page's CPU time, which unlike wall time does not depend on other processes."""
-    metrics = page.tell("Performance.getMetrics")["metrics"]
+    metrics = page.send_devtools_command("Performance.getMetrics")["metrics"]
     return next(each["value"] for each in metrics if each["name"] == "TaskDuration")
 
 
-def test_frames_of_1e5_operations_are_short(page: Page, tmp_path: Path) -> None:
-    page.tell("Performance.enable", timeDomain="threadTicks")
+def test_zooming_100000_operations_takes_under_50_ms_per_frame(page: Page, tmp_path: Path) -> None:
+    page.send_devtools_command("Performance.enable", timeDomain="threadTicks")
     open_report(page, write_report(make_write_history(100_000, MS // 10), tmp_path, [402, 2]))
     before = cpu_s(page)
-    page.browser.execute_async_script(FRAMES)
+    page.browser.execute_async_script(ZOOM_20_FRAMES_JS)
     took = (cpu_s(page) - before) / 20
-    page.tell("Performance.disable")
+    page.send_devtools_command("Performance.disable")
     shown = new_events(page, "range")
     assert len(shown) == 20
     assert shown[9]["to"] - shown[9]["from"] == pytest.approx(10e6 / 1024, rel=0.01)
@@ -388,17 +390,17 @@ def test_a_static_chart_is_shown_in_print_and_without_scripts(page: Page, run: P
 
     open_report(page, run)
     assert visible() == ["axis-view"]
-    page.look(media="print")
+    page.emulate_display(media="print")
     assert visible() == ["axis-still"]
-    page.look()
+    page.emulate_display()
     with page.without_scripts():
         page.browser.get(run.as_uri())
         picture = page.browser.find_element(By.CSS_SELECTOR, ".axis-still svg")
         assert picture.size["height"] > 200
-    assert {"succeeded", "failed", "partition", "n2"} <= set(picture_words(run))
+    assert {"succeeded", "failed", "partition", "n2"} <= set(static_chart_labels(run))
 
 
-def picture_words(run: Path) -> list[str]:
+def static_chart_labels(run: Path) -> list[str]:
     svg = run.read_text().partition('<svg class="still"')[2].partition("</svg>")[0]
     return re.findall(r"<text[^>]*>([^<]*)<", svg)
 

@@ -15,7 +15,7 @@ from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
 from tests.campaigns.hunt.test_page import write_hunt
-from tests.redis.bench.test_bench import results as benchmarks
+from tests.redis.bench.test_bench import sample_results as benchmarks
 from tests.report.conftest import serving
 from tests.support import hostile
 from tests.support.browsing import Page
@@ -23,12 +23,12 @@ from tests.support.browsing import Page
 pytestmark = pytest.mark.real
 
 # Finds injected markup: its elements, and attributes that would run a script.
-HAPPENED = """
+FIND_INJECTIONS_JS = """
 const obeyed = "x-evil, [onerror], [onload], [onmouseover], [onfocus]";
 const made = [...document.querySelectorAll(obeyed)].map(each => each.outerHTML.slice(0, 99));
 return [...made, ...("evil" in window ? ["a script ran"] : [])];
 """
-TOLD = (
+PAGE_TEXT_JS = (
     "return document.body.textContent + [...document.querySelectorAll('input')].map(i => i.value)"
 )
 
@@ -43,12 +43,12 @@ def run(results: Path) -> Path:
 def assert_text_is_escaped(page: Page, address: Path | str, text: str) -> None:
     """Open a page, and check that it displays a text without interpreting it."""
     page.open(address)
-    page.unfold()
-    assert page.run(HAPPENED) == []
+    page.expand_details()
+    assert page.run(FIND_INJECTIONS_JS) == []
     assert page.console_messages() == []
     assert len(page.requests()) == 1
     shown = "\n".join(map(escape_unprintable, text.split("\n")))
-    assert " ".join(shown.split()) in " ".join(page.run(TOLD).split())
+    assert " ".join(shown.split()) in " ".join(page.run(PAGE_TEXT_JS).split())
 
 
 @given(hostile.texts)
@@ -74,7 +74,7 @@ def test_untrusted_text_is_shown_and_never_executed(
         )
 
 
-def test_files_may_have_any_name_and_any_text(page: Page, tmp_path: Path) -> None:
+def test_file_names_and_contents_are_escaped(page: Page, tmp_path: Path) -> None:
     text = "".join(hostile.MARKUP + hostile.CHARACTERS)
     name = "<x-evil>'\"\u202e\n.jsonl"
     ops = [("invoke", None), ("ok", text)]
@@ -82,15 +82,15 @@ def test_files_may_have_any_name_and_any_text(page: Page, tmp_path: Path) -> Non
         json.dumps({"type": kind, "process": 0, "f": "read", "value": value, "error": text}) + "\n"
         for kind, value in ops
     ))  # fmt: skip
-    half = '{:type :%s, :process 0, :f :read, :value "a\\ud800<x-evil>"}\n'
-    (tmp_path / "half.edn").write_text(half % "invoke" + half % "ok")
+    lone_surrogate_op = '{:type :%s, :process 0, :f :read, :value "a\\ud800<x-evil>"}\n'
+    (tmp_path / "half.edn").write_text(lone_surrogate_op % "invoke" + lone_surrogate_op % "ok")
     report = tmp_path / "report.html"
     files = [str(tmp_path / name), str(tmp_path / "half.edn")]
     assert run_command(["check", "--model", "register", "--report", str(report), *files]) == 1
     assert_text_is_escaped(page, report, name)
 
 
-def test_a_value_of_a_megabyte_and_ten_thousand_clients(
+def test_a_report_with_a_megabyte_value_and_ten_thousand_clients_is_displayed(
     page: Page, run: Path, tmp_path: Path
 ) -> None:
     hostile.write_many_clients_run(run, tmp_path / "run", 10_000, "<x-evil>" * 125_000)

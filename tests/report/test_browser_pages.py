@@ -18,8 +18,8 @@ PAGES = {
 }  # fmt: skip
 SERVED = ("runs", "compare")
 WIDTHS = (NARROW, 800, WIDE, 2500)
-SMALLEST = 11.0
-SMALL = """
+MIN_FONT_SIZE_PX = 11.0
+FIND_SMALL_TEXT_JS = """
 const small = new Set();
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
 while (texts.nextNode()) {
@@ -32,13 +32,13 @@ while (texts.nextNode()) {
 }
 return [...small];
 """
-SIDEWAYS = """
+FIND_OVERFLOW_JS = """
 const root = document.documentElement, wide = root.clientWidth;
 const beyond = each => each.getBoundingClientRect().right > wide + 1;
 return root.scrollWidth <= wide ? [] : [...document.body.querySelectorAll("*")].filter(beyond)
   .slice(-3).map(each => each.outerHTML.slice(0, 200));
 """
-ON_PAPER = """
+PRINT_LAYOUT_JS = """
 const shown = selector => [...document.querySelectorAll(selector)].filter(e => e.checkVisibility());
 const cut = shown(".card, .card > div").filter(each => each.scrollWidth > each.clientWidth + 1);
 const {color, backgroundColor} = getComputedStyle(document.body);
@@ -67,40 +67,40 @@ def test_a_page_makes_no_requests_and_logs_nothing(page: Page, shown: str) -> No
 
 
 def test_a_page_is_accessible(page: Page, shown: str) -> None:
-    page.unfold()
+    page.expand_details()
     found = page.accessibility_violations()
-    page.look(width=NARROW, dark=True)
+    page.emulate_display(width=NARROW, dark=True)
     found += page.accessibility_violations()
     assert not found, "\n".join(map(str, found))
 
 
 def test_a_page_fits_every_screen(page: Page, shown: str) -> None:
-    page.unfold()
+    page.expand_details()
     for width in WIDTHS:
-        page.look(width=width)
-        assert page.run(SIDEWAYS) == [], width
-        assert page.run(SMALL, SMALLEST) == [], width
+        page.emulate_display(width=width)
+        assert page.run(FIND_OVERFLOW_JS) == [], width
+        assert page.run(FIND_SMALL_TEXT_JS, MIN_FONT_SIZE_PX) == [], width
 
 
 def test_a_page_can_be_printed(page: Page, shown: str) -> None:
-    page.look(width=718, dark=True, media="print")
-    on_paper = page.run(ON_PAPER)
+    page.emulate_display(width=718, dark=True, media="print")
+    on_paper = page.run(PRINT_LAYOUT_JS)
     assert on_paper["controls"] == 0
     assert on_paper["headline"]
     assert on_paper["tables"]
     assert on_paper["cut"] == []
-    assert len(page.tell("Page.printToPDF")["data"]) > 10_000
+    assert len(page.send_devtools_command("Page.printToPDF")["data"]) > 10_000
 
 
 def test_a_page_has_the_same_content_without_scripts(page: Page, shown: str) -> None:
-    said = (
+    summary_js = (
         "return [document.querySelector('h1').innerText, document.querySelectorAll('svg').length]"
     )
-    page.look()
-    headline, pictures = page.run(said)
+    page.emulate_display()
+    headline, pictures = page.run(summary_js)
     with page.without_scripts():
         page.browser.refresh()
         assert not page.run("return document.querySelector('.theme')"), "scripts must be off"
-        told, drawn = page.run(said)
-    assert told == headline
-    assert bool(drawn) == bool(pictures)
+        static_headline, static_pictures = page.run(summary_js)
+    assert static_headline == headline
+    assert bool(static_pictures) == bool(pictures)

@@ -21,20 +21,30 @@ def test_a_loss_is_explained_by_events_after_the_value_was_last_read() -> None:
         (30, 2, "read", 7, "n2"), (40, NEMESIS, "failover", "n3", ""),
         (50, 3, "read", None, "n3"),
     ]  # fmt: skip
-    made = History()
+    history = History()
     for number, (at, process, f, value, node) in enumerate(rows):
         fault = process == NEMESIS
         name = f"start-{f}" if fault else f
-        asked = {"number": number} if fault else ["k", value if f == "write" else None]
-        came = {"did": {"new": value}} if fault else ["k", value]
+        invoke_value = {"number": number} if fault else ["k", value if f == "write" else None]
+        result = {"did": {"new": value}} if fault else ["k", value]
         role = None if fault else "primary"
-        made.append(Op(len(made), at * MS, "invoke", process, name, asked))
-        made.append(Op(len(made), (at + 1) * MS, "info" if fault else "ok", process, name, came,
-                       node=node or None, role=role))  # fmt: skip
-    claims = {"linearizable": check(made, Register(), independent=True),
+        history.append(Op(len(history), at * MS, "invoke", process, name, invoke_value))
+        history.append(
+            Op(
+                len(history),
+                (at + 1) * MS,
+                "info" if fault else "ok",
+                process,
+                name,
+                result,
+                node=node or None,
+                role=role,
+            )
+        )
+    claims = {"linearizable": check(history, Register(), independent=True),
               "coverage": Verdict(valid=True, why="")}  # fmt: skip
     results = Results(valid=False, why="lost", expect="valid", claims=claims)
-    shown = document(RECORD, results, Recorded(made))
+    shown = document(RECORD, results, Recorded(history))
     assert "after n3 was promoted" in shown.headline
-    (alike,) = shown.explained
-    assert [mark.label for mark in alike.explained[0].marks] == ["n3 was promoted"]
+    (group,) = shown.explained
+    assert [mark.label for mark in group.explained[0].marks] == ["n3 was promoted"]

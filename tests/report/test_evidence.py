@@ -23,11 +23,11 @@ from harness.violations import TYPES
         (list(range(MAX_ROWS + 3)), ", ".join(map(str, range(MAX_ROWS))) + ", and 3 more"),
     ],
 )
-def test_values_are_phrases(value: Any, text: str) -> None:
+def test_values_are_formatted_as_phrases(value: Any, text: str) -> None:
     assert evidence_rows({"waited_ms": value}) == [("waited (ms)", text)]
 
 
-def test_records_are_tables() -> None:
+def test_records_are_formatted_as_tables() -> None:
     evidence = {
         "keys": 3,
         "recoveries": [{"after": "kill", "time": 741_000_000}, {"after": "pause", "ms": 1.5}],
@@ -41,7 +41,7 @@ def test_records_are_tables() -> None:
     }  # fmt: skip
 
 
-def test_long_tables_are_cut_and_wide_ones_transposed() -> None:
+def test_long_tables_are_truncated_and_wide_tables_are_transposed() -> None:
     long, wide = evidence_tables(
         {"long": [{"a": 1}] * (MAX_ROWS + 2), "wide": [dict.fromkeys("abcdefg", 0)]}
     ).values()

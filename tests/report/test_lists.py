@@ -27,7 +27,7 @@ def checked_history(name: str, reads: int, wrong: bool = False) -> CheckedHistor
     return CheckedHistory(name, check(history, Register()), Recorded(history))
 
 
-def page(folder: Path, histories: list[CheckedHistory]) -> str:
+def write_page(folder: Path, histories: list[CheckedHistory]) -> str:
     path = folder / "all.html"
     write_histories(path, "register", histories)
     return path.as_uri()
@@ -42,35 +42,41 @@ def sample_files() -> list[CheckedHistory]:
     ]  # fmt: skip
 
 
-def names(browser: Chrome) -> list[str]:
+def visible_file_names(browser: Chrome) -> list[str]:
     """Return the names of the files that are visible."""
     found = browser.find_elements(By.CSS_SELECTOR, "#histories > tbody > tr > td > details")
     return [name for each in found if (name := each.text)]
 
 
-def heading(browser: Chrome, name: str) -> None:
+def click_heading(browser: Chrome, name: str) -> None:
     browser.find_element(By.XPATH, f"//th/button[.='{name}']").click()
 
 
 def test_files_are_sorted_searched_and_filtered(browser: Chrome, tmp_path: Path) -> None:
-    browser.get(page(tmp_path, sample_files()))
-    assert names(browser) == ["c.edn", "b.edn", "deep/a.edn", "d.edn"], "worst verdict first"
-    heading(browser, "operations")
-    assert names(browser) == ["deep/a.edn", "d.edn", "b.edn", "c.edn"], "most operations first"
-    heading(browser, "operations")
-    assert names(browser) == ["b.edn", "d.edn", "deep/a.edn", "c.edn"], "empty cells sort last"
+    browser.get(write_page(tmp_path, sample_files()))
+    assert visible_file_names(browser) == ["c.edn", "b.edn", "deep/a.edn", "d.edn"], (
+        "worst verdict first"
+    )
+    click_heading(browser, "operations")
+    assert visible_file_names(browser) == ["deep/a.edn", "d.edn", "b.edn", "c.edn"], (
+        "most operations first"
+    )
+    click_heading(browser, "operations")
+    assert visible_file_names(browser) == ["b.edn", "d.edn", "deep/a.edn", "c.edn"], (
+        "empty cells sort last"
+    )
     assert browser.find_element(By.CSS_SELECTOR, "th[aria-sort=ascending]").text == "operations"
     Select(browser.find_element(By.CSS_SELECTOR, "select")).select_by_visible_text("valid (2)")
-    assert names(browser) == ["d.edn", "deep/a.edn"]
+    assert visible_file_names(browser) == ["d.edn", "deep/a.edn"]
     browser.find_element(By.CSS_SELECTOR, "[type=search]").send_keys("DEEP a.e")
-    assert names(browser) == ["deep/a.edn"]
+    assert visible_file_names(browser) == ["deep/a.edn"]
     assert browser.find_element(By.CSS_SELECTOR, "output").text == "1 of 4"
     browser.refresh()
-    assert names(browser) == ["deep/a.edn"], "the URL keeps the filters"
+    assert visible_file_names(browser) == ["deep/a.edn"], "the URL keeps the filters"
 
 
 def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
-    browser.get(page(tmp_path, sample_files()))
+    browser.get(write_page(tmp_path, sample_files()))
     browser.find_element(By.CSS_SELECTOR, "[type=search]").send_keys("b.edn", Keys.TAB, Keys.TAB)
     browser.switch_to.active_element.send_keys(Keys.TAB)  # the second heading
     browser.switch_to.active_element.send_keys(Keys.ENTER)
@@ -82,26 +88,28 @@ def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
 
 
 def test_a_link_to_a_file_opens_it(browser: Chrome, tmp_path: Path) -> None:
-    browser.get(f"{page(tmp_path, sample_files())}#history-2")
+    browser.get(f"{write_page(tmp_path, sample_files())}#history-2")
     assert browser.find_element(By.CSS_SELECTOR, "#history-2 .list-part").text
 
 
-def test_many_files_fit(browser: Chrome, tmp_path: Path) -> None:
+def test_a_table_of_many_files_stays_compact(browser: Chrome, tmp_path: Path) -> None:
     """Each file takes one line, and long names never make the page scroll horizontally."""
     name = "/data/{}/{}.edn"
     browser.get(
-        page(tmp_path, [checked_history(name.format("long" * 40, i), 3, i > 90) for i in range(99)])
+        write_page(
+            tmp_path, [checked_history(name.format("long" * 40, i), 3, i > 90) for i in range(99)]
+        )
     )
-    high, wide, room = browser.execute_script(
+    height, width, viewport_width = browser.execute_script(
         "const page = document.documentElement;"
         "return [page.scrollHeight, page.scrollWidth, page.clientWidth]"
     )
-    assert high < 99 * 60
-    assert wide == room
+    assert height < 99 * 60
+    assert width == viewport_width
 
 
 def test_long_names_are_elided_in_the_middle() -> None:
     assert shortened("short") == "short"
-    cut = shortened("a" * 30 + "b" * 40, 50)
-    assert len(cut) == 50
-    assert cut == "a" * 16 + "…" + "b" * 33
+    elided = shortened("a" * 30 + "b" * 40, 50)
+    assert len(elided) == 50
+    assert elided == "a" * 16 + "…" + "b" * 33

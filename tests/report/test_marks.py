@@ -13,58 +13,70 @@ from harness.report.drawings.marks import FaultMarks
 MS = 1_000_000
 
 
-def fault(at: int, name: str, number: int, did: dict[str, Any]) -> list[tuple[int, str, str, Any]]:
+def fault_start_events(
+    at: int, name: str, number: int, did: dict[str, Any]
+) -> list[tuple[int, str, str, Any]]:
     return [(at, "invoke", f"start-{name}", {"number": number}),
             (at + 1, "info", f"start-{name}", {"did": did})]  # fmt: skip
 
 
-def healed(at: int, name: str, number: int) -> list[tuple[int, str, str, Any]]:
+def fault_stop_events(at: int, name: str, number: int) -> list[tuple[int, str, str, Any]]:
     effect = {"effective": True, "effect": {}}
     return [(at, "invoke", f"stop-{name}", {"number": number}),
             (at + 1, "info", f"stop-{name}", effect)]  # fmt: skip
 
 
-def marks(events: list[tuple[int, str, str, Any]], routed: Primaries | None = None) -> list[str]:
+def fault_mark_labels(
+    events: list[tuple[int, str, str, Any]], routed: Primaries | None = None
+) -> list[str]:
     """Return the marks for a write from 10 to 11 ms and a read from 90 to 91 ms."""
     clients = [(10, "invoke", "write", 1), (11, "ok", "write", 1),
                (90, "invoke", "read", None), (91, "ok", "read", None)]  # fmt: skip
-    rows = [(at, 0, its) for at, *its in clients] + [(at, NEMESIS, its) for at, *its in events]
-    made = History(
+    rows = [(at, 0, fields) for at, *fields in clients] + [
+        (at, NEMESIS, fields) for at, *fields in events
+    ]
+    history = History(
         Op(i, at * MS, kind, process, f, value)
         for i, (at, process, (kind, f, value)) in enumerate(sorted(rows, key=lambda row: row[0]))
     )
     if routed is not None:
-        made.extend(operations(routed, None, len(made), 100 * MS))
-    recorded = Recorded(made)
+        history.extend(operations(routed, None, len(history), 100 * MS))
+    recorded = Recorded(history)
     found = FaultMarks(recorded).between([operation(pair) for pair in recorded.pairs])
     return [f"{mark.time // MS} {mark.label}" for mark in found]
 
 
-CUT = {"kind": "one", "primaries": ["n1"],
+ISOLATE_N1 = {"kind": "one", "primaries": ["n1"],
        "grudge": {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}}  # fmt: skip
 
 
 def test_the_promotion_that_lost_a_write_is_marked_with_the_active_faults() -> None:
     """Faults that were already healed, and later promotions, are omitted."""
-    told = marks([
-        *fault(1, "kill", 1, {"node": "n3"}), *healed(3, "kill", 1),
-        *fault(5, "partition", 2, CUT),
-        *fault(20, "failover", 3, {"old": "n1", "new": "n2"}), *healed(30, "partition", 2),
-        *fault(40, "failover", 4, {"old": "n2", "new": "n1"}),
-        *fault(50, "kill", 5, {"node": "n3"}),
-    ])  # fmt: skip
-    assert told == ["5 n1 was partitioned from n2 and n3", "21 n2 was promoted"]
+    labels = fault_mark_labels(
+        [
+            *fault_start_events(1, "kill", 1, {"node": "n3"}),
+            *fault_stop_events(3, "kill", 1),
+            *fault_start_events(5, "partition", 2, ISOLATE_N1),
+            *fault_start_events(20, "failover", 3, {"old": "n1", "new": "n2"}),
+            *fault_stop_events(30, "partition", 2),
+            *fault_start_events(40, "failover", 4, {"old": "n2", "new": "n1"}),
+            *fault_start_events(50, "kill", 5, {"node": "n3"}),
+        ]
+    )
+    assert labels == ["5 n1 was partitioned from n2 and n3", "21 n2 was promoted"]
 
 
 def test_without_a_promotion_new_faults_are_marked() -> None:
-    cut = fault(5, "partition", 1, CUT)
-    assert marks([*cut, *fault(20, "kill", 2, {"node": "n1"})]) == ["20 n1 was killed"]
-    assert marks(cut) == ["5 n1 was partitioned from n2 and n3"]
-    assert marks([]) == []
+    partition = fault_start_events(5, "partition", 1, ISOLATE_N1)
+    assert fault_mark_labels([*partition, *fault_start_events(20, "kill", 2, {"node": "n1"})]) == [
+        "20 n1 was killed"
+    ]
+    assert fault_mark_labels(partition) == ["5 n1 was partitioned from n2 and n3"]
+    assert fault_mark_labels([]) == []
 
 
 def test_an_elected_primary_is_marked_once() -> None:
     routed = Primaries(changes=[(0, "s1", "n1"), (22 * MS, "s1", "n2"), (60 * MS, "s1", "n3")])
-    assert marks([], routed) == ["22 n2 became the primary"]
-    promoted = fault(20, "failover", 1, {"old": "n1", "new": "n2"})
-    assert marks(promoted, routed) == ["21 n2 was promoted"]
+    assert fault_mark_labels([], routed) == ["22 n2 became the primary"]
+    promoted = fault_start_events(20, "failover", 1, {"old": "n1", "new": "n2"})
+    assert fault_mark_labels(promoted, routed) == ["21 n2 was promoted"]

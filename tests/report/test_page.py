@@ -27,7 +27,7 @@ from tests.support import viewer_types
 SECOND = 1_000_000_000
 
 
-def history(value) -> History:
+def stale_read_history(value) -> History:
     rows = [
         ("invoke", 0, "write", ["k", 1]), ("ok", 0, "write", ["k", 1]),
         ("invoke", NEMESIS, "start-partition", {"number": 0}),
@@ -53,13 +53,13 @@ RECORD = RunRecord(
 )
 
 
-def page(value=2) -> str:
-    made = history(value)
-    verdict = check(made, Register(), independent=True)
+def render_report(value=2) -> str:
+    ops = stale_read_history(value)
+    verdict = check(ops, Register(), independent=True)
     coverage = Verdict(valid=True, why="x", evidence={"operations": {"read": {"ok": 2}}})
     results = Results(valid=False, why=verdict.why, expect="valid",
                       claims={"linearizable": verdict, "coverage": coverage})  # fmt: skip
-    return render(document(RECORD, results, Recorded(made)), Path("results/x"))
+    return render(document(RECORD, results, Recorded(ops)), Path("results/x"))
 
 
 def text_of(html: str) -> str:
@@ -67,7 +67,7 @@ def text_of(html: str) -> str:
 
 
 def test_the_page_begins_with_the_verdict_and_has_every_part() -> None:
-    text = text_of(page())
+    text = text_of(render_report())
     assert text.strip().startswith(
         "invalid redis register , faults partition, failover , seed 0 "
         "A stale read of key k after n2 was promoted"
@@ -82,12 +82,14 @@ def test_the_timeline_is_between_failed_and_passed_checks() -> None:
               "open": Verdict(valid="unknown", why="z"),
               "fails": Verdict(valid=False, why="y")}  # fmt: skip
     results = Results(valid=False, why="y", expect="valid", claims=claims)
-    text = text_of(render(document(RECORD, results, Recorded(history(2))), Path("results/x")))
+    text = text_of(
+        render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
+    )
     assert "result invalid Fails fails y unknown Open open z Timeline" in text
     assert text.index("z Timeline") < text.index("result valid Replicas converge copies x")
 
 
-def test_a_proposed_option_replaces_the_one_of_the_run() -> None:
+def test_a_suggested_option_replaces_the_same_option_in_the_command() -> None:
     command = "harness run --option appendfsync=everysec --seed 1"
     remedies = ["With --option appendfsync=always nothing is lost."]
     record = msgspec.structs.replace(RECORD, command=command, remedies=remedies)
@@ -96,40 +98,42 @@ def test_a_proposed_option_replaces_the_one_of_the_run() -> None:
 
 
 @pytest.mark.parametrize("target", ["memorydb", "sentinel", "cluster"])
-def test_after_an_outage_comes_a_command_that_fails_over_sooner(target: str, tmp_path) -> None:
-    def waits(options: dict[str, str]) -> tuple[int, str]:
-        its = assemble(Spec(target=target, options=options), tmp_path).target
-        return getattr(its, "takeover_ms", None) or its.failover_ms, its.sooner
+def test_the_advice_after_an_outage_suggests_a_shorter_failover_timeout(
+    target: str, tmp_path
+) -> None:
+    def failover_settings(options: dict[str, str]) -> tuple[int, str]:
+        assembled = assemble(Spec(target=target, options=options), tmp_path).target
+        return getattr(assembled, "takeover_ms", None) or assembled.failover_ms, assembled.sooner
 
-    before, sooner = waits({})
+    before, sooner = failover_settings({})
     record = msgspec.structs.replace(RECORD, sooner=sooner, remedies=["WAIT"])
     claims = {"availability": Verdict(valid=False, why="")}
     first, *others = advice(record, Results(valid=False, why="", expect="valid", claims=claims))
-    assert waits(dict(re.findall(r"--option (\S+)=(\S+)", first.command)))[0] < before
+    assert failover_settings(dict(re.findall(r"--option (\S+)=(\S+)", first.command)))[0] < before
     assert "WAIT" not in [each.text for each in others]
 
 
 def test_lost_writes_of_an_application_come_first() -> None:
     keys, first = ["order:1", "order:2"], "SET <a>"
-    kinds = [
+    groups = [
         KeyGroup(name="order:*", count=3, keys=keys, writes=4, first=first, effect="missing"),
         KeyGroup(name="stock", count=1, keys=["stock"], writes=3, first="DECR stock"),
     ]
     term = Term(node="n1", from_s=0.5, until_s=1.5, writes=7, next=("n2", 1.25),
-                faults=[("partition", 0, 0.25)], alike=kinds)  # fmt: skip
+                faults=[("partition", 0, 0.25)], alike=groups)  # fmt: skip
     claim = Verdict(valid=False, why="lost", evidence={"terms": [msgspec.to_builtins(term)]})
     results = Results(valid=False, why="lost", expect="valid", claims={"kept-writes": claim,
                       "coverage": Verdict(valid=True, why="x")})  # fmt: skip
-    html = render(document(RECORD, results, Recorded(history(2))), Path("results/x"))
+    html = render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
     text = text_of(html)
     assert text.index("Lost writes") < text.index("Failed checks")
-    told = (
+    expected = (
         "Acknowledged by n1 from 0.500 s to 1.500 s , during partition at 0.250 s ; n2 was "
         "promoted at 1.250 s 3 order:* keys are missing order:1 order:2 … and 1 more none 4 "
         "SET &lt;a&gt; the key stock lost a write stock 3 DECR stock"
     )
-    assert told in text
-    assert "Lost writes" not in text_of(page())
+    assert expected in text
+    assert "Lost writes" not in text_of(render_report())
 
 
 def test_violations_are_grouped_by_kind() -> None:
@@ -141,7 +145,7 @@ def test_violations_are_grouped_by_kind() -> None:
         "findings": findings, "violations": {"lost": 5, "read twice": 1}})  # fmt: skip
     results = Results(valid=False, why="lost", expect="valid", claims={"set": claim,
                       "coverage": Verdict(valid=True, why="x")})  # fmt: skip
-    html = render(document(RECORD, results, Recorded(history(2))), Path("results/x"))
+    html = render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
     text = text_of(html.partition('<template id="document"')[0])
     text = text[text.index("Violations 7 is") :]
     assert re.findall("7 is lost|4 more of this type|7 is read twice", text) == [
@@ -152,29 +156,29 @@ def test_violations_are_grouped_by_kind() -> None:
 
 
 def test_the_document_keeps_the_fields_of_earlier_releases() -> None:
-    made = history(2)
+    ops = stale_read_history(2)
     row = {"begin_s": 0, "end_s": 1, "who": "client 0", "what": "wrote 1", "index": 0}
     finding = {"kind": "lost", "sentence": "1 is lost", "rows": [row]}
     claims = {
-        "linearizable": check(made, Register(), independent=True),
+        "linearizable": check(ops, Register(), independent=True),
         "set": Verdict(valid=False, why="lost", evidence={
             "findings": [finding], "violations": {"lost": 1}}),
         "coverage": Verdict(valid=True, why="x"),
     }  # fmt: skip
     results = Results(valid=False, why="lost", expect="valid", claims=claims)
     record = msgspec.structs.replace(RECORD, nodes=["n1", "n2"])
-    shown = document(record, results, Recorded(made))
+    shown = document(record, results, Recorded(ops))
     (violation,), (witness,) = shown.violations, shown.witnesses
     assert (violation.claim, violation.finding.sentence) == ("set", "1 is lost")
     assert violation.operations[0]["value"] == ["k", 1]
     assert {"partition", "client 2 at n1"} <= {row.who for row in witness["rows"]}
-    told = ["partition begins", "n2 promoted", "partition ends"]
-    assert [mark.label for mark in shown.marks] == told
+    expected = ["partition begins", "n2 promoted", "partition ends"]
+    assert [mark.label for mark in shown.marks] == expected
     assert [(span.node, span.role) for span in shown.roles] == [("n2", "failover")]
 
 
 def test_the_page_loads_no_external_resources() -> None:
-    markup = page().partition('<template id="document"')[0]
+    markup = render_report().partition('<template id="document"')[0]
     assert not re.search(r"(src|url)\s*[=(]", markup)
     links = re.findall(r'href="([^"]*)"', markup)
     assert links
@@ -183,13 +187,13 @@ def test_the_page_loads_no_external_resources() -> None:
 
 
 def test_values_of_the_system_under_test_are_escaped() -> None:
-    html = page(value="<script>alert(1)</script>")
+    html = render_report(value="<script>alert(1)</script>")
     assert html.count("<script>") == 1, "the viewer is the only script"
     assert "&lt;script&gt;" in html
 
 
 def test_the_page_renders_in_a_browser(browser: Chrome, tmp_path: Path) -> None:
-    (tmp_path / "report.html").write_text(page())
+    (tmp_path / "report.html").write_text(render_report())
     browser.get(f"file://{tmp_path}/report.html")
     dom = browser.page_source
     assert dom.count('class="op stuck"') == 2, "the operation is marked in both drawings"
@@ -197,18 +201,18 @@ def test_the_page_renders_in_a_browser(browser: Chrome, tmp_path: Path) -> None:
     assert "a value that was read is missing" in text_of(dom)
 
 
-def test_the_viewer_is_checked_with_the_types_of_the_document() -> None:
-    assert viewer_types.FILE.read_text() == viewer_types.typescript_declarations(), (
+def test_the_typescript_declarations_of_the_viewer_are_up_to_date() -> None:
+    assert viewer_types.OUTPUT_FILE.read_text() == viewer_types.typescript_declarations(), (
         "run python -m tests.support.viewer_types"
     )
 
 
-def test_a_model_that_another_one_implies_held_too() -> None:
+def test_a_model_holds_if_a_stronger_model_holds() -> None:
     held = SourceResult(
         where="n1", held=["causal-convergence"], broke={"sequential": "x"}, unknown=[]
     )
-    asked = SourceResult(where="n2", held=[], broke={}, unknown=["causal"])
-    rows = dict(ladder([held, asked]))
+    undecided = SourceResult(where="n2", held=[], broke={}, unknown=["causal"])
+    rows = dict(ladder([held, undecided]))
     assert rows["sequential"] == ["violated", ""]
     assert rows["causal"] == ["holds", "unknown"]
     assert rows["monotonic-reads"] == ["holds", ""]

@@ -10,10 +10,12 @@ from typing import Any
 import pytest
 
 from harness.cli import run_command
-from harness.report.drawings.bars import lines_of
+from harness.report.drawings.bars import operation_label_lines
 
 
-def checked(tmp_path: Path, model: str, events: list[dict[str, Any]], code: int = 1) -> str:
+def check_with_report(
+    tmp_path: Path, model: str, events: list[dict[str, Any]], code: int = 1
+) -> str:
     """Return the page that `harness check --report` writes."""
     path, page = tmp_path / "a.jsonl", tmp_path / "a.html"
     path.write_text("".join(json.dumps({"index": i, "time": i, **event}) + "\n"
@@ -30,7 +32,7 @@ def checked(tmp_path: Path, model: str, events: list[dict[str, Any]], code: int 
 def test_the_first_operation_is_drawn_at_its_time(
     tmp_path: Path, step_ns: int, told: list[str], other: str
 ) -> None:
-    text = checked(tmp_path, "register", [
+    text = check_with_report(tmp_path, "register", [
         {"time": i * step_ns, "type": kind, "process": 0, "f": "read", "value": 7}
         for i, kind in enumerate(("invoke", "ok"))
     ])  # fmt: skip
@@ -41,7 +43,7 @@ def test_the_first_operation_is_drawn_at_its_time(
 
 def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
     skew = [["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 2]]
-    text = checked(tmp_path, "serializable", [
+    text = check_with_report(tmp_path, "serializable", [
         {"type": kind, "process": i, "f": "txn", "value": skew[i]}
         for kind in ("invoke", "ok") for i in (0, 1)
     ])  # fmt: skip
@@ -51,10 +53,10 @@ def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
     assert "client 0 precedes client 1: it read nothing from x" in re.sub("<[^>]*>", "", text)
 
 
-def test_operations_that_contradict_a_level_are_drawn(tmp_path: Path) -> None:
+def test_operations_that_violate_an_isolation_level_are_drawn(tmp_path: Path) -> None:
     """The SVG is rendered, not shown as source text."""
     value = [["append", "x", 1], ["r", "x", []]]
-    text = checked(tmp_path, "serializable", [
+    text = check_with_report(tmp_path, "serializable", [
         {"type": kind, "process": 0, "f": "txn", "value": value} for kind in ("invoke", "ok")
     ])  # fmt: skip
     assert text.count('<svg class="across"') == 1
@@ -86,4 +88,4 @@ def test_operations_that_contradict_a_level_are_drawn(tmp_path: Path) -> None:
 def test_bars_are_labelled_with_their_operations(
     f: str, value: Any, outcome: str, lines: list[str]
 ) -> None:
-    assert lines_of({"f": f, "value": value, "outcome": outcome}) == lines
+    assert operation_label_lines({"f": f, "value": value, "outcome": outcome}) == lines

@@ -20,7 +20,7 @@ from harness.history import History, Op
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.report.data import document
-from harness.report.drawings.bars import lines_of
+from harness.report.drawings.bars import operation_label_lines
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import MAX_VALUE_BYTES, Operations, operations
 from harness.report.page import render
@@ -29,27 +29,27 @@ from harness.spec import Spec
 MS = 1_000_000
 
 
-def history(*calls) -> History:
+def sequential_history(*calls) -> History:
     """Return a history of sequential operations, each given as (f, value, outcome, error).
 
     Each operation takes 1 ms longer than the previous one.
     """
-    made, time = History(), 0
+    ops, time = History(), 0
     for number, (f, value, outcome, error) in enumerate(calls):
-        made.append(Op(len(made), time, "invoke", number % 3, f, value))
+        ops.append(Op(len(ops), time, "invoke", number % 3, f, value))
         time += (number + 1) * MS
-        made.append(Op(len(made), time, outcome, number % 3, f, value, error, f"n{number % 2 + 1}"))
-    return made
+        ops.append(Op(len(ops), time, outcome, number % 3, f, value, error, f"n{number % 2 + 1}"))
+    return ops
 
 
-def packed(made: History) -> Operations:
+def pack_columns(ops: History) -> Operations:
     return operations(
-        made.pairs(), timed=True, keys_of=lambda op: [f"h:k{op.value[0]}"], prefix="h:"
+        ops.pairs(), timed=True, keys_of=lambda op: [f"h:k{op.value[0]}"], prefix="h:"
     )
 
 
-def values(made: History) -> list[str]:
-    text = zlib.decompress(base64.b64decode(packed(made).columns["value"])).decode()
+def packed_value_lines(ops: History) -> list[str]:
+    text = zlib.decompress(base64.b64decode(pack_columns(ops).columns["value"])).decode()
     return text.split("\n")[:-1]
 
 
@@ -61,18 +61,21 @@ def write(value, outcome="ok", error=None):
     "value", ["\0", "\u2028\u202e", "</script>", "é", 2**70, float("nan"), "a\ud800"]
 )
 def test_unusual_values_survive_packing(value) -> None:
-    made = history(write(value), write([value, None]))
-    assert [repr(json.loads(line)) for line in values(made)] == [repr(value), repr([value, None])]
+    ops = sequential_history(write(value), write([value, None]))
+    assert [repr(json.loads(line)) for line in packed_value_lines(ops)] == [
+        repr(value),
+        repr([value, None]),
+    ]
 
 
 def test_long_values_are_truncated_and_marked() -> None:
-    short, long = values(history(write("é" * 900), write("é" * 1_000_000)))
+    short, long = packed_value_lines(sequential_history(write("é" * 900), write("é" * 1_000_000)))
     assert json.loads(short) == "é" * 900
     assert long.startswith("…")
-    told = json.loads(long[1:])
-    assert told["bytes"] == 2_000_002
-    assert told["begins"] == '"' + "é" * ((MAX_VALUE_BYTES - 1) // 2)
-    assert told["words"].startswith("write é")
+    summary = json.loads(long[1:])
+    assert summary["bytes"] == 2_000_002
+    assert summary["begins"] == '"' + "é" * ((MAX_VALUE_BYTES - 1) // 2)
+    assert summary["words"].startswith("write é")
 
 
 RECORD = RunRecord(
@@ -89,8 +92,8 @@ def logs_and_page_lines(
     for name, text in files.items():
         (folder / "logs" / name).mkdir(parents=True, exist_ok=True)
         (folder / "logs" / name / f"{name}.log").write_text(text, encoding="utf-8")
-    made = History([Op(0, 0, "invoke", 0, "read"), Op(1, 10**9, "ok", 0, "read")])
-    found = logs(folder, replace(RECORD, clients_began=began), Recorded(made), [])
+    ops = History([Op(0, 0, "invoke", 0, "read"), Op(1, 10**9, "ok", 0, "read")])
+    found = logs(folder, replace(RECORD, clients_began=began), Recorded(ops), [])
     text = zlib.decompress(base64.b64decode(found.packed)).decode()
     return found, text.split("\n") if text else []
 
@@ -122,7 +125,7 @@ def test_logs_of_a_simulation_begin_before_its_clients(tmp_path) -> None:
     assert lines == ["-1500000\t0\t0.5 n1#1 a", "500000\t0\t2.5 n1#1 b"]
 
 
-def test_logs_of_earlier_releases_are_only_named(tmp_path) -> None:
+def test_logs_of_runs_without_a_start_time_are_listed_but_not_embedded(tmp_path) -> None:
     found, lines = logs_and_page_lines(tmp_path, "", n1="1797998401.25 n1 a\n")
     assert (found.files[0].told, lines) == (0, [])
 
@@ -140,10 +143,10 @@ def test_long_logs_keep_the_lines_closest_to_events(tmp_path) -> None:
 def table(browser: Chrome, tmp_path: Path):
     """Return a function that opens the report of a history and waits for its table."""
 
-    def opened(made: History) -> Chrome:
+    def open_report(ops: History) -> Chrome:
         results = Results(valid=True, why="", expect="valid",
                           claims={"coverage": Verdict(valid=True, why="")})  # fmt: skip
-        recorded = Recorded(made)
+        recorded = Recorded(ops)
         page = tmp_path / "report.html"
         shown = document(RECORD, results, recorded, lambda op: [f"h:k{op.value[0]}"], tmp_path)
         page.write_text(render(shown, tmp_path), encoding="utf-8")
@@ -151,7 +154,7 @@ def table(browser: Chrome, tmp_path: Path):
         wait_for_table(browser)
         return browser
 
-    return opened
+    return open_report
 
 
 def wait_for_table(browser: Chrome) -> None:
@@ -187,7 +190,7 @@ def set_filter(browser: Chrome, name: str, text: str) -> None:
 
 
 def test_the_table_describes_each_operation(table) -> None:
-    did = {
+    calls_by_label = {
         "write 1": write(1),
         "read nothing": ("read", [1, None], "ok", None),
         "read": ("read", [1, None], "info", "timed out"),
@@ -198,9 +201,9 @@ def test_the_table_describes_each_operation(table) -> None:
         "write 1180591620717411303424": write(2**70),
         "write <b>\\u202e": write("<b>\u202e"),
     }
-    browser = table(history(*did.values()))
-    assert column(browser, "what") == list(did)
-    keys = ["1/x 1/y" if f == "txn" else "1" for f, *_ in did.values()]
+    browser = table(sequential_history(*calls_by_label.values()))
+    assert column(browser, "what") == list(calls_by_label)
+    keys = ["1/x 1/y" if f == "txn" else "1" for f, *_ in calls_by_label.values()]
     assert column(browser, "key") == keys, "keys have their history names, not their server names"
     assert column(browser, "outcome")[2] == "unknown: timed out"
 
@@ -222,17 +225,21 @@ def test_the_table_and_the_drawings_use_the_same_labels(table) -> None:
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], None, 5, None], "info"),
         ("listen", {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}}, "ok"),
     ]  # fmt: skip
-    browser = table(history(write(1)))
-    say = "return arguments[0].map(([f, value, type]) => operationLabel(f, value, type === 'ok'))"
-    told = [", ".join(lines_of({"f": f, "value": v, "outcome": o})) for f, v, o in calls]
-    assert browser.execute_script(say, calls) == told
+    browser = table(sequential_history(write(1)))
+    labels_js = (
+        "return arguments[0].map(([f, value, type]) => operationLabel(f, value, type === 'ok'))"
+    )
+    drawing_labels = [
+        ", ".join(operation_label_lines({"f": f, "value": v, "outcome": o})) for f, v, o in calls
+    ]
+    assert browser.execute_script(labels_js, calls) == drawing_labels
 
 
-def test_filters_and_a_search_choose_operations(table) -> None:
+def test_filters_and_search_select_the_matching_operations(table) -> None:
     calls = [
         write(n, "fail" if n == 17 else "ok", "refused" if n == 17 else None) for n in range(40)
     ]
-    browser = table(history(*calls, ("read", [2, "order-7"], "ok", None)))
+    browser = table(sequential_history(*calls, ("read", [2, "order-7"], "ok", None)))
     for name, typed, expected in [
         ("value or error", "7", ["write 7", "read order-7"]),  # "7" must not match 17
         ("value or error", "ORDER", ["read order-7"]),
@@ -251,8 +258,8 @@ def test_filters_and_a_search_choose_operations(table) -> None:
     assert column(browser, "what")[:2] == ["read order-7", "write 39"]
 
 
-def test_the_keyboard_reaches_every_row_of_many(table) -> None:
-    browser = table(history(*[write(n) for n in range(3000)]))
+def test_the_keyboard_reaches_the_end_of_a_long_table(table) -> None:
+    browser = table(sequential_history(*[write(n) for n in range(3000)]))
     grid = browser.find_element(By.CLASS_NAME, "table-grid")
     assert grid.get_dom_attribute("aria-rowcount") == "3001"
     assert len(column(browser, "what")) < 50
@@ -269,14 +276,16 @@ def test_the_keyboard_reaches_every_row_of_many(table) -> None:
     assert "key\n1\nkey on the server\nh:k1" in details
 
 
-def test_a_type_is_chosen_by_its_whole_name(table) -> None:
-    browser = table(history(*[(f, [1, [1, 2]], "info", None) for f in ("cas", "cas-watch")]))
+def test_the_type_filter_matches_the_whole_name(table) -> None:
+    browser = table(
+        sequential_history(*[(f, [1, [1, 2]], "info", None) for f in ("cas", "cas-watch")])
+    )
     set_filter(browser, "type", "cas-watch")
     assert column(browser, "kind") == ["cas-watch"]
 
 
 def test_a_jump_marks_the_operation(table) -> None:
-    browser = table(history(*[write(n) for n in range(3000)]))
+    browser = table(sequential_history(*[write(n) for n in range(3000)]))
     set_filter(browser, "value or error", "5")
     browser.execute_script("emit('jump', {index: 4000})")
     wait_for_table(browser)
@@ -287,30 +296,30 @@ def test_a_jump_marks_the_operation(table) -> None:
     assert browser.find_element(By.CSS_SELECTOR, "[aria-selected=true] .what").text == "write 0"
 
 
-def test_clocks_that_go_back_and_long_silences() -> None:
+def test_time_columns_handle_decreasing_timestamps_and_long_gaps() -> None:
     times = [(5, 4), (3, 9), (10**10, 10**10 + 7)]  # in µs
-    made = History()
+    ops = History()
     for process, (call, end) in enumerate(times):
-        made.append(Op(len(made), call * 1000, "invoke", process, "write", [1, 1]))
-        made.append(Op(len(made), end * 1000, "ok", process, "write", [1, 1]))
-    columns = packed(made).columns
+        ops.append(Op(len(ops), call * 1000, "invoke", process, "write", [1, 1]))
+        ops.append(Op(len(ops), end * 1000, "ok", process, "write", [1, 1]))
+    columns = pack_columns(ops).columns
     call, took = (zlib.decompress(base64.b64decode(columns[name])) for name in ("call", "took"))
     # Doubles, because JavaScript's ordinary integer arrays hold only 32 bits.
     assert list(array("d", call)) == [5, 0, 10**10 - 5]
     assert list(took) == [1, 5, 8]
 
 
-def test_ten_thousand_clients(table) -> None:
-    made = History(Op(n, 0, "invoke", n, "write", [1, n]) for n in range(10_000))
-    browser = table(made)
+def test_the_table_handles_ten_thousand_clients(table) -> None:
+    ops = History(Op(n, 0, "invoke", n, "write", [1, n]) for n in range(10_000))
+    browser = table(ops)
     assert column(browser, "took")[0] == "no reply"
     set_filter(browser, "client", "9876")
     assert column(browser, "what") == ["write 9876"]
 
 
 @pytest.mark.parametrize("count", [0, 1])
-def test_a_table_with_at_most_one_row(table, count) -> None:
-    browser = table(history(*[write(n) for n in range(count)]))
+def test_a_table_with_at_most_one_row_renders_without_errors(table, count) -> None:
+    browser = table(sequential_history(*[write(n) for n in range(count)]))
     assert column(browser, "what") == ["write 0"][:count]
     assert not [each for each in browser.get_log("browser") if each["level"] == "SEVERE"]
 
@@ -318,7 +327,7 @@ def test_a_table_with_at_most_one_row(table, count) -> None:
 def test_details_show_the_nearby_log_lines(table, tmp_path) -> None:
     lines = [f"7:M 23 Dec 2026 05:00:00.{500 + n} * <i>{n}</i>" for n in range(0, 400, 10)]
     logs_and_page_lines(tmp_path, n1="\n".join(lines) + "\n")
-    browser = table(history(*[write(n) for n in range(20)]))
+    browser = table(sequential_history(*[write(n) for n in range(20)]))
     browser.execute_script("emit('jump', {index: 30})")  # at 120 ms
     browser.find_element(By.CLASS_NAME, "table-grid").send_keys(Keys.ENTER)
     wait_for_table(browser)

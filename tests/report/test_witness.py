@@ -45,7 +45,7 @@ HISTORY = """
 def page(browser: Chrome, tmp_path: Path) -> Iterator[Any]:
     """Return a function that checks `HISTORY` against a model and opens the report."""
 
-    def opened(model: str) -> Chrome:
+    def open_report(model: str) -> Chrome:
         (tmp_path / "a.edn").write_text(HISTORY)
         run_command(["check", str(tmp_path / "a.edn"), "--model", model,
                      "--report", str(tmp_path / "a.html")])  # fmt: skip
@@ -53,11 +53,11 @@ def page(browser: Chrome, tmp_path: Path) -> Iterator[Any]:
         return browser
 
     browser.set_window_size(1280, 900)
-    yield opened
+    yield open_report
     browser.set_window_size(1280, 900)
 
 
-def classes(browser: Chrome, name: str) -> list[str]:
+def operations_with_class(browser: Chrome, name: str) -> list[str]:
     """Return the operations in the visible drawing that have a CSS class."""
     return browser.execute_script(
         "return [...document.querySelectorAll(`.picture .op.${arguments[0]}`)]"
@@ -70,31 +70,37 @@ def test_the_arrow_keys_go_through_the_steps(page: Any) -> None:
     status = browser.find_element(By.CSS_SELECTOR, ".walk [role=status]")
     browser.find_element(By.CSS_SELECTOR, "[aria-label='next step']").send_keys(Keys.ENTER)
     assert status.text == "1 of 3: event 0 client 0: write 1; the state is 1"
-    assert (classes(browser, "now"), classes(browser, "later")) == (["0"], ["2", "4"])
+    assert (operations_with_class(browser, "now"), operations_with_class(browser, "later")) == (
+        ["0"],
+        ["2", "4"],
+    )
     ActionChains(browser).send_keys(Keys.ARROW_RIGHT * 3).perform()
     assert status.text == (
         "3 of 3: event 4 client 1: read 1; "
         "this operation cannot come next: the state would have to be 1, but is 2"
     )
-    assert (classes(browser, "now"), classes(browser, "later")) == (["4"], [])
+    assert (operations_with_class(browser, "now"), operations_with_class(browser, "later")) == (
+        ["4"],
+        [],
+    )
     current = browser.find_elements(By.CSS_SELECTOR, "[aria-current=step]")
     assert [each.text.partition(";")[0] for each in current] == ["event 4 client 1: read 1"]
     ActionChains(browser).send_keys(Keys.ARROW_LEFT).perform()
     assert status.text.startswith("2 of 3")
     ActionChains(browser).send_keys(Keys.ESCAPE).perform()
-    assert classes(browser, "now") == []
+    assert operations_with_class(browser, "now") == []
 
 
 def test_a_value_highlights_its_writer_and_readers(page: Any) -> None:
     browser = page("register")
     browser.find_element(By.CSS_SELECTOR, ".steps [tabindex]").send_keys("")
-    assert classes(browser, "lit") == ["0", "4"]
+    assert operations_with_class(browser, "lit") == ["0", "4"]
     bar = browser.find_element(By.CSS_SELECTOR, ".across [data-op='2']")
     ActionChains(browser).move_to_element(bar).perform()
-    assert classes(browser, "lit") == ["2"]
+    assert operations_with_class(browser, "lit") == ["2"]
 
 
-def test_a_valid_history_has_the_order_that_explains_it(page: Any) -> None:
+def test_the_report_of_a_valid_history_shows_an_order_that_explains_it(page: Any) -> None:
     browser = page("sequential")
     steps = [each.text for each in browser.find_elements(By.CSS_SELECTOR, ".walked > li")]
     assert steps == ["event 0 client 0: write 1; the state is 1",
@@ -105,10 +111,10 @@ def test_a_valid_history_has_the_order_that_explains_it(page: Any) -> None:
 def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) -> None:
     """Violations beyond `MAX_DETAILED_FINDINGS` are also listed, each linked to its operation."""
     count = MAX_DETAILED_FINDINGS + 5
-    made = History(op for i in range(count) for op in (
+    history = History(op for i in range(count) for op in (
         Op(2 * i, 2 * i * 10**6, "invoke", 0, "add", ["k", i]),
         Op(2 * i + 1, (2 * i + 1) * 10**6, "ok", 0, "add", ["k", i], node="n1")))  # fmt: skip
-    recorded = Recorded(made)
+    recorded = Recorded(history)
     findings = Findings(recorded)
     for pair in recorded.pairs:
         findings.add("adds are lost", f"{pair.value[1]} is lost", [(pair, "add")], [pair])
@@ -121,8 +127,10 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
     browser.find_element(By.CSS_SELECTOR, ".alike > summary").click()
     WebDriverWait(browser, 10).until(lambda _: browser.find_elements(By.CSS_SELECTOR, ".others li"))
     listed = browser.find_elements(By.CSS_SELECTOR, ".others li")
-    told = [f"{i / 500:.3f} s client 0 at n1: add {i}" for i in range(MAX_DETAILED_FINDINGS, count)]
-    assert [each.text for each in listed] == told
+    expected = [
+        f"{i / 500:.3f} s client 0 at n1: add {i}" for i in range(MAX_DETAILED_FINDINGS, count)
+    ]
+    assert [each.text for each in listed] == expected
     browser.execute_script(
         "window.jumps = []; window.addEventListener('jump', (e) => jumps.push(e.detail.index))"
     )

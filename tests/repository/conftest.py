@@ -12,15 +12,15 @@ from tests.conftest import ROOT
 from tests.support.exploration import EXPLORING
 
 
-def python(*arguments: str | Path) -> None:
+def run_python(*arguments: str | Path) -> None:
     done = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
 
 
 def virtual_environment(folder: Path, package: str | Path) -> Path:
     """Create a virtual environment with one package and its dependencies; return its `bin`."""
-    python("-m", "venv", "--without-pip", folder)
-    python("-m", "pip", "--python", folder / "bin/python", "install", "--no-compile", package)
+    run_python("-m", "venv", "--without-pip", folder)
+    run_python("-m", "pip", "--python", folder / "bin/python", "install", "--no-compile", package)
     return folder / "bin"
 
 
@@ -30,7 +30,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("dist")
     # All other tests use the optimized core, so only the nightly run optimizes it a second time.
     settings = [] if EXPLORING else ["--config-setting=cmake.define.CMAKE_CXX_FLAGS_RELEASE=-O0"]
-    python("-m", "build", *settings, "--outdir", folder, ROOT)
+    run_python("-m", "build", *settings, "--outdir", folder, ROOT)
     return folder
 
 
@@ -45,6 +45,8 @@ def programs(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def with_pytest(programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The `bin` folder of a virtual environment with pytest and the packages of `programs`."""
     found = virtual_environment(tmp_path_factory.mktemp("pytest"), "pytest")
-    (wheel,), (own,) = (each.parent.glob("lib/*/site-packages") for each in (programs, found))
-    (own / "wheel.pth").write_text(f"{wheel}\n")
+    (wheel,), (own_site_packages,) = (
+        each.parent.glob("lib/*/site-packages") for each in (programs, found)
+    )
+    (own_site_packages / "wheel.pth").write_text(f"{wheel}\n")
     return found

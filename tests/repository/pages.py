@@ -78,7 +78,7 @@ class Block:
     def values(self, name: str) -> list[str]:
         return [mark.value for mark in self.marks if mark.name == name]
 
-    def replaced(self, text: str) -> str:
+    def apply_replacements(self, text: str) -> str:
         """Apply the block's `replace` marks to `text`."""
         for replacement in self.values("replace"):
             old, _, new = replacement.partition(" => ")
@@ -136,13 +136,13 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
             shown = re.sub(r"[\d:].*", "…", shown)
         pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
         if varies:
-            pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _any_number, pattern)
+            pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _number_pattern, pattern)
         if not any(re.fullmatch(pattern, " ".join(each.split())) for each in printed):
             return line
     return None
 
 
-def _any_number(number: re.Match[str]) -> str:
+def _number_pattern(number: re.Match[str]) -> str:
     """Return a regex for numbers like this one. A nonzero integer never matches 0.
 
     A page that shows data loss must not be satisfied by output that reports a loss of 0.

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import files_of
+from tests.conftest import list_source_tree_files
 from tests.support.exploration import soak
 
 pytestmark = [pytest.mark.build, pytest.mark.timeout(900)]
 
 # Modules that the harness imports. A user's project may have files or folders with these names.
-HIDING = ("redis", "click", "msgspec", "docker", "networkx")
+SHADOWED_MODULES = ("redis", "click", "msgspec", "docker", "networkx")
 TARGET = """
 from targets.mine import NAME
 from targets.replicated.redis_model.target import RedisModel
@@ -65,13 +65,13 @@ def folder(tmp_path: Path) -> Path:
         (tmp_path / name / "__init__.py").write_text("WHOSE = 'his'\n")
     (tmp_path / "targets" / "mine.py").write_text("NAME = 'mine'\n")
     (tmp_path / "mydb.py").write_text(TARGET)
-    for name in HIDING:
+    for name in SHADOWED_MODULES:
         (tmp_path / f"{name}.py").write_text(f"raise SystemExit('his {name} was imported')\n")
     return tmp_path
 
 
-def run(programs: Path, folder: Path, *words: str, **env: str) -> tuple[int, str]:
-    argv = [programs / words[0], *words[1:]]
+def run_program(programs: Path, folder: Path, *arguments: str, **env: str) -> tuple[int, str]:
+    argv = [programs / arguments[0], *arguments[1:]]
     env = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", **env}  # compile each module once
     done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False, env=env)
     return done.returncode, done.stdout + done.stderr
@@ -89,22 +89,24 @@ COMMANDS: Sequence[Sequence[str]] = (
 
 @pytest.mark.parametrize("path", [soak(""), "."])
 def test_local_files_do_not_shadow_harness_modules(programs: Path, folder: Path, path: str) -> None:
-    for words in COMMANDS:
-        code, output = run(programs, folder, *words, PYTHONPATH=path)
-        assert code == 0, (words, output)
+    for command in COMMANDS:
+        code, output = run_program(programs, folder, *command, PYTHONPATH=path)
+        assert code == 0, (command, output)
     assert "valid" in output
-    code, output = run(programs, folder, "harness", "replay", "results/latest", PYTHONPATH=path)
+    code, output = run_program(
+        programs, folder, "harness", "replay", "results/latest", PYTHONPATH=path
+    )
     assert (code, output.split()[0]) == (0, "identical")
 
 
-def test_a_file_named_harness_hides_nothing(
+def test_a_file_named_harness_does_not_shadow_the_package(
     programs: Path, with_pytest: Path, folder: Path
 ) -> None:
     """This also holds if the file's folder is first on `sys.path`, as with `python -m pytest`."""
-    for name in HIDING:
+    for name in SHADOWED_MODULES:
         (folder / f"{name}.py").unlink()
     (folder / "harness.py").write_text("WHOSE = 'his'\n")
-    code, output = run(programs, folder, *COMMANDS[0], PYTHONPATH=".")
+    code, output = run_program(programs, folder, *COMMANDS[0], PYTHONPATH=".")
     assert code == 0, output
     tests = """
 import harness
@@ -117,33 +119,35 @@ def test_his():
 def test_both(harness_database): ...
 """
     (folder / "test_his.py").write_text(tests)
-    code, output = run(with_pytest, folder, "python", "-m", "pytest", "test_his.py")
+    code, output = run_program(with_pytest, folder, "python", "-m", "pytest", "test_his.py")
     assert "1 passed, 1 error" in output, output
     assert f"harness_database: rename {folder}/harness.py: " in output
     assert "During handling" not in output
 
     (folder / "harness.py").write_text("raise SystemExit('his script ran')\n")
     (folder / "test_his.py").write_text("def test_both(harness_database): ...\n")
-    code, output = run(with_pytest, folder, "python", "-m", "pytest", "test_his.py")
+    code, output = run_program(with_pytest, folder, "python", "-m", "pytest", "test_his.py")
     assert f"harness_database: rename {folder}/harness.py: " in output
     assert "his script ran" not in output
 
 
-def test_a_mistake_in_a_target_is_one_line_with_its_place(programs: Path, folder: Path) -> None:
-    code, output = run(programs, folder, "harness", "run", *SHORT, "--target", "mydb:Wrong")
+def test_an_error_in_a_custom_target_is_one_line_with_its_source_location(
+    programs: Path, folder: Path
+) -> None:
+    code, output = run_program(programs, folder, "harness", "run", *SHORT, "--target", "mydb:Wrong")
     assert (code, output) == (254, "harness: mydb.py:14, in spec: KeyError: 'port'\n")
 
 
 @pytest.mark.parametrize("start", [soak(["pytest"]), ["python", "-m", "pytest"]], ids=" ".join)
-def test_tests_import_the_users_package_beside_the_plugin(
+def test_user_tests_can_import_their_own_targets_package_with_the_plugin_loaded(
     with_pytest: Path, folder: Path, start: list[str]
 ) -> None:
-    for name in HIDING:
+    for name in SHADOWED_MODULES:
         (folder / f"{name}.py").unlink()
     (folder / "mydb.py").write_text("class Mine: ...\n")
     (folder / "tests" / "test_his.py").write_text(TESTS)
-    before = files_of(folder)
-    code, output = run(with_pytest, folder, *start, "-p", "no:cacheprovider")
+    before = list_source_tree_files(folder)
+    code, output = run_program(with_pytest, folder, *start, "-p", "no:cacheprovider")
     assert code == 0, output
     assert re.search(r"3 passed", output)
-    assert {name.split("/")[0] for name in files_of(folder) - before} == {"results"}
+    assert {name.split("/")[0] for name in list_source_tree_files(folder) - before} == {"results"}

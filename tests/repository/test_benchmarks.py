@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import NO_PUBLIC_HISTORIES, ROOT, SHARED_HISTORIES, require
+from tests.conftest import NO_PUBLIC_HISTORIES, ROOT, SHARED_HISTORIES, skip_unless_available
 from tests.support.exploration import soak
 
 TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
 # The arguments that shorten each benchmark.
-BRIEFLY = {
+QUICK_ARGUMENTS = {
     "anomalies.py": ["--most", "1000"],
     "bars.py": ["--quick", "--rounds", "1"],
     "client_processes.py": ["--seconds", "1", "--most", "1"],
@@ -46,18 +46,18 @@ BRIEFLY = {
 # `make test-all` runs one benchmark of a checker and one of real servers.
 # `make nightly` runs the others.
 SAMPLE = ("isolation.py", "recovery.py")
-ON_PATH = {
+REQUIRED_PROGRAMS = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",
     "preload.py": "redis-benchmark",
     "recording.py": "redis-benchmark",
     "shards.py": "redis-benchmark",
 }
-WITH_NUMPY = {
+NEED_NUMPY = {
     "bars.py", "files.py", "grid.py", "growth.py", "linearizable.py", "python_model.py",
 }  # fmt: skip
 # Runs each script with --help. They share one process, so that common imports happen only once.
-HELPS = """
+RUN_HELP_SCRIPT = """
 import runpy, sys
 sys.path.insert(0, sys.argv.pop(1))
 for script in sys.argv[1:]:
@@ -69,27 +69,27 @@ for script in sys.argv[1:]:
 """
 
 
-def named() -> list[str]:
+def documented_scripts() -> list[str]:
     """Return the file names of the scripts that benchmarks/README.md lists."""
     page = (ROOT / "benchmarks" / "README.md").read_text()
     return re.findall(r"^\| `python benchmarks/(\w+\.py)", page, re.MULTILINE)
 
 
-def test_every_benchmark_is_named_and_run() -> None:
+def test_every_benchmark_is_documented_and_tested() -> None:
     scripts = {
         path.name
         for path in (ROOT / "benchmarks").glob("*.py")
         if "__main__" in path.read_text(encoding="utf-8")
     }
-    assert sorted(named()) == sorted(BRIEFLY) == sorted(scripts)
+    assert sorted(documented_scripts()) == sorted(QUICK_ARGUMENTS) == sorted(scripts)
 
 
 def test_every_benchmark_starts() -> None:
     """Catches broken imports in the scripts that only `make nightly` runs."""
     has_numpy = importlib.util.find_spec("numpy") and importlib.util.find_spec("matplotlib")
-    scripts = [script for script in named() if has_numpy or script not in WITH_NUMPY]
+    scripts = [script for script in documented_scripts() if has_numpy or script not in NEED_NUMPY]
     done = subprocess.run(
-        [sys.executable, "-c", HELPS, ROOT / "benchmarks", *scripts],
+        [sys.executable, "-c", RUN_HELP_SCRIPT, ROOT / "benchmarks", *scripts],
         capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
@@ -97,20 +97,25 @@ def test_every_benchmark_starts() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("script", [each if each in SAMPLE else soak(each) for each in named()])
+@pytest.mark.parametrize(
+    "script", [each if each in SAMPLE else soak(each) for each in documented_scripts()]
+)
 def test_a_benchmark_prints_its_figures(script: str, nothing_left: Path) -> None:
-    require(shutil.which(ON_PATH.get(script, "sh")), f"no {ON_PATH.get(script)} on PATH")
-    if script in WITH_NUMPY:
-        require(
+    skip_unless_available(
+        shutil.which(REQUIRED_PROGRAMS.get(script, "sh")),
+        f"no {REQUIRED_PROGRAMS.get(script)} on PATH",
+    )
+    if script in NEED_NUMPY:
+        skip_unless_available(
             importlib.util.find_spec("numpy"), "numpy is not installed: pip install -e .[bench]"
         )
     if script == "growth.py":
-        require(importlib.util.find_spec("matplotlib"), "matplotlib is not installed")
+        skip_unless_available(importlib.util.find_spec("matplotlib"), "matplotlib is not installed")
     if script == "porcupine_data.py" and not TEST_DATA.exists():
         pytest.skip(NO_PUBLIC_HISTORIES)
     more = [str(nothing_left / "growth.svg")] if script == "growth.py" else []
     done = subprocess.run(
-        [sys.executable, ROOT / "benchmarks" / script, *BRIEFLY[script], *more],
+        [sys.executable, ROOT / "benchmarks" / script, *QUICK_ARGUMENTS[script], *more],
         cwd=nothing_left, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr

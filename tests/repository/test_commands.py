@@ -27,9 +27,9 @@ import pytest
 
 from harness.cli import hunt, run
 from harness.cli.commands import cli
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.running.resolving import resolve
-from tests.conftest import ROOT, processes_of, server
+from tests.conftest import ROOT, processes_using_folder, require_server_binary
 from tests.repository.pages import (
     MARKS,
     PAGES,
@@ -41,7 +41,7 @@ from tests.repository.pages import (
 )
 from tests.support.daemon import Daemon
 from tests.support.external_servers import addresses, cluster, send_command, sentinels
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
 WITH_VERDICT = ("run", "check", "down")
@@ -93,7 +93,7 @@ def with_option(command: str, option: str, value: str) -> str:
     return re.sub(rf" {option} \S+", "", command) + f" {option} {value}"
 
 
-def shortened(command: str, time_limit: str) -> str:
+def shorten_command(command: str, time_limit: str) -> str:
     """Return a command that ends within seconds, and injects the same faults each time."""
     # an application decides when its run ends
     if time_limit == "full" or "--application" in command:
@@ -109,19 +109,19 @@ def shortened(command: str, time_limit: str) -> str:
     return command if " --seed " in command else f"{command} --seed 1"
 
 
-class Reader:
+class PageRunner:
     """Executes the commands of a documentation page in one Bash process, as a reader would."""
 
     def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
         self.folder = folder / "page"
         self.output = ""
         self._root = folder
-        self._ports = stack.enter_context(contextlib.closing(Ports()))
+        self._ports = stack.enter_context(contextlib.closing(PortReservations()))
         self._own_ports: dict[str, int] = {}
         self._count = 0
         for path in (self.folder, folder / "tmp", folder / "bin"):
             path.mkdir()
-        (folder / "bin" / "redis-server").symlink_to(server("redis-7.0"))
+        (folder / "bin" / "redis-server").symlink_to(require_server_binary("redis-7.0"))
         inherited = {
             name: value
             for name, value in os.environ.items()
@@ -149,7 +149,7 @@ class Reader:
         A page that finished must have stopped its own processes, which the `nothing_left` fixture
         checks.
         """
-        for process in [] if self.finished else processes_of(self._root):
+        for process in [] if self.finished else processes_using_folder(self._root):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(int(process.split()[0]), signal.SIGKILL)
 
@@ -161,7 +161,7 @@ class Reader:
         self._count += 1
         script, log = (self._root / f"{self._count}.{suffix}" for suffix in ("sh", "log"))
         with contextlib.ExitStack() as servers:
-            script.write_text(self._localized(command, servers) + "\n")
+            script.write_text(self._use_local_servers(command, servers) + "\n")
             print(f"$ {script.read_text()}", end="")
             source = f"source {shlex.quote(str(script))} </dev/null &>{shlex.quote(str(log))}"
             print(f"{source}; echo $?", file=self._bash.stdin, flush=True)
@@ -174,23 +174,27 @@ class Reader:
         assert not errors, f"{command}\n{self.output}"
         return code
 
-    def _localized(self, command: str, servers: contextlib.ExitStack) -> str:
+    def _use_local_servers(self, command: str, servers: contextlib.ExitStack) -> str:
         """Replace documented ports by free ports, and the reader's servers by test servers."""
         command = re.sub(
             r"/opt/redis-(\d)[\d.]*/redis-server",
-            lambda found: str(server("redis-6.2" if found[1] == "6" else "valkey-9.1")),
+            lambda found: str(
+                require_server_binary("redis-6.2" if found[1] == "6" else "valkey-9.1")
+            ),
             command,
         )
         nodes = re.search(r"--nodes (?!\d+( |$))(\S+)", command)
-        given = nodes[2].split(",") if nodes else []
+        documented_nodes = nodes[2].split(",") if nodes else []
         started_by_page = {f"{LOOPBACK}:{port}" for port in self._own_ports}
-        if nodes is None or started_by_page.issuperset(given):
-            return PORT.sub(self._own_port, command)
-        own = addresses(self._start_servers(command, len(given), servers))
+        if nodes is None or started_by_page.issuperset(documented_nodes):
+            return PORT.sub(self._substitute_port, command)
+        own = addresses(self._start_servers(command, len(documented_nodes), servers))
         before, after = command[: nodes.start(2)], command[nodes.end(2) :]
-        return PORT.sub(self._own_port, before) + own + PORT.sub(self._own_port, after)
+        return (
+            PORT.sub(self._substitute_port, before) + own + PORT.sub(self._substitute_port, after)
+        )
 
-    def _own_port(self, found: re.Match[str]) -> str:
+    def _substitute_port(self, found: re.Match[str]) -> str:
         if found[2] not in self._own_ports:
             self._own_ports[found[2]] = self._ports.take()
         return f"{found[1]}{self._own_ports[found[2]]}"
@@ -200,7 +204,9 @@ class Reader:
         folder.mkdir()
         for target, start in (("sentinel", sentinels), ("cluster", cluster)):
             if f"--target {target}" in command:
-                return stack.enter_context(start(folder, server("redis-7.0")))[:count]
+                return stack.enter_context(start(folder, require_server_binary("redis-7.0")))[
+                    :count
+                ]
         ports = [stack.enter_context(redis_server(folder / "0"))]
         for number in range(1, count):
             ports.append(stack.enter_context(redis_server(folder / str(number))))
@@ -230,23 +236,23 @@ def printed_verdict(output: str) -> str | None:
     return None
 
 
-def run_shell_block(reader: Reader, block: Block, time_limit: str) -> bool:
+def run_shell_block(reader: PageRunner, block: Block, time_limit: str) -> bool:
     """Run a shell block. Return whether its runs were long enough to check their results."""
     verdicts = " ".join(block.values("verdicts")).split()
-    commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
-    binding = time_limit != "night"
-    time_limit = time_limit if binding else TIME_LIMIT_S
+    commands = [block.apply_replacements(each) for each in block.commands() if block.is_run(each)]
+    check_results = time_limit != "night"
+    time_limit = time_limit if check_results else TIME_LIMIT_S
     for command in block.values("before"):
         assert reader.execute(command) == 0, f"{block.where}: {command}"
     for command in commands:
-        code = reader.execute(shortened(command, time_limit))
+        code = reader.execute(shorten_command(command, time_limit))
         failure = f"{block.where}: {command}\n{reader.output}"
-        promised = verdicts.pop(0) if verdicts and has_verdict(command) else None
-        if promised and binding:
-            assert code == EXIT_CODES[promised], failure
-            assert promised in (printed_verdict(reader.output), *reader.output.split()), failure
+        expected = verdicts.pop(0) if verdicts and has_verdict(command) else None
+        if expected and check_results:
+            assert code == EXIT_CODES[expected], failure
+            assert expected in (printed_verdict(reader.output), *reader.output.split()), failure
         elif has_verdict(command):  # a short run may end before its faults have an effect
-            lossy = promised == "invalid" if promised else may_be_invalid(command)
+            lossy = expected == "invalid" if expected else may_be_invalid(command)
             assert code in ((0, 1, 2) if lossy else (0, 2)), failure
             assert printed_verdict(reader.output), failure
         elif command.startswith(("harness hunt", "harness matrix")):
@@ -263,7 +269,7 @@ def run_shell_block(reader: Reader, block: Block, time_limit: str) -> bool:
     for command in block.values("after"):
         assert reader.execute(command) == 0, f"{block.where}: {command}"
     reader.output = output
-    return binding
+    return check_results
 
 
 def assert_printed(block: Block, sample: str, output: str) -> None:
@@ -275,7 +281,7 @@ def save_files(page: str, folder: Path) -> None:
     """Write the files that a page shows or assumes. The README also gets the tour's files."""
     for block in blocks(page) + (blocks("docs/tour.md") if page == "README.md" else []):
         for name in block.values("file") + block.values("generated"):
-            (folder / name).write_text(block.replaced(block.text))
+            (folder / name).write_text(block.apply_replacements(block.text))
     if (own := READER_FILES / Path(page).stem).is_dir():
         shutil.copytree(own, folder, dirs_exist_ok=True)
     for package in ("shop", "extensions"):  # for commands that are run in the source tree
@@ -294,7 +300,7 @@ def blocks_with_expected_results(page: str) -> set[str]:
     return found
 
 
-def cases() -> Iterator[object]:
+def page_test_cases() -> Iterator[object]:
     """Yield a test case per page, plus a nightly full-length case if it has shortened runs."""
     for page in PAGES:
         shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
@@ -309,21 +315,21 @@ def cases() -> Iterator[object]:
 
 @pytest.mark.real
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("page", "in_full"), [*cases()])
+@pytest.mark.parametrize(("page", "in_full"), [*page_test_cases()])
 def test_a_page_runs(page: str, in_full: set[str], nothing_left: Path) -> None:
     with contextlib.ExitStack() as stack:
-        reader = Reader(nothing_left, stack)
+        reader = PageRunner(nothing_left, stack)
         save_files(page, reader.folder)
-        binding = False
+        check_results = False
         for block in blocks(page):
             if block.is_shell:
                 (limit,) = block.values("time limit") or [TIME_LIMIT_S]
-                binding = run_shell_block(
+                check_results = run_shell_block(
                     reader, block, "full" if block.where in in_full else limit
                 )
             if block.language == "console":
                 assert_printed(block, block.text.partition("\n")[2], reader.output)
-            elif block.values("output") and binding:
+            elif block.values("output") and check_results:
                 assert_printed(block, block.text, reader.output)
         reader.finished = True
 
@@ -340,8 +346,8 @@ def assert_program_exists(command: str) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
-    text, with_promise = prose(page), blocks_with_expected_results(page)
+def test_every_command_of_a_page_is_tested_or_marked(page: str) -> None:
+    text, with_expected_results = prose(page), blocks_with_expected_results(page)
     assert "```" not in text.replace("````", ""), "a fence is indented or not closed"
     assert not re.findall(r"^ {4,}(?:\$ )?(?:harness|python|make) .*", text, re.MULTILINE)
     assert not re.findall(rf"<!-- (?:{'|'.join(MARKS)}).*", text), "a mark is not above a block"
@@ -353,13 +359,17 @@ def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
             assert not found, f"{block.where}: use sh"
             assert block.values("output") or not block.follows_shell, f"{block.where}: output?"
             continue
-        commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
+        commands = [
+            block.apply_replacements(each) for each in block.commands() if block.is_run(each)
+        ]
         for command in commands + block.values("before") + block.values("after"):
             assert_local(command)
         for command in block.commands():
             if not block.is_run(command):
                 assert_program_exists(command)
-        if block.where in with_promise and any(shortened(c, TIME_LIMIT_S) != c for c in commands):
+        if block.where in with_expected_results and any(
+            shorten_command(c, TIME_LIMIT_S) != c for c in commands
+        ):
             assert block.values("time limit"), f"{block.where}: a result needs a time limit"
         for path in re.findall(r"tests/\S+\.py", " ".join(block.values("not run"))):
             assert (ROOT / path).exists(), f"{block.where}: there is no {path}"
@@ -415,20 +425,20 @@ def test_a_command_that_is_not_run_is_resolved(
         return
     with command.make_context(name, options, parent=group) as context:
         if name == "run":
-            given = {
+            parameters = {
                 key: value
                 for key, value in context.params.items()
                 if key not in hunt.EXCLUDED_RUN_OPTIONS
             }
-            given |= {key: context.params[key] for key in ("repeat_s", "expect")}
-            run.read_login(given)
-            run.read_faults(given)
-            run.read_application(given)
-            resolve(run.make_spec(1, **given))
+            parameters |= {key: context.params[key] for key in ("repeat_s", "expect")}
+            run.read_login(parameters)
+            run.read_faults(parameters)
+            run.read_application(parameters)
+            resolve(run.make_spec(1, **parameters))
         else:
-            given = {p.name: context.params[p.name] for p in run.command.params
+            parameters = {p.name: context.params[p.name] for p in run.command.params
                      if p.expose_value and p.name not in hunt.EXCLUDED_RUN_OPTIONS}  # fmt: skip
-            resolve(hunt._hunt_options(seed=1, **given).spec)
+            resolve(hunt._hunt_options(seed=1, **parameters).spec)
 
 
 @pytest.mark.parametrize(
@@ -446,7 +456,7 @@ def test_a_command_that_is_not_run_is_resolved(
         "make run",
     ],
 )
-def test_a_command_that_might_leave_the_test_is_not_run(command: str) -> None:
+def test_a_command_that_might_contact_other_servers_is_rejected(command: str) -> None:
     with pytest.raises(AssertionError):
         assert_local(command)
 

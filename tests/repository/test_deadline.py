@@ -25,7 +25,7 @@ def test_that_ignores_its_time_out():
 
 
 @pytest.mark.real  # runs pytest, and waits for its timeout in real time
-def test_a_test_that_ignores_its_time_out_is_ended(tmp_path):
+def test_a_test_that_ignores_its_timeout_is_terminated(tmp_path):
     (tmp_path / "test_hanging.py").write_text(TESTS)
     plugins = ["-p", "xdist.plugin", "-p", "pytest_timeout", "-p", "tests.support.deadline"]
     as_make_does = ["--numprocesses=1", "--dist=loadgroup", "--max-worker-restart=0"]

@@ -12,7 +12,7 @@ from harness.inputs.placement import DECLARED_OPTIONS
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def named_in(text: str) -> set[str]:
+def options_mentioned_in(text: str) -> set[str]:
     """Return the names of the environment options that a source text mentions.
 
     A flag or a name with an underscore counts anywhere. A one-word name could mean something else,
@@ -36,7 +36,9 @@ def test_only_environments_name_their_options() -> None:
                *ROOT.glob("targets/**/*.py")]  # fmt: skip
     assert len(sources) > 200
     outside = [path for path in sources if ROOT / "harness" / "environments" not in path.parents]
-    named = {str(path.relative_to(ROOT)): named_in(path.read_text()) for path in outside}
+    named = {
+        str(path.relative_to(ROOT)): options_mentioned_in(path.read_text()) for path in outside
+    }
     assert {path: names for path, names in named.items() if names} == {}
 
 
@@ -51,4 +53,4 @@ def test_only_environments_name_their_options() -> None:
     ],
 )
 def test_option_name_outside_its_environment_is_detected(text: str, found: set[str]) -> None:
-    assert named_in(text) == found
+    assert options_mentioned_in(text) == found

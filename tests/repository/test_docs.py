@@ -19,17 +19,17 @@ import redis
 
 import harness
 from harness.checkers.consistency.sessions import GUARANTEES
-from harness.checkers.isolation import LEVELS, facts
+from harness.checkers.isolation import LEVELS, dependency_facts
 from harness.environments.ports import LOOPBACK
 from harness.history import History, HistoryWriter, Op
 from harness.points import collect_marks
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.extensions.highest import Highest
 from tests.extensions.live_rate import LiveRate
 from tests.repository import pages
 from tests.simulation import worlds
 from tests.support.external_servers import addresses, sentinels
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 DOCS = Path(__file__).parents[2] / "docs"
 # Tests execute every Python block of these pages.
@@ -38,28 +38,28 @@ EXECUTED = {"any-language.md", "applications.md", "checking.md", "drivers.md", "
             "simulation.md"}  # fmt: skip
 
 
-def blocks(name: str) -> list[str]:
+def python_blocks(name: str) -> list[str]:
     """Return the Python blocks of a page, except for the copies of files in tests/extensions."""
     assert name in EXECUTED
     return [
-        block.replaced(block.text)
+        block.apply_replacements(block.text)
         for block in pages.blocks(f"docs/{name}")
         if block.language == "python" and not block.values("generated")
     ]
 
 
-def execute(name: str) -> dict[str, Any]:
+def execute_page(name: str) -> dict[str, Any]:
     """Execute the Python blocks of a page, and return the names that they define."""
     names: dict[str, Any] = {"__name__": "docs"}
-    for block in blocks(name):
+    for block in python_blocks(name):
         exec(compile(block, name, "exec"), names)
     return names
 
 
-def test_no_python_block_escapes_the_tests() -> None:
+def test_every_python_block_is_executed_by_a_test() -> None:
     for page in pages.PAGES:
         found = pages.blocks(page)
-        shell = " ".join(block.replaced(block.text) for block in found if block.is_shell)
+        shell = " ".join(block.apply_replacements(block.text) for block in found if block.is_shell)
         for block in found:
             assert block.language not in ("py", "python3", "pycon"), f"{block.where}: use python"
             if block.language == "python" and page.removeprefix("docs/") not in EXECUTED:
@@ -67,15 +67,15 @@ def test_no_python_block_escapes_the_tests() -> None:
                 assert used, f"{block.where}: execute it here, or as a file in a shell block"
 
 
-def test_a_listener_draws_the_rate_and_a_program_reads_the_report(
+def test_the_example_listener_and_report_reader_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     out = io.StringIO()
     monkeypatch.setitem(sys.modules, "live_rate", SimpleNamespace(LiveRate=lambda: LiveRate(out)))
-    execute("extending.md")
+    execute_page("extending.md")
     assert re.search(r"^ +0 s +[1-9]\d* #", out.getvalue(), re.MULTILINE)
-    names = execute("results.md")
+    names = execute_page("results.md")
     assert len(names["values"].splitlines()) == names["shown"]["table"]["count"] > 0
 
 
@@ -83,7 +83,7 @@ def test_the_example_server_echoes_in_a_simulation() -> None:
     world = worlds.world()
 
     async def echoed() -> bytes:
-        worlds.start(world, "a", execute("simulation.md")["main"])
+        worlds.start(world, "a", execute_page("simulation.md")["main"])
         await asyncio.sleep(1)  # virtual time
         client = await worlds.connect(world)
         client.transport.write(b"hello")
@@ -93,9 +93,9 @@ def test_the_example_server_echoes_in_a_simulation() -> None:
     assert world.run(echoed()) == b"hello"
 
 
-def test_the_example_mark_is_reached() -> None:
+def test_the_example_coverage_mark_is_reached() -> None:
     with collect_marks() as reached:
-        execute("hunting.md")
+        execute_page("hunting.md")
     assert list(reached) == ["a primary handed over"]
 
 
@@ -103,18 +103,18 @@ def test_the_example_mark_is_reached() -> None:
 def test_the_example_application_finds_the_primary(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with sentinels(tmp_path, server("redis-7.0")) as ports:
+    with sentinels(tmp_path, require_server_binary("redis-7.0")) as ports:
         with redis.Redis(LOOPBACK, ports[0]) as sentinel:
             (name,) = sentinel.sentinel_masters()
         monkeypatch.setenv("REDIS_SENTINELS", addresses(ports))
         monkeypatch.setenv("REDIS_SENTINEL_MASTER", name)
-        with execute("applications.md")["shop"] as shop:
+        with execute_page("applications.md")["shop"] as shop:
             assert shop.incr("orders") == 1
 
 
 @pytest.mark.real
 def test_the_example_driver_reports_values_and_errors(tmp_path: Path) -> None:
-    (driver,) = blocks("drivers.md")
+    (driver,) = python_blocks("drivers.md")
     calls = [(["SET", "a", "1"], "value"), (["INCRBY", "a", "x"], "error")]
     with redis_server(tmp_path / "server") as port:
         for command, field in calls:
@@ -126,7 +126,7 @@ def test_the_example_driver_reports_values_and_errors(tmp_path: Path) -> None:
             assert json.loads(done.stdout) == {"id": 7, field: "OK" if field == "value" else ANY}
 
 
-def a_history(path: Path) -> None:
+def write_sample_history(path: Path) -> None:
     writer = HistoryWriter(path)
     for op in History([Op(0, 0, "invoke", 0, "write", 1), Op(1, 1, "ok", 0, "write", 1)]):
         writer.append(op)
@@ -136,7 +136,7 @@ def a_history(path: Path) -> None:
 def test_the_examples_of_the_checker_run() -> None:
     names: dict[str, Any] = {"__name__": "docs"}
     verdicts = []
-    for block in blocks("checking.md"):
+    for block in python_blocks("checking.md"):
         exec(compile(block, "checking.md", "exec"), names)
         verdicts.append(names["verdict"].valid)
     assert verdicts == [False, False, False]
@@ -144,12 +144,12 @@ def test_the_examples_of_the_checker_run() -> None:
 
 def test_the_examples_of_the_library_run(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
-    a_history(path)
+    write_sample_history(path)
     module = type(sys)("documented")
     sys.modules["documented"] = module
     names = vars(module)
     names.update(path=path, results=tmp_path / "results")
-    for block in blocks("library.md"):
+    for block in python_blocks("library.md"):
         exec(compile(block, "library.md", "exec"), names)
     assert names["found"].valid is False
     assert names["faults"]
@@ -174,7 +174,7 @@ def test_the_examples_of_the_library_run(tmp_path: Path) -> None:
 def test_an_application_is_recorded_as_the_documents_show(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    recording, use = blocks("my-application.md")[-2:]
+    recording, use = python_blocks("my-application.md")[-2:]
     (tmp_path / "recording.py").write_text(recording)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
@@ -189,15 +189,15 @@ def test_an_application_is_recorded_as_the_documents_show(
 
 @pytest.mark.real
 def test_the_tests_of_an_application_pass_as_the_documents_show_them(tmp_path: Path) -> None:
-    server("redis-7.0")
-    for number, block in enumerate(blocks("my-application.md")[:-2]):
+    require_server_binary("redis-7.0")
+    for number, block in enumerate(python_blocks("my-application.md")[:-2]):
         (tmp_path / f"test_{number}.py").write_text(block)
     done = subprocess.run([sys.executable, "-m", "pytest", "-p", "no:cacheprovider"], cwd=tmp_path,
                           capture_output=True, text=True, check=False)  # fmt: skip
     assert "4 passed" in done.stdout, done.stdout + done.stderr
 
 
-def test_the_highest_value_is_a_model() -> None:
+def test_the_example_model_highest_checks_histories() -> None:
     events = [("invoke", 0, "write", 2), ("ok", 0, "write", 2), ("invoke", 0, "write", 1),
               ("ok", 0, "write", 1), ("invoke", 0, "read", None)]  # fmt: skip
     for seen, valid in ((2, True), (1, False)):
@@ -208,7 +208,7 @@ def test_the_highest_value_is_a_model() -> None:
 
 
 @pytest.mark.build
-def test_pages_are_made_of_the_documents_and_their_links_lead_somewhere(tmp_path: Path) -> None:
+def test_sphinx_builds_the_documents_without_broken_links(tmp_path: Path) -> None:
     """Links to headings are checked too."""
     command = [sys.executable, "-m", "sphinx", "-q", "-W", "--keep-going", DOCS, tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -233,9 +233,9 @@ def test_importing_the_library_loads_nothing_else() -> None:
         " or m in ('redis', 'networkx', 'jinja2')))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    hooks = ("imports", "members", "old_members", "old_names", "renamed")
     assert done.stdout.strip() == str(
-        ["harness", "harness.compat"]
-        + [f"harness.compat.{hook}" for hook in ("imports", "members", "old_members", "old_names")]
+        ["harness", "harness.compat"] + [f"harness.compat.{hook}" for hook in hooks]
     )
 
 
@@ -251,9 +251,9 @@ def generator(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
 
 
 @pytest.mark.real
-def test_the_generated_tables_are_what_the_registry_says(generator: ModuleType) -> None:
-    server("redis-7.0")
-    server("valkey-9.1")
+def test_the_generated_tables_are_up_to_date(generator: ModuleType) -> None:
+    require_server_binary("redis-7.0")
+    require_server_binary("valkey-9.1")
     found = set()
     for path in sorted(DOCS.glob("*.md")):
         text = path.read_text()
@@ -268,14 +268,14 @@ def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: Modul
         named = [each["name"] for each in example.verdict().evidence["anomalies"]]
         assert example.name in named
     known = {name for level in LEVELS.values() for name in level.forbids}
-    known |= {*facts.NAMES}
+    known |= {*dependency_facts.CYCLE_NAMES}
     assert known <= {example.name for example in catalogue.TRANSACTIONS}
     assert {example.judged_by for example in catalogue.OBJECTS} >= set(GUARANTEES)
-    drawn = catalogue.drawings()
-    assert {path.name: path.read_text() for path in (DOCS / "anomalies").iterdir()} == drawn
+    drawings = catalogue.drawings()
+    assert {path.name: path.read_text() for path in (DOCS / "anomalies").iterdir()} == drawings
 
 
-def test_no_document_cites_what_a_reader_does_not_have() -> None:
+def test_no_file_cites_material_outside_the_repository() -> None:
     """Rejects references to numbered decisions or behaviours, and to private design notes."""
     cited = re.compile(r"D(?<!\wD)\d{1,2}\b|ehaviours? \d|memorydb\.md (\d|section)|checkers\.md")
     root = DOCS.parent

@@ -12,7 +12,7 @@ import pytest
 from tests.conftest import ROOT
 
 # A fake `python` that fails the Makefile's prerequisite check that contains `word`.
-FAILS = """#!/bin/sh
+FAILING_PYTHON = """#!/bin/sh
 case "$2" in *{word}*) exit 1 ;; esac
 exec {python} "$@"
 """
@@ -27,10 +27,10 @@ exec {python} "$@"
     ],
 )
 def test_missing_prerequisite_gives_a_one_line_error(word: str, said: str, tmp_path: Path) -> None:
-    lame = tmp_path / "python"
-    lame.write_text(FAILS.format(word=word, python=sys.executable))
-    lame.chmod(0o755)
-    assert said in make_error_line(tmp_path, f"PYTHON={lame}")
+    fake_python = tmp_path / "python"
+    fake_python.write_text(FAILING_PYTHON.format(word=word, python=sys.executable))
+    fake_python.chmod(0o755)
+    assert said in make_error_line(tmp_path, f"PYTHON={fake_python}")
 
 
 def test_missing_compiler_gives_a_one_line_error(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md
 pytestmark = pytest.mark.build
 
 
-def packages(names: list[str]) -> dict[str, set[str]]:
+def suffixes_by_top_level_name(names: list[str]) -> dict[str, set[str]]:
     """Return the suffixes of the files under each top-level name."""
     found: dict[str, set[str]] = {}
     for name in names:
@@ -35,7 +35,7 @@ def test_the_sdist_contains_only_the_sources(built: Path) -> None:
     (path,) = built.glob("*.tar.gz")
     with tarfile.open(path) as archive:
         names = [n.partition("/")[2] for n in archive.getnames()]
-    top = packages([name for name in names if name])
+    top = suffixes_by_top_level_name([name for name in names if name])
     assert top.keys() == TOP_FILES | {"consistency_harness", "docs", "harness", "targets"}
     assert top["harness"] == SOURCES
     assert top["targets"] == {".py", ".lua"}
@@ -50,7 +50,7 @@ def test_the_wheel_contains_only_the_packages(built: Path) -> None:
         links = re.findall(r"\]\(([^)]+)\)", archive.read(f"{info}/METADATA").decode())
     assert links
     assert [link for link in links if not link.startswith("https://")] == []
-    top = packages(names)
+    top = suffixes_by_top_level_name(names)
     assert top.keys() == {"consistency_harness", "harness", "targets", info}
     assert top["harness"] == SUFFIXES
     assert top["targets"] == {".py", ".lua"}
@@ -83,5 +83,5 @@ def test_without_a_compiler_the_sdist_says_what_to_install(built: Path, tmp_path
     env = {**os.environ, "CXX": "no-such-compiler", "PATH": f"{Path(sys.executable).parent}:/bin"}
     done = subprocess.run([*pip, str(path)], env=env, capture_output=True, text=True, check=False)
     assert done.returncode != 0
-    told = " ".join((done.stdout + done.stderr).split())
-    assert "needs a C++20 compiler: install one (apt install g++" in told, told[-2000:]
+    output = " ".join((done.stdout + done.stderr).split())
+    assert "needs a C++20 compiler: install one (apt install g++" in output, output[-2000:]

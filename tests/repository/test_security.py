@@ -10,7 +10,7 @@ from tests.conftest import ROOT
 PAGE = (ROOT / "SECURITY.md").read_text(encoding="utf-8")
 
 
-def sources() -> str:
+def all_source_text() -> str:
     files = [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]
     return "\n".join(path.read_text(encoding="utf-8") for path in files)
 
@@ -20,15 +20,15 @@ def test_each_environment_has_its_row() -> None:
     assert sorted(rows) == names("harness.environments")
 
 
-def test_each_secret_in_a_variable_is_named() -> None:
-    secret = set(re.findall(r'"(HARNESS_[A-Z_]*(?:PASSWORD|SECRET))"', sources()))
+def test_each_environment_variable_with_a_secret_is_documented() -> None:
+    secret = set(re.findall(r'"(HARNESS_[A-Z_]*(?:PASSWORD|SECRET))"', all_source_text()))
     assert len(secret) >= 3
     assert {name for name in secret if name not in PAGE} == set()
 
 
-def test_faults_on_servers_of_others_are_named() -> None:
+def test_faults_on_external_servers_are_documented() -> None:
     page = (ROOT / "docs" / "environments.md").read_text(encoding="utf-8")
     _, _, listed = page.partition("\n### Commands to the servers\n")
-    there = re.findall(r"^\| `([a-z-]+)` \|", listed, re.MULTILINE)
-    assert there
-    assert [name for name in there if f"`{name}`" not in PAGE] == []
+    faults = re.findall(r"^\| `([a-z-]+)` \|", listed, re.MULTILINE)
+    assert faults
+    assert [name for name in faults if f"`{name}`" not in PAGE] == []

@@ -9,37 +9,48 @@ import pytest
 
 from harness.history.record import Results
 from tests.support import surface
-from tests.support.compatibility import missing, signature_incompatibility, split
-from tests.support.surface import GONE, Lines, breaking_changes, fields, read, updated_surface
+from tests.support.compatibility import (
+    find_incompatibilities,
+    parse_surface_line,
+    signature_incompatibility,
+)
+from tests.support.surface import (
+    REMOVALS_SECTION,
+    Lines,
+    breaking_changes,
+    parse_surface,
+    struct_field_paths,
+    updated_surface,
+)
 
-LISTED = read(surface.LIST.read_text())
-HOW = "keep it working (see harness/compat), or list it under [gone] in surface.txt"
+LISTED = parse_surface(surface.SURFACE_FILE.read_text())
+REMOVAL_ADVICE = "keep it working (see harness/compat), or list it under [gone] in surface.txt"
 # SHA-256 prefixes of the files in released/. They detect an accidental edit or deletion, for
 # example by a repository-wide rename.
 RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "8338e1cabcc9"}
 
 
-def test_nothing_that_users_rely_on_is_gone() -> None:
+def test_no_public_interface_was_removed_or_broken() -> None:
     now = surface.current_surface()
     lists = surface.releases() | {"any commit": surface.accumulated_surface()}
     lost = [
         f"{name}: {each}" for name, lines in lists.items() for each in breaking_changes(lines, now)
     ]
-    assert not lost, "\n".join([*lost, HOW])
+    assert not lost, "\n".join([*lost, REMOVAL_ADVICE])
 
 
 def test_the_surface_of_a_release_never_changes() -> None:
     files = surface.RELEASED.iterdir()
     assert {f.stem: hashlib.sha256(f.read_bytes()).hexdigest()[:12] for f in files} == RELEASES
     with pytest.raises(FileExistsError):
-        surface.freeze("d120ed1", {})
+        surface.write_release_surface("d120ed1", {})
 
 
 def test_the_loss_of_any_kind_of_item_is_reported() -> None:
     released = surface.releases()["c9740fa9"]
     for section, lines in released.items():
         if section != "names":  # names are looked up in the code instead
-            name = split(lines[0])[0]
+            name = parse_surface_line(lines[0])[0]
             assert f"[{section}] {name} is gone" in breaking_changes(
                 {section: lines}, {section: lines[1:]}
             )
@@ -52,11 +63,15 @@ def test_the_type_of_a_fixture_is_public() -> None:
 
 
 def test_accepted_removals_have_a_reason_and_are_not_listed_as_present() -> None:
-    there = {split(each)[0] for section, lines in LISTED.items() if section != GONE
-             for each in lines}  # fmt: skip
-    for each in LISTED[GONE]:
+    present = {
+        parse_surface_line(each)[0]
+        for section, lines in LISTED.items()
+        if section != REMOVALS_SECTION
+        for each in lines
+    }
+    for each in LISTED[REMOVALS_SECTION]:
         name, _, why = each.partition(": ")
-        assert name not in there
+        assert name not in present
         assert len(why.split()) > 3, f"{name}: say why"
 
 
@@ -88,24 +103,31 @@ def test_signature_is_compatible_unless_arguments_are_removed_or_required(
 def test_additions_are_compatible_unless_required() -> None:
     listed = ["run", "run --seed", "P.one() (required)"]
     now = {"run": "run", "run --seed": "run --seed", "P.one": "P.one() (required)"}
-    assert missing(listed, now) == []
+    assert find_incompatibilities(listed, now) == []
     assert (
-        missing(listed, now | {"run --more": "run --more", "new RUN": "new RUN (required)"}) == []
+        find_incompatibilities(
+            listed, now | {"run --more": "run --more", "new RUN": "new RUN (required)"}
+        )
+        == []
     )
-    assert missing(listed, now | {"run RUN": "run RUN (required)"}) == [
+    assert find_incompatibilities(listed, now | {"run RUN": "run RUN (required)"}) == [
         "run RUN is new, and required"
     ]
-    assert missing(listed, now | {"P.two": "P.two() (required)"}) == ["P.two is new, and required"]
-    assert missing(listed, now | {"run --seed": "run --seed (required)"}) == [
+    assert find_incompatibilities(listed, now | {"P.two": "P.two() (required)"}) == [
+        "P.two is new, and required"
+    ]
+    assert find_incompatibilities(listed, now | {"run --seed": "run --seed (required)"}) == [
         "run --seed is required"
     ]
     del now["run --seed"]
-    assert missing(listed, now) == ["run --seed is gone"]
+    assert find_incompatibilities(listed, now) == ["run --seed is gone"]
 
 
 def test_a_field_that_is_renamed_or_required_is_noticed() -> None:
-    def of(kind: type) -> dict[str, str]:
-        return {split(each)[0]: each for each in fields("results.json", kind)}
+    def fields_of(kind: type) -> dict[str, str]:
+        return {
+            parse_surface_line(each)[0]: each for each in struct_field_paths("results.json", kind)
+        }
 
     class Renamed(msgspec.Struct):
         result: bool
@@ -113,14 +135,16 @@ def test_a_field_that_is_renamed_or_required_is_noticed() -> None:
     class More(Results, kw_only=True):
         detail: str
 
-    listed = list(of(Results).values())
+    listed = list(fields_of(Results).values())
     assert "results.json.claims.*.evidence" in listed
-    assert "results.json.valid is gone" in missing(listed, of(Renamed))
-    assert missing(listed, of(More)) == ["results.json.detail is new, and required"]
+    assert "results.json.valid is gone" in find_incompatibilities(listed, fields_of(Renamed))
+    assert find_incompatibilities(listed, fields_of(More)) == [
+        "results.json.detail is new, and required"
+    ]
 
 
-def test_renewing_the_list_adds_and_never_drops() -> None:
-    old: Lines = {"commands": ["run", "run --old", "run --seed"], GONE: ["x: why"]}
+def test_updating_the_surface_list_adds_entries_and_never_removes_any() -> None:
+    old: Lines = {"commands": ["run", "run --old", "run --seed"], REMOVALS_SECTION: ["x: why"]}
     less: Lines = {"commands": ["new", "run", "run --seed (required)", "run RUN (required)"]}
     assert updated_surface(old, less) == {"commands": ["new", "run", "run --old", "run --seed"],
-                                  GONE: ["x: why"]}  # fmt: skip
+                                  REMOVALS_SECTION: ["x: why"]}  # fmt: skip

@@ -17,7 +17,7 @@ from harness.cli.commands import COMMANDS, cli
 from harness.redis.client import DEFINITE_CODES
 from harness.registry import load, names
 from targets.memorydb_py.node.commands.information import VERSION
-from tests.conftest import files_of, require
+from tests.conftest import list_source_tree_files, skip_unless_available
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = sorted([*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")])
@@ -33,11 +33,11 @@ BANNED = {
 }
 # `from time import time` binds the real function at import, which bypasses the simulator's patches.
 # These modules must be imported whole, except in the progress display.
-NOT_BOUND = ("time", "random", "uuid", "secrets")
-PROGRESS = "harness/cli/output/text.py"
+NO_FROM_IMPORT = ("time", "random", "uuid", "secrets")
+PROGRESS_DISPLAY_FILE = "harness/cli/output/text.py"
 # Result folders are named by wall-clock time, even for simulated runs, and reports of finished runs
 # show that time.
-MAY_KNOW_THE_TIME = {
+MAY_READ_WALL_CLOCK = {
     "harness/environments/fault_proxy/certificates.py",
     "harness/results/runs.py",
     "harness/running/record.py",
@@ -46,44 +46,48 @@ MAY_KNOW_THE_TIME = {
 }
 
 
-def functions(node: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
+def iter_functions(node: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
     """Yield all functions. Unlike `ast.walk` it skips expressions, which are most of the nodes."""
     for block in ("body", "orelse", "handlers", "finalbody", "cases"):
         for child in getattr(node, block, ()):
             if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef):
                 yield child
-            yield from functions(child)
+            yield from iter_functions(child)
 
 
-def violations(name: str, text: str) -> Iterator[str]:
+def rule_violations(name: str, text: str) -> Iterator[str]:
     """Yield the violations of the rules for source files; `name` is the path in the repository."""
     tree = ast.parse(text)
     if not ast.get_docstring(tree):
         yield f"{name}: a module begins with a docstring"
-    for function in functions(tree):
+    for function in iter_functions(tree):
         if function.end_lineno - function.lineno >= 70:
             yield f"{name}: {function.name} is longer than 70 lines"
     for word in ("TODO", "FIXME", "XXX", "HACK"):
         if word in text and re.search(rf"\b{word}\b", text):
             yield f"{name}: remove the {word}"
-    suspects = [*BANNED, *(f"from {module} " for module in NOT_BOUND)]
+    suspects = [*BANNED, *(f"from {module} " for module in NO_FROM_IMPORT)]
     for node in ast.walk(tree) if any(each in text for each in suspects) else ():
         if isinstance(node, ast.Call) and (call := ast.unparse(node.func)) in BANNED:
-            if call != "datetime.now" or name not in MAY_KNOW_THE_TIME:
+            if call != "datetime.now" or name not in MAY_READ_WALL_CLOCK:
                 yield f"{name}: {call}: use {BANNED[call]}"
-        elif isinstance(node, ast.ImportFrom) and node.module in NOT_BOUND and name != PROGRESS:
+        elif (
+            isinstance(node, ast.ImportFrom)
+            and node.module in NO_FROM_IMPORT
+            and name != PROGRESS_DISPLAY_FILE
+        ):
             yield f"{name}: use `import {node.module}`"
 
 
 def test_source_files_follow_the_rules() -> None:
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in SOURCES}
     assert len(texts) > 200
-    assert [each for name, text in texts.items() for each in violations(name, text)] == []
+    assert [each for name, text in texts.items() for each in rule_violations(name, text)] == []
 
 
 def test_each_rule_for_source_files_reports_its_violation() -> None:
     text = "from time import time\nos.urandom(1)  # TODO\ndef f():\n" + "    pass\n" * 70
-    assert sorted(violations("a.py", text)) == [
+    assert sorted(rule_violations("a.py", text)) == [
         "a.py: a module begins with a docstring",
         "a.py: f is longer than 70 lines",
         "a.py: os.urandom: use a random stream that is passed in",
@@ -92,7 +96,7 @@ def test_each_rule_for_source_files_reports_its_violation() -> None:
     ]
 
 
-def test_entry_points_are_those_of_the_project_file() -> None:
+def test_installed_entry_points_match_pyproject_toml() -> None:
     declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]
     declared.pop("harness.compat")
     # Other packages also register pytest plugins. The harness's plugin is tested separately.
@@ -108,7 +112,7 @@ def test_the_reference_reports_the_version_of_the_package() -> None:
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == VERSION
 
 
-def command_of(name: str) -> click.Command:
+def load_command(name: str) -> click.Command:
     command = cli.get_command(click.Context(cli), name)
     assert command is not None
     return command
@@ -117,7 +121,7 @@ def command_of(name: str) -> click.Command:
 def test_the_help_of_a_command_is_its_docstring() -> None:
     """`COMMANDS` repeats the docstrings, so that `--help` need not import the commands."""
     for name, (_, text) in COMMANDS.items():
-        help = command_of(name).help or ""
+        help = load_command(name).help or ""
         assert help.split("\n\n")[0].replace("\n", " ") == text, name
 
 
@@ -133,19 +137,22 @@ def test_docs_name_every_workload_fault_model_and_error_code() -> None:
     assert all(f"`{m}`" in checking for m in names("harness.models"))
 
 
-def test_files_that_tests_leave_are_noticed_and_those_of_tools_are_not(tmp_path: Path) -> None:
+def test_files_left_by_tests_are_detected_but_tool_caches_are_ignored(tmp_path: Path) -> None:
     (tmp_path / "harness" / "__pycache__").mkdir(parents=True)
-    before = files_of(tmp_path)
+    before = list_source_tree_files(tmp_path)
     (tmp_path / "harness" / "__pycache__" / "x.pyc").write_text("")
-    assert files_of(tmp_path) == before
+    assert list_source_tree_files(tmp_path) == before
     (tmp_path / "dump.rdb").write_text("")
     (tmp_path / "harness" / "history.jsonl.columns").write_text("")
-    assert files_of(tmp_path) - before == {"dump.rdb", "harness/history.jsonl.columns"}
+    assert list_source_tree_files(tmp_path) - before == {
+        "dump.rdb",
+        "harness/history.jsonl.columns",
+    }
 
 
 def test_no_generated_file_is_committed() -> None:
     """Outside a git checkout, this test checks nothing."""
-    require(shutil.which("git"), "no git: apt install git")
+    skip_unless_available(shutil.which("git"), "no git: apt install git")
     done = subprocess.run(
         ["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False
     )

@@ -21,18 +21,20 @@ def wheel(built: Path) -> Path:
     return next(built.glob("*.whl"))
 
 
-def system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
+def make_clean_system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
     if reason := unavailable_reason():
         pytest.skip(reason)
-    made = CleanSystem(folder, packages)
-    made.provide(wheel)
-    assert made.run("python3 -m venv .venv").returncode == 0
-    return made
+    clean = CleanSystem(folder, packages)
+    clean.provide(wheel)
+    assert clean.run("python3 -m venv .venv").returncode == 0
+    return clean
 
 
-def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, wheel: Path) -> None:
+def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
+    tmp_path: Path, wheel: Path
+) -> None:
     """Runs each command of the tour verbatim, in one shell."""
-    clean = system(tmp_path / "system", wheel, "redis-server")
+    clean = make_clean_system(tmp_path / "system", wheel, "redis-server")
     shutil.copy(wheel, clean.home)
     tour = (ROOT / "docs/tour.md").read_text()
     blocks = re.findall(r"```sh\n(.*?)```", tour, re.DOTALL)
@@ -41,19 +43,19 @@ def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, w
     (orders,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
     (clean.home / "orders.py").write_text(orders)
     script = "\n".join(f'{each}\necho "exit code $?"' for each in commands)
-    told = clean.run(f"set +e\n{script}", alone=True)
-    codes = [int(code) for code in re.findall("^exit code (.*)", told.stdout, re.MULTILINE)]
+    result = clean.run(f"set +e\n{script}", alone=True)
+    codes = [int(code) for code in re.findall("^exit code (.*)", result.stdout, re.MULTILINE)]
     # Four runs find a violation. The last of them tests a Redis that the reader started.
-    assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0], told.stdout + told.stderr
+    assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0], result.stdout + result.stderr
     assert (
         "the target's settings allow data loss when a node is killed"
         in (clean.home / "results/latest/results.json").read_text()
     )
 
 
-def test_the_workflow_of_the_documents(tmp_path: Path, wheel: Path) -> None:
+def test_the_documented_github_workflow_succeeds(tmp_path: Path, wheel: Path) -> None:
     """Run each step verbatim, and emulate the GitHub actions."""
-    clean = system(tmp_path / "system", wheel, "sudo")
+    clean = make_clean_system(tmp_path / "system", wheel, "sudo")
     text, _ = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/ci.md").read_text(), re.DOTALL)
     env = {"GITHUB_STEP_SUMMARY": "/root/summary.md"}
     done = []
@@ -77,14 +79,14 @@ def test_the_workflow_of_the_documents(tmp_path: Path, wheel: Path) -> None:
     assert "valid" in (clean.home / "summary.md").read_text()
 
 
-def test_the_action_of_this_repository(tmp_path: Path, wheel: Path) -> None:
-    clean = system(tmp_path / "system", wheel)
+def test_the_github_action_installs_and_runs_the_harness(tmp_path: Path, wheel: Path) -> None:
+    clean = make_clean_system(tmp_path / "system", wheel)
     shutil.copy(wheel, clean.home)
-    given = {"run": "--target redis --time-limit 2 --option save=''", "package": wheel.name}
+    inputs = {"run": "--target redis --time-limit 2 --option save=''", "package": wheel.name}
     runner = {"RUNNER_TEMP": "/tmp", "GITHUB_PATH": "/root/path", "PATH": "/usr/bin:/bin"}
     for step in yaml.safe_load((ROOT / "action.yml").read_text())["runs"]["steps"]:
         env = {
-            name: re.sub(r"\$\{\{ inputs\.(\w+) \}\}", lambda m: given[m[1]], value)
+            name: re.sub(r"\$\{\{ inputs\.(\w+) \}\}", lambda m: inputs[m[1]], value)
             for name, value in step["env"].items()
         }
         ran = clean.run(step["run"], env=runner | env)

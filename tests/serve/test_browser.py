@@ -15,16 +15,18 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.support.expected_conditions import staleness_of, url_contains
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
-from tests.serve.test_serve import EVIL, add
+from tests.serve.test_serve import XSS_PAYLOAD, write_fake_run
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(120)]
 
 
 @pytest.fixture
 def results(tmp_path: Path) -> Path:
-    add(tmp_path, "run01")
-    add(tmp_path, "run02", valid=False, why=f"element 7 was lost {EVIL}", workload="queue")
-    add(tmp_path, "run03", target="valkey")
+    write_fake_run(tmp_path, "run01")
+    write_fake_run(
+        tmp_path, "run02", valid=False, why=f"element 7 was lost {XSS_PAYLOAD}", workload="queue"
+    )
+    write_fake_run(tmp_path, "run03", target="valkey")
     return tmp_path
 
 
@@ -37,7 +39,7 @@ def address(results: Path) -> Iterator[str]:
         server.terminate()
 
 
-def press(browser: webdriver.Chrome, button: str) -> None:
+def submit_form(browser: webdriver.Chrome, button: str) -> None:
     """Click a button and wait for the old page to unload, since `click` returns earlier."""
     pressed = browser.find_element(By.XPATH, f"//button[.='{button}']")
     pressed.click()
@@ -45,7 +47,7 @@ def press(browser: webdriver.Chrome, button: str) -> None:
     WebDriverWait(browser, 20, ignored_exceptions=[WebDriverException]).until(staleness_of(pressed))
 
 
-def rows(browser: webdriver.Chrome, count: int) -> list[str]:
+def wait_for_rows(browser: webdriver.Chrome, count: int) -> list[str]:
     """Wait until the list has the expected number of lines, and return them."""
     script = "return [...document.querySelectorAll('tr:has(td)')].map(row => row.innerText)"
     found: list[str] = WebDriverWait(browser, 20).until(
@@ -56,16 +58,16 @@ def rows(browser: webdriver.Chrome, count: int) -> list[str]:
 
 def test_runs_are_found_by_text_and_by_verdict(browser: webdriver.Chrome, address: str) -> None:
     browser.get(address)
-    rows(browser, 3)
+    wait_for_rows(browser, 3)
     browser.find_element(By.NAME, "q").send_keys("LOST")
-    press(browser, "Show")
-    (row,) = rows(browser, 1)
+    submit_form(browser, "Show")
+    (row,) = wait_for_rows(browser, 1)
     assert "redis queue" in row
-    assert EVIL in row, "the script is displayed as text"
+    assert XSS_PAYLOAD in row, "the script is displayed as text"
     browser.find_element(By.NAME, "q").clear()
     Select(browser.find_element(By.NAME, "target")).select_by_visible_text("valkey")
-    press(browser, "Show")
-    (row,) = rows(browser, 1)
+    submit_form(browser, "Show")
+    (row,) = wait_for_rows(browser, 1)
     assert "valkey set" in row
     browser.find_element(By.CSS_SELECTOR, "a.tag.valid").click()
     WebDriverWait(browser, 20).until(url_contains("/run03/report.html"))
@@ -75,12 +77,12 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
     browser.get(address)
     for box in browser.find_elements(By.NAME, "run")[1:]:
         box.click()
-    press(browser, "Compare the selected runs")
+    submit_form(browser, "Compare the selected runs")
     WebDriverWait(browser, 20).until(url_contains("/compare"))
-    assert "1 invalid; set now fails" in rows(browser, 2)[1]
+    assert "1 invalid; set now fails" in wait_for_rows(browser, 2)[1]
 
 
-def test_a_run_in_progress_is_followed(
+def test_the_list_updates_while_a_run_is_in_progress(
     browser: webdriver.Chrome, address: str, results: Path
 ) -> None:
     """The page shows new operations, and then the verdict, without a manual reload."""
@@ -89,21 +91,21 @@ def test_a_run_in_progress_is_followed(
          "--time-limit", "60", "--results", str(results)], stdout=subprocess.DEVNULL,
     )  # fmt: skip
 
-    def growth(_: object) -> str | None:
+    def displayed_seconds(_: object) -> str | None:
         found = re.search(r"(\d+) s, [\d,]+ operations per second", browser.page_source)
         return found and found[1]
 
     wait = WebDriverWait(browser, 40, 0.2)
     try:
-        while not growth(browser):
+        while not displayed_seconds(browser):
             browser.get(address)  # the run may not have begun
             assert run.poll() is None
-        first = growth(browser)
-        wait.until(lambda _: growth(browser) not in (first, None))
+        first = displayed_seconds(browser)
+        wait.until(lambda _: displayed_seconds(browser) not in (first, None))
         run.terminate()  # an interrupted run is still checked
         run.wait(60)
-        wait.until(lambda _: not growth(browser))
-        assert "unknown\tredis-model set" in rows(browser, 4)[0]
+        wait.until(lambda _: not displayed_seconds(browser))
+        assert "unknown\tredis-model set" in wait_for_rows(browser, 4)[0]
     finally:
         run.kill()
         run.wait()

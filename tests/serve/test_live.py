@@ -19,7 +19,7 @@ from harness.results import Run
 from harness.serve.app import application
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
-from tests.serve.test_serve import EVIL
+from tests.serve.test_serve import XSS_PAYLOAD
 from tests.stored.make_runs import ARCHIVE
 from tests.stored.test_runs import SAMPLES, unpack_archive
 
@@ -49,7 +49,7 @@ def client(run: Run) -> TestClient:
     return TestClient(application(run.path.parents[1], ["127.0.0.1"]), base_url="http://127.0.0.1")
 
 
-def news(client: TestClient, since: int) -> dict:
+def fetch_update(client: TestClient, since: int) -> dict:
     return client.get(f"/live/test/run?since={since}").json()
 
 
@@ -57,21 +57,21 @@ def test_an_update_has_only_new_operations(client: TestClient, run: Run, whole: 
     """An update also repeats all faults, which are few, and the operations that were in flight."""
     lines = whole.history.read_bytes().splitlines(keepends=True)
     ops = [msgspec.json.decode(line) for line in lines]
-    assert news(client, 0)["table"]["count"] == 0
+    assert fetch_update(client, 0)["table"]["count"] == 0
     half = len(lines) // 2
     run.history.write_bytes(b"".join(lines[:half]) + lines[half][:9])
     invoked = [op["index"] for op in ops if op["type"] == "invoke" and op["process"] != "nemesis"]
-    assert news(client, 0)["table"]["count"] == sum(index < half for index in invoked)
+    assert fetch_update(client, 0)["table"]["count"] == sum(index < half for index in invoked)
     since = invoked[len(invoked) // 3]
     run.history.write_bytes(b"".join(lines))
-    told = news(client, since)
-    assert told["table"]["count"] == sum(index >= since for index in invoked)
-    assert told["happened"].count('id="fault-') == sum(
+    update = fetch_update(client, since)
+    assert update["table"]["count"] == sum(index >= since for index in invoked)
+    assert update["happened"].count('id="fault-') == sum(
         op["process"] == "nemesis" and op["type"] == "invoke" and op["f"].startswith("start-")
         for op in ops
     )
-    assert (told["live"], told["judged"]) == (True, False)
-    assert news(client, len(lines))["table"]["count"] == 0
+    assert (update["live"], update["judged"]) == (True, False)
+    assert fetch_update(client, len(lines))["table"]["count"] == 0
 
 
 def test_a_run_without_a_verdict_has_a_page(client: TestClient, run: Run, whole: Run) -> None:
@@ -93,21 +93,21 @@ def test_a_report_of_another_release_is_regenerated(
     client: TestClient, run: Run, whole: Run
 ) -> None:
     """The stored verdict is kept, and the file is not changed."""
-    foreign = f"<title>old</title>{EVIL}"
+    foreign = f"<title>old</title>{XSS_PAYLOAD}"
     run.report.write_text(foreign)
     results = whole.read_results()
     results.why = "as it was judged then"
     run.write_results(results)
     run.history.write_bytes(whole.history.read_bytes())
     page = client.get("/runs/test/run/report.html").text
-    assert EVIL not in page
+    assert XSS_PAYLOAD not in page
     assert "as it was judged then" in page
     assert run.report.read_text() == foreign
     run.results.write_text("{}")
     assert client.get("/runs/test/run/report.html").text == foreign, "falls back to the old report"
 
 
-def test_a_report_of_this_release_is_sent_as_it_is(
+def test_a_report_of_this_release_is_served_unchanged(
     client: TestClient, run: Run, whole: Run
 ) -> None:
     run.report.write_bytes(whole.report.read_bytes())
@@ -118,13 +118,13 @@ def test_a_report_of_this_release_is_sent_as_it_is(
 def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
     # The embedded data is not compared: integers from results.json may become floats.
     data = '<template id="document"'
-    there = whole.report.read_text()
+    original = whole.report.read_text()
     root = whole.path.parents[1]
     whole.report.write_text("old")
     client = TestClient(application(root, ["127.0.0.1"]), base_url="http://127.0.0.1")
-    again = client.get("/runs/test/run/report.html").text
-    whole.report.write_text(there)
-    assert again.partition(data)[0] == there.partition(data)[0]
+    regenerated = client.get("/runs/test/run/report.html").text
+    whole.report.write_text(original)
+    assert regenerated.partition(data)[0] == original.partition(data)[0]
 
 
 def test_reports_of_all_releases_are_shown_with_their_verdicts(tmp_path: Path) -> None:
@@ -158,10 +158,10 @@ def test_the_page_follows_a_run_until_it_has_a_verdict(
     browser.get(f"{address}live/test/run")
     wait = WebDriverWait(browser, 20, 0.1)
 
-    def told(part: str) -> str:
+    def text_of(part: str) -> str:
         return browser.find_element("css selector", part).text
 
-    wait.until(lambda _: told(".axis-range"))
+    wait.until(lambda _: text_of(".axis-range"))
     for begin, end in (third, 2 * third), (2 * third, len(lines)):
         with run.history.open("ab") as file:
             file.writelines(lines[begin:end])
@@ -169,10 +169,10 @@ def test_the_page_follows_a_run_until_it_has_a_verdict(
         count = sum(op["type"] == "invoke" and op["process"] != "nemesis" for op in ops)
         faults = sum(op["type"] == "invoke" and op["f"].startswith("start-") for op in ops)
         seconds = ops[-1]["time"] / 1e9
-        wait.until(lambda _, s=seconds: f"{s:.0f} s, " in told("h1"))
-        wait.until(lambda _, n=count: told(".table-count") == f"{n:,} operations")
-        answered = max(op["time"] for op in ops if op["process"] != "nemesis") / 1e9
-        wait.until(lambda _, s=answered: f"to {s:.2f} s" in told(".axis-range"))
+        wait.until(lambda _, s=seconds: f"{s:.0f} s, " in text_of("h1"))
+        wait.until(lambda _, n=count: text_of(".table-count") == f"{n:,} operations")
+        last_operation_s = max(op["time"] for op in ops if op["process"] != "nemesis") / 1e9
+        wait.until(lambda _, s=last_operation_s: f"to {s:.2f} s" in text_of(".axis-range"))
         assert len(browser.find_elements("css selector", "[id^=fault-]")) == faults
     run.report.write_bytes(whole.report.read_bytes())
     run.results.write_bytes(whole.results.read_bytes())

@@ -19,36 +19,40 @@ from harness.serve.index import Index, entry
 from harness.serve.search import SearchResult, search_histories
 from tests.support.exploration import amount
 
-EVIL = "<script>alert(1)</script>"
+XSS_PAYLOAD = "<script>alert(1)</script>"
 
 
-def add(
+def write_fake_run(
     folder: Path, name: str, *, valid: object = True, why: str = "fine", **spec: object
 ) -> Path:
     """Write the files of a run, with only the fields that the pages read."""
-    whole = {"target": "redis", "workload": "set", "nemesis": "kill", "seed": 1, **spec}
-    run = folder / f"{whole['target']}-{whole['workload']}-{whole['nemesis']}" / name
+    full_spec = {"target": "redis", "workload": "set", "nemesis": "kill", "seed": 1, **spec}
+    run = folder / f"{full_spec['target']}-{full_spec['workload']}-{full_spec['nemesis']}" / name
     run.mkdir(parents=True)
-    record = {"spec": whole, "started": f"2026-01-01T00:00:{name[-2:]}", "target": {"version": "7"}}
+    record = {
+        "spec": full_spec,
+        "started": f"2026-01-01T00:00:{name[-2:]}",
+        "target": {"version": "7"},
+    }
     (run / "test.json").write_text(json.dumps(record))
     if valid is not None:
         claims = {"set": {"valid": valid, "why": why, "evidence": {}}}
         (run / "results.json").write_text(
             json.dumps({"valid": valid, "why": why, "claims": claims})
         )
-    (run / "report.html").write_text(f"<p>{EVIL}</p>")
+    (run / "report.html").write_text(f"<p>{XSS_PAYLOAD}</p>")
     return run
 
 
 @pytest.fixture
 def results(tmp_path: Path) -> Path:
     folder = tmp_path / "results"
-    add(folder, "run01")
-    add(folder, "run02", valid=False, why=f"lost {EVIL}", workload="queue")
-    running = add(folder, "run03", valid=None, target="valkey")
+    write_fake_run(folder, "run01")
+    write_fake_run(folder, "run02", valid=False, why=f"lost {XSS_PAYLOAD}", workload="queue")
+    running = write_fake_run(folder, "run03", valid=None, target="valkey")
     (running / "history.jsonl").write_text('{"index":41,"time":3000000000}\n{"ind')
     odd = {"valid": True, "why": "", "claims": {"loss": {"valid": True, "evidence": []}}}
-    (add(folder, "run00") / "results.json").write_text(json.dumps(odd))
+    (write_fake_run(folder, "run00") / "results.json").write_text(json.dumps(odd))
     (tmp_path / "secret").write_text("secret")
     (folder / "link").symlink_to(tmp_path / "secret")
     return folder
@@ -68,9 +72,11 @@ def test_runs_are_listed_searched_filtered_and_sorted(client: TestClient) -> Non
     assert "<h1>1 of 4 runs</h1>" in client.get("/?verdict=invalid").text
     assert "<h1>1 of 4 runs</h1>" in client.get("/?q=LOST").text
     assert "<h1>2 of 4 runs</h1>" in client.get("/?since=2026-01-01T00:00:02").text
-    turned = client.get("/?sort=-started").text
-    assert turned.index("run01") < turned.index("run03")
-    assert 'aria-sort="ascending"><a class="list-sort" href="/?sort=started">started' in turned
+    reversed_page = client.get("/?sort=-started").text
+    assert reversed_page.index("run01") < reversed_page.index("run03")
+    assert (
+        'aria-sort="ascending"><a class="list-sort" href="/?sort=started">started' in reversed_page
+    )
     assert client.get("/?sort=nonsense&page=x").status_code == 200
     assert "run03" in client.get("/?page=0").text
     assert "run03" not in client.get("/?page=1").text, "there is one page"
@@ -79,7 +85,7 @@ def test_runs_are_listed_searched_filtered_and_sorted(client: TestClient) -> Non
 
 def test_runs_with_the_same_failure_share_a_line(results: Path, client: TestClient) -> None:
     for i in range(60):
-        add(results, f"run{i + 10}", valid=False, why=f"lost {i}", workload="queue")
+        write_fake_run(results, f"run{i + 10}", valid=False, why=f"lost {i}", workload="queue")
     page = client.get("/").text
     assert page.count("<tbody") == 4, "64 runs form 4 groups"
     assert "and 60 more with the same failure" in page
@@ -87,7 +93,7 @@ def test_runs_with_the_same_failure_share_a_line(results: Path, client: TestClie
     assert client.get("/?like=redis+queue%3A+set").text.count("<tbody") == 61
 
 
-def test_runs_are_a_grid_too(client: TestClient) -> None:
+def test_runs_can_be_shown_as_a_grid(client: TestClient) -> None:
     page = client.get("/?view=grid&target=redis").text
     assert page.count('<th scope="row"') == 2, "sets and queues"
     assert page.count('aria-label="seed 1: valid"') == 2
@@ -100,17 +106,17 @@ def test_keys_and_values_are_found_in_histories(results: Path, client: TestClien
         '{"index":17,"time":18,"type":"ok","process":0,"f":"x","value":["a\\"b",%s],"node":"n"}\n'
     )
     for name, value in ("run04", 7), ("run05", 17):
-        (add(results, name) / "history.jsonl").write_text(line % value)
+        (write_fake_run(results, name) / "history.jsonl").write_text(line % value)
 
-    def found(text: str) -> list[str]:
+    def matching_runs(text: str) -> list[str]:
         page = client.get("/", params={"q": text, "in": "histories"}).text
         return sorted(re.findall(r'href="/runs/redis-set-kill/(\w+)/report.html#search=', page))
 
-    assert found("7") == ["run04"]
-    assert found("17") == ["run05"]
-    assert found('a"b') == ["run04", "run05"]
-    assert not found("18")
-    assert not found("n")
+    assert matching_runs("7") == ["run04"]
+    assert matching_runs("17") == ["run05"]
+    assert matching_runs('a"b') == ["run04", "run05"]
+    assert not matching_runs("18")
+    assert not matching_runs("n")
     page = client.get("/?q=a%22b").text
     assert "searched 6 of 6 runs" in page, "histories are searched if no listed run matches"
 
@@ -120,13 +126,13 @@ def test_a_search_reports_how_many_histories_it_covered(results: Path) -> None:
     assert search_histories(results, runs, "7", seconds=-1) == SearchResult([], 0, 4)
 
 
-def test_nothing_in_a_history_is_a_script(client: TestClient) -> None:
+def test_stored_content_cannot_run_scripts(client: TestClient) -> None:
     listed = client.get("/")
-    assert EVIL not in listed.text
+    assert XSS_PAYLOAD not in listed.text
     report = client.get("/runs/redis-set-kill/run01/report.html")
-    assert EVIL in report.text
-    for answer in (listed, report):
-        assert answer.headers["content-security-policy"].startswith("default-src 'none'")
+    assert XSS_PAYLOAD in report.text
+    for response in (listed, report):
+        assert response.headers["content-security-policy"].startswith("default-src 'none'")
 
 
 @pytest.mark.parametrize(
@@ -137,7 +143,7 @@ def test_nothing_in_a_history_is_a_script(client: TestClient) -> None:
 def test_paths_outside_the_results_are_refused(
     client: TestClient, results: Path, path: str
 ) -> None:
-    add(results.parent / "other", "run01")
+    write_fake_run(results.parent / "other", "run01")
     (results / "away").symlink_to(results.parent / "other" / "redis-set-kill" / "run01")
     assert client.get(path).status_code == 404
 
@@ -156,21 +162,23 @@ def test_runs_are_compared_and_downloaded(client: TestClient) -> None:
                                           "run01/test.json"]  # fmt: skip
 
 
-def test_a_verdict_that_comes_later_is_seen(results: Path, client: TestClient) -> None:
+def test_a_verdict_written_after_indexing_is_listed(results: Path, client: TestClient) -> None:
     assert client.get("/?verdict=valid").text.count('class="tag valid"') == 2
     done = results / "valkey-set-kill" / "run03" / "results.json"
     done.write_text(json.dumps({"valid": True, "why": "", "claims": {}}))
     assert client.get("/?verdict=valid").text.count('class="tag valid"') == 3
 
 
-def test_a_folder_may_have_any_name_and_any_date(results: Path, client: TestClient) -> None:
-    run = add(results, "run04", workload="очередь")
+def test_a_run_with_a_non_ascii_name_and_a_1970_mtime_can_be_downloaded(
+    results: Path, client: TestClient
+) -> None:
+    run = write_fake_run(results, "run04", workload="очередь")
     os.utime(run / "report.html", (0, 0))
-    answer = client.get("/zip/redis-очередь-kill/run04")
-    assert zipfile.ZipFile(io.BytesIO(answer.content)).testzip() is None
+    response = client.get("/zip/redis-очередь-kill/run04")
+    assert zipfile.ZipFile(io.BytesIO(response.content)).testzip() is None
 
 
-def test_many_requests_at_once(client: TestClient) -> None:
+def test_concurrent_requests_all_succeed(client: TestClient) -> None:
     with ThreadPoolExecutor(50) as pool:
         codes = pool.map(lambda _: client.get("/").status_code, range(amount(100, 1000)))
     assert set(codes) == {200}
@@ -181,9 +189,9 @@ def test_a_restarted_server_reads_only_new_runs(
 ) -> None:
     """The cached index keeps the listing fast when there are thousands of runs."""
     for i in range(5):
-        add(tmp_path, f"run{i}", seed=i)
+        write_fake_run(tmp_path, f"run{i}", seed=i)
     Index(tmp_path).entries()
-    new = add(tmp_path, "run5", seed=5)
+    new = write_fake_run(tmp_path, "run5", seed=5)
     read = Mock(wraps=entry)
     monkeypatch.setattr("harness.serve.index.entry", read)
     assert len(Index(tmp_path).entries()) == 6

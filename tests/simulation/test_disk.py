@@ -64,20 +64,20 @@ def test_unsynced_data_may_be_kept_torn_zeroed_or_lost() -> None:
     }
 
 
-async def synced_without_its_name(disk: SimulatedDisk) -> None:
+async def sync_file_but_not_directory(disk: SimulatedDisk) -> None:
     disk.append("f", b"ab")
     await disk.fsync("f")
 
 
-def test_a_synced_file_may_lose_its_name_until_the_folder_is_synced() -> None:
-    assert set(power_cut_outcomes(synced_without_its_name)) == {(), (("f", b"ab"),)}
+def test_a_synced_file_may_vanish_until_its_directory_is_synced() -> None:
+    assert set(power_cut_outcomes(sync_file_but_not_directory)) == {(), (("f", b"ab"),)}
 
 
 async def all_synced(disk: SimulatedDisk) -> None:
     await write_durably(disk, "f", b"ab")
 
 
-def test_a_file_synced_with_its_name_survives() -> None:
+def test_a_file_survives_once_it_and_its_directory_are_synced() -> None:
     assert set(power_cut_outcomes(all_synced)) == {(("f", b"ab"),)}
 
 
@@ -87,7 +87,7 @@ async def append_after_sync(disk: SimulatedDisk) -> None:
     disk.append("f", b"ef")
 
 
-def test_later_appends_survive_in_order_the_last_one_torn() -> None:
+def test_unsynced_appends_survive_as_a_prefix_whose_last_write_may_be_torn() -> None:
     seen = {dict(files)["f"] for files in power_cut_outcomes(append_after_sync)}
     assert seen == {
         b"ab", b"abc", b"abc\0", b"ab\0\0", b"abcd",
@@ -95,7 +95,7 @@ def test_later_appends_survive_in_order_the_last_one_torn() -> None:
     }  # fmt: skip
 
 
-async def cut_during_the_fsync(disk: SimulatedDisk) -> None:
+async def cancel_pending_fsync(disk: SimulatedDisk) -> None:
     await write_durably(disk, "f", b"ab")
     disk.append("f", b"c")
     pending = asyncio.ensure_future(disk.fsync("f"))
@@ -106,8 +106,8 @@ async def cut_during_the_fsync(disk: SimulatedDisk) -> None:
         await pending
 
 
-def test_an_fsync_that_has_not_ended_promises_nothing() -> None:
-    seen = {dict(files)["f"] for files in power_cut_outcomes(cut_during_the_fsync)}
+def test_an_unfinished_fsync_guarantees_nothing() -> None:
+    seen = {dict(files)["f"] for files in power_cut_outcomes(cancel_pending_fsync)}
     assert seen == {b"ab", b"ab\0", b"abc", b"abc\0", b"abcd"}
 
 
@@ -157,7 +157,7 @@ async def rename_unsynced_file(disk: SimulatedDisk) -> None:
     await disk.fsync_dir()
 
 
-def test_a_rename_of_unsynced_contents_may_lose_the_old_and_the_new() -> None:
+def test_renaming_an_unsynced_file_may_lose_both_old_and_new_contents() -> None:
     seen = {dict(files)["f"] for files in power_cut_outcomes(rename_unsynced_file)}
     assert seen == {b"", b"\0", b"n"}
 
@@ -168,7 +168,7 @@ async def truncate_then_append(disk: SimulatedDisk) -> None:
     disk.append("f", b"x")
 
 
-def test_a_truncation_comes_before_what_is_appended_after_it() -> None:
+def test_a_truncation_becomes_durable_before_later_appends() -> None:
     seen = {dict(files)["f"] for files in power_cut_outcomes(truncate_then_append)}
     assert seen == {b"abcd", b"ab", b"ab\0", b"abx"}
 
@@ -215,7 +215,7 @@ async def overlap_two_fsyncs(disk: SimulatedDisk) -> None:
     disk.append("f", b"d")
 
 
-def test_overlapping_fsyncs_save_all_that_each_covers() -> None:
+def test_overlapping_fsyncs_each_persist_the_writes_before_them() -> None:
     seen = {dict(files)["f"] for files in power_cut_outcomes(overlap_two_fsyncs)}
     assert seen == {b"abc", b"abc\0", b"abcd"}
 
@@ -341,7 +341,7 @@ async def create_file_during_fsync(disk: SimulatedDisk) -> None:
     await pending
 
 
-def test_an_fsync_of_the_folder_covers_the_names_that_were_there_when_it_began() -> None:
+def test_a_directory_fsync_covers_the_files_that_existed_when_it_began() -> None:
     assert {
         tuple(n for n, _ in files) for files in power_cut_outcomes(create_file_during_fsync, 100)
     } == {
@@ -357,7 +357,7 @@ async def fail_directory_fsync(disk: SimulatedDisk) -> None:
         await disk.fsync_dir()
 
 
-def test_an_fsync_of_the_folder_that_failed_promises_nothing() -> None:
+def test_a_failed_directory_fsync_guarantees_nothing() -> None:
     assert set(power_cut_outcomes(fail_directory_fsync, 100)) == {(), (("f", b""),)}
 
 
@@ -375,6 +375,6 @@ def test_durations_and_losses_of_disks_depend_on_the_seed() -> None:
         return w.loop.now_ns, disk.read("f")
 
     assert outcome(1) == outcome(1)
-    drawn = [outcome(seed) for seed in range(20)]
-    assert len({took for took, _ in drawn}) > 10
-    assert len({left for _, left in drawn}) > 5
+    outcomes = [outcome(seed) for seed in range(20)]
+    assert len({took for took, _ in outcomes}) > 10
+    assert len({remaining_data for _, remaining_data in outcomes}) > 5

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from harness.environments.ports import Ports
+from harness.environments.ports import PortReservations
 from harness.host import Host, RealDisk, RealHost, run_real
 from tests.simulation.worlds import world
 
@@ -50,7 +50,7 @@ def run_on_simulated_host(main: Main) -> None:
 
 
 def run_on_real_host(folder: Path, main: Main) -> None:
-    port = Ports().take()
+    port = PortReservations().take()
     peers = {"self": ("127.0.0.1", port), "other": ("127.0.0.1", 1)}
     host = RealHost("self", peers["self"], peers, folder)
     try:
@@ -70,7 +70,7 @@ def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Monk
     return lambda main: run_on_real_host(tmp_path, main)
 
 
-def test_a_host_has_a_name_and_the_addresses_of_the_others(run: Run) -> None:
+def test_a_host_knows_its_name_and_the_addresses_of_its_peers(run: Run) -> None:
     async def main(host: Host) -> None:
         assert host.name == "self"
         assert isinstance(host.address("other")[1], int)
@@ -93,17 +93,17 @@ def test_clocks_count_nanoseconds_and_advance_during_sleep(run: Run) -> None:
     run(main)
 
 
-def test_randomness_is_drawn_from_the_host(run: Run) -> None:
+def test_the_host_provides_a_random_number_generator(run: Run) -> None:
     async def main(host: Host) -> None:
-        drawn = [host.rng.getrandbits(64) for _ in range(10)]
-        assert len(set(drawn)) == 10
+        samples = [host.rng.getrandbits(64) for _ in range(10)]
+        assert len(set(samples)) == 10
         assert host.rng.choice([1, 2, 3]) in (1, 2, 3)
 
     run(main)
 
 
 def test_plain_asyncio_clients_connect_to_a_server(run: Run) -> None:
-    class Shout(asyncio.Protocol):
+    class UppercaseEcho(asyncio.Protocol):
         def connection_made(self, transport: Any) -> None:
             self.transport = transport
 
@@ -115,12 +115,12 @@ def test_plain_asyncio_clients_connect_to_a_server(run: Run) -> None:
             return False
 
     async def main(host: Host) -> None:
-        server = await host.serve(Shout)
+        server = await host.serve(UppercaseEcho)
         assert server.is_serving()
         port = server.sockets[0].getsockname()[1]  # type: ignore[attr-defined]
         assert port == host.address("self")[1]
         with pytest.raises(OSError, match="ddress already in use") as e:
-            await host.serve(Shout)
+            await host.serve(UppercaseEcho)
         assert e.value.errno == errno.EADDRINUSE
         reader, writer = await asyncio.open_connection(*host.address("self"))
         assert writer.get_extra_info("peername")[1] == port
@@ -161,7 +161,7 @@ def test_an_aborted_connection_is_a_reset(run: Run) -> None:
     run(main)
 
 
-def test_files_are_written_read_cut_and_renamed(run: Run) -> None:
+def test_files_are_written_read_truncated_and_renamed(run: Run) -> None:
     async def main(host: Host) -> None:
         disk = host.disk
         assert disk.names() == []
@@ -280,7 +280,7 @@ def test_other_work_goes_on_during_an_fsync(run: Run) -> None:
 
 
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="counts open files in /proc")
-def test_a_real_disk_closes_what_it_replaces_and_removes(tmp_path: Path) -> None:
+def test_a_real_disk_closes_replaced_and_removed_files(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     before = len(list(Path("/proc/self/fd").iterdir()))
     for _ in range(20):

@@ -10,24 +10,24 @@ import pytest
 
 from harness.errors import EnvironmentFailed
 from harness.simulation.loop import Deadlock, Livelock, SimulationEscape
-from tests.simulation.worlds import seconds, start, world
+from tests.simulation.worlds import elapsed_seconds, start, world
 
 
 def test_time_advances_only_when_no_task_is_ready() -> None:
     w = world()
 
     async def main() -> tuple[float, float]:
-        before = seconds(w)
+        before = elapsed_seconds(w)
         for _ in range(1000):
             await asyncio.sleep(0)
-        between = seconds(w)
+        between = elapsed_seconds(w)
         await asyncio.sleep(3600)
-        return between - before, seconds(w) - between
+        return between - before, elapsed_seconds(w) - between
 
     assert w.run(main()) == (0, 3600)
 
 
-def test_timers_end_in_order_of_time_then_of_creation() -> None:
+def test_timers_fire_in_order_of_time_then_of_creation() -> None:
     w = world()
     seen: list[str] = []
 
@@ -43,7 +43,7 @@ def test_timers_end_in_order_of_time_then_of_creation() -> None:
     assert seen == ["a", "b", "c", "d"]
 
 
-def test_a_cancelled_timeout_and_wait_for_work() -> None:
+def test_asyncio_timeout_and_wait_for_use_virtual_time() -> None:
     w = world()
 
     async def main() -> list[str]:
@@ -52,17 +52,17 @@ def test_a_cancelled_timeout_and_wait_for_work() -> None:
             async with asyncio.timeout(1.5):
                 await asyncio.sleep(10)
         except TimeoutError:
-            seen.append(f"timeout {seconds(w)}")
+            seen.append(f"timeout {elapsed_seconds(w)}")
         try:
             await asyncio.wait_for(asyncio.sleep(10), 0.5)
         except TimeoutError:
-            seen.append(f"wait_for {seconds(w)}")
+            seen.append(f"wait_for {elapsed_seconds(w)}")
         return seen
 
     assert w.run(main()) == ["timeout 1.5", "wait_for 2.0"]
 
 
-def instant_order(seed: int) -> list[str]:
+def order_of_simultaneous_timers(seed: int) -> list[str]:
     """Return the order in which machines run when their timers expire at the same instant."""
     names = [f"m{i}" for i in range(8)]
     w = world(*names, seed=seed)
@@ -85,8 +85,8 @@ def instant_order(seed: int) -> list[str]:
 
 
 def test_the_order_within_an_instant_depends_on_the_seed() -> None:
-    assert instant_order(1) == instant_order(1)
-    assert len({tuple(instant_order(seed)) for seed in range(12)}) > 6
+    assert order_of_simultaneous_timers(1) == order_of_simultaneous_timers(1)
+    assert len({tuple(order_of_simultaneous_timers(seed)) for seed in range(12)}) > 6
 
 
 def test_a_world_without_further_events_is_a_deadlock_that_names_every_task() -> None:
@@ -123,8 +123,8 @@ def test_time_that_stands_still_is_a_livelock() -> None:
 def test_process_that_hangs_in_one_call_is_terminated(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process that uses as much CPU time in many short steps is not terminated."""
     monkeypatch.setattr("harness.simulation.sandbox.HANG_TIMEOUT_S", 0.05)
-    w, said = world(), []
-    w.on_log = lambda process, text: said.append((process.name, text))
+    w, logs = world(), []
+    w.on_log = lambda process, text: logs.append((process.name, text))
 
     def spin() -> None:
         while True:
@@ -144,7 +144,7 @@ def test_process_that_hangs_in_one_call_is_terminated(monkeypatch: pytest.Monkey
         await asyncio.sleep(1)
 
     w.run(main())
-    ((name, text),) = said
+    ((name, text),) = logs
     assert name == "a"
     assert text.endswith("spin, and was ended")
 
@@ -248,7 +248,7 @@ def test_ctrl_c_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cleaned
 
 
-def test_no_timer_ends_early() -> None:
+def test_no_timer_fires_early() -> None:
     w = world()
     rng = random.Random(1)
 
@@ -315,7 +315,7 @@ def test_a_generator_of_a_dead_process_is_not_closed_during_the_run() -> None:
     assert w.run(main()) == []
 
 
-def test_an_ended_world_leaves_no_task_for_later_runs_to_inspect() -> None:
+def test_a_finished_simulation_leaves_no_tasks_behind() -> None:
     w = world()
 
     async def main() -> None:
@@ -355,7 +355,7 @@ def test_cleanup_of_processes_after_the_run_has_no_effect(tmp_path) -> None:
     assert not (tmp_path / "f").exists()
 
 
-def test_a_running_process_can_not_be_started() -> None:
+def test_a_running_process_cannot_be_started_again() -> None:
     w = world()
 
     async def idle(host) -> None:
@@ -382,7 +382,7 @@ def test_tasks_and_futures_hash_by_kind_and_time() -> None:
         await asyncio.sleep(1)
         return [*now, hash(loop.create_future())]
 
-    drawn = world().run(main())
-    assert drawn[0] == drawn[1] != drawn[4]
-    assert drawn[2] == drawn[3] != drawn[0]
-    assert drawn == world().run(main())
+    hashes = world().run(main())
+    assert hashes[0] == hashes[1] != hashes[4]
+    assert hashes[2] == hashes[3] != hashes[0]
+    assert hashes == world().run(main())

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from harness.simulation.link import Delays
 from harness.simulation.loop import Livelock
-from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start, world
+from tests.simulation.worlds import Echo, Sink, connect, elapsed_seconds, server, start, world
 from tests.support.exploration import amount
 
 
@@ -19,9 +19,9 @@ def test_process_that_floods_another_is_terminated(monkeypatch: pytest.MonkeyPat
     """The same amount of traffic from a client terminates no process."""
     monkeypatch.setattr("harness.simulation.world.STORM_EVENTS_PER_S", 500)
 
-    def run(by_client: bool) -> list[str]:
-        w, said = world(), []
-        w.on_log = lambda process, text: said.append(text)
+    def flood_logs(by_client: bool) -> list[str]:
+        w, logs = world(), []
+        w.on_log = lambda process, text: logs.append(text)
 
         async def serve_back(host) -> None:
             transport, _ = await w.loop.create_connection(Echo, "a", 6379)
@@ -38,19 +38,19 @@ def test_process_that_floods_another_is_terminated(monkeypatch: pytest.MonkeyPat
             await asyncio.sleep(6)
 
         w.run(main())
-        return said
+        return logs
 
-    assert run(by_client=True) == []
-    (said,) = run(by_client=False)
-    assert said.endswith(" busy without end, and was ended")
+    assert flood_logs(by_client=True) == []
+    (log_line,) = flood_logs(by_client=False)
+    assert log_line.endswith(" busy without end, and was ended")
 
 
 def test_bytes_arrive_in_order_whatever_the_latency() -> None:
     w = world(delays=Delays(low_ns=1, high_ns=50_000_000, slow_per_1024=200))
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Echo, made))
+        start(w, "a", server(Echo, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         for i in range(300):
@@ -58,46 +58,46 @@ def test_bytes_arrive_in_order_whatever_the_latency() -> None:
             if i % 10 == 0:
                 await asyncio.sleep(0.001)
         await asyncio.sleep(10)
-        assert client.data == made[0].data == b"".join(b"%d," % i for i in range(300))
+        assert client.data == accepted[0].data == b"".join(b"%d," % i for i in range(300))
 
     w.run(main())
 
 
 def test_partition_holds_bytes_and_keeps_the_connection() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Echo, made))
+        start(w, "a", server(Echo, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         w.cut([("c1", "a")])
         client.transport.write(b"hello")
         await asyncio.sleep(30)
-        assert made[0].data == b""
+        assert accepted[0].data == b""
         assert w.network.link("c1", "a").held_now == 5
         w.cut([])
         await asyncio.sleep(1)
         assert client.data == b"hello"
         assert w.network.link("c1", "a").stats()["held_total"] == 5
         assert w.network.link("c1", "a").held_now == 0
-        assert client.lost == made[0].lost == []
+        assert client.lost == accepted[0].lost == []
 
     w.run(main())
 
 
-def test_a_cut_of_one_direction_lets_the_other_through() -> None:
+def test_a_one_way_partition_leaves_the_other_direction_open() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Echo, made))
+        start(w, "a", server(Echo, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         w.cut([("a", "c1")])
         client.transport.write(b"hello")
         await asyncio.sleep(1)
-        assert made[0].data == b"hello"
+        assert accepted[0].data == b"hello"
         assert client.data == b""
         w.cut([])
         await asyncio.sleep(1)
@@ -106,7 +106,7 @@ def test_a_cut_of_one_direction_lets_the_other_through() -> None:
     w.run(main())
 
 
-def test_the_operator_is_never_cut_off() -> None:
+def test_partitions_never_affect_the_control_path() -> None:
     w = world()
 
     async def main() -> None:
@@ -150,11 +150,11 @@ def test_connecting_fails_without_a_listener_a_host_or_power() -> None:
         with pytest.raises(OSError, match="no simulated host is called 'nobody'"):
             await connect(w, name="nobody")
         w.power_off(w.machines["a"])
-        began = seconds(w)
+        began = elapsed_seconds(w)
         with pytest.raises(TimeoutError) as e:
             await connect(w)
         assert e.value.errno == errno.ETIMEDOUT
-        assert seconds(w) - began == 127
+        assert elapsed_seconds(w) - began == 127
 
     w.run(main())
 
@@ -231,44 +231,44 @@ def test_keep_alive_notices_a_silent_peer() -> None:
         await asyncio.sleep(100)
         assert client.lost == []
         w.power_off(w.machines["a"])
-        began = seconds(w)
+        began = elapsed_seconds(w)
         while not client.lost:
             await asyncio.sleep(0.5)
         assert isinstance(client.lost[0], TimeoutError)
-        assert 10 < seconds(w) - began <= 46
+        assert 10 < elapsed_seconds(w) - began <= 46
 
     w.run(main())
 
 
-def test_close_sends_what_was_written_and_abort_does_not_wait() -> None:
+def test_close_flushes_written_bytes_and_abort_resets_the_connection() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Sink, made))
+        start(w, "a", server(Sink, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         client.transport.write(b"x" * 100_000)
         client.transport.close()
         client.transport.write(b"never")
         await asyncio.sleep(1)
-        assert made[0].data == b"x" * 100_000
-        assert made[0].eof
-        assert made[0].lost == client.lost == [None]
+        assert accepted[0].data == b"x" * 100_000
+        assert accepted[0].eof
+        assert accepted[0].lost == client.lost == [None]
         client = await connect(w)
         client.transport.abort()
         await asyncio.sleep(1)
-        assert isinstance(made[1].lost[0], ConnectionResetError)
+        assert isinstance(accepted[1].lost[0], ConnectionResetError)
 
     w.run(main())
 
 
-def test_bytes_written_before_a_close_in_a_cut_arrive_when_it_heals() -> None:
+def test_bytes_written_before_a_close_arrive_when_the_partition_heals() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Sink, made))
+        start(w, "a", server(Sink, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         w.cut([("c1", "a")])
@@ -277,8 +277,8 @@ def test_bytes_written_before_a_close_in_a_cut_arrive_when_it_heals() -> None:
         await asyncio.sleep(5)
         w.cut([])
         await asyncio.sleep(1)
-        assert made[0].data == b"late"
-        assert made[0].eof
+        assert accepted[0].data == b"late"
+        assert accepted[0].eof
 
     w.run(main())
 
@@ -304,26 +304,26 @@ def test_held_bytes_of_a_dead_process_can_be_dropped() -> None:
     w.run(main())
 
 
-def test_reset_ends_the_connections_of_a_pair() -> None:
+def test_reset_affects_only_the_connections_between_two_hosts() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Echo, made))
+        start(w, "a", server(Echo, accepted))
         await asyncio.sleep(0.1)
         one, other = await connect(w), await connect(w, source="operator")
         assert w.network.reset("c1", "a") == 1
         await asyncio.sleep(1)
         assert isinstance(one.lost[0], ConnectionResetError)
-        assert isinstance(made[0].lost[0], ConnectionResetError)
-        assert other.lost == made[1].lost == []
+        assert isinstance(accepted[0].lost[0], ConnectionResetError)
+        assert other.lost == accepted[1].lost == []
 
     w.run(main())
 
 
-def test_writers_wait_for_a_cut_and_for_a_reader_that_does_not_read() -> None:
+def test_partitions_and_paused_readers_cause_backpressure() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
     events: list[str] = []
 
     class Writer(Sink):
@@ -334,7 +334,7 @@ def test_writers_wait_for_a_cut_and_for_a_reader_that_does_not_read() -> None:
             events.append("resume")
 
     async def main() -> None:
-        start(w, "a", server(Sink, made))
+        start(w, "a", server(Sink, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w, Writer)
         w.cut([("c1", "a")])
@@ -344,20 +344,20 @@ def test_writers_wait_for_a_cut_and_for_a_reader_that_does_not_read() -> None:
         w.cut([])
         await asyncio.sleep(5)
         assert events == ["pause", "resume"]
-        made[0].transport.pause_reading()
+        accepted[0].transport.pause_reading()
         client.transport.write(b"x" * 200_000)
         await asyncio.sleep(5)
         assert events == ["pause", "resume", "pause"]
         assert client.transport.get_write_buffer_size() == 200_000
-        made[0].transport.resume_reading()
+        accepted[0].transport.resume_reading()
         await asyncio.sleep(5)
         assert events == ["pause", "resume"] * 2
-        assert len(made[0].data) == 400_000
+        assert len(accepted[0].data) == 400_000
         w.cut([("a", "c1")])  # blocks only the TCP acknowledgements
         client.transport.write(b"x" * 200_000)
         await asyncio.sleep(5)
         assert events[4:] == ["pause"]
-        assert len(made[0].data) == 600_000
+        assert len(accepted[0].data) == 600_000
         w.cut([])
         await asyncio.sleep(5)
         assert events[4:] == ["pause", "resume"]
@@ -365,34 +365,34 @@ def test_writers_wait_for_a_cut_and_for_a_reader_that_does_not_read() -> None:
     w.run(main())
 
 
-def test_shapes_delay_throttle_and_lose() -> None:
+def test_shaped_links_delay_throttle_and_drop_segments() -> None:
     w = world()
 
     async def round_trip() -> float:
         client = await connect(w)
-        began = seconds(w)
+        began = elapsed_seconds(w)
         client.transport.write(b"x" * 1000)
         while len(client.data) < 1000:
             await asyncio.sleep(0.001)
         client.transport.close()
-        return seconds(w) - began
+        return elapsed_seconds(w) - began
 
     async def main() -> None:
         start(w, "a", server(Echo, []))
         await asyncio.sleep(0.1)
-        there, back = w.network.link("c1", "a"), w.network.link("a", "c1")
+        forward, reverse = w.network.link("c1", "a"), w.network.link("a", "c1")
         assert await round_trip() == pytest.approx(0.003, abs=0.001)
-        there.shape(0.2, 0, 0)
+        forward.shape(0.2, 0, 0)
         assert await round_trip() == pytest.approx(0.203, abs=0.002)
-        assert there.delayed == 1000
-        there.shape(0, 0, 10_000)
+        assert forward.delayed == 1000
+        forward.shape(0, 0, 10_000)
         assert await round_trip() == pytest.approx(0.103, abs=0.002)
-        there.shape(0, 0, 0)
-        back.loss_per_1024 = 512
+        forward.shape(0, 0, 0)
+        reverse.loss_per_1024 = 512
         slow = sorted([await round_trip() for _ in range(40)])
         assert slow[0] < 0.01
         assert slow[-1] >= 0.4, "sent again after 200, 400, … ms"
-        assert back.lost > 10
+        assert reverse.lost > 10
 
     w.run(main())
 
@@ -459,12 +459,12 @@ def test_idle_connections_with_keep_alive_do_not_hide_a_deadlock() -> None:
         w.run(main())
 
 
-def test_a_writer_goes_on_after_a_cut_of_the_acknowledgements_heals() -> None:
+def test_a_writer_resumes_when_blocked_acknowledgements_get_through() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Sink, made))
+        start(w, "a", server(Sink, accepted))
         await asyncio.sleep(0.1)
         _, writer = await asyncio.open_connection("a@c1", 6379)
         writer.write(b"x" * 30_000)
@@ -475,7 +475,7 @@ def test_a_writer_goes_on_after_a_cut_of_the_acknowledgements_heals() -> None:
         writer.write(b"x" * 30_000)
         await asyncio.wait_for(writer.drain(), 5)
         await asyncio.sleep(1)
-        assert len(made[0].data) == 90_000
+        assert len(accepted[0].data) == 90_000
         writer.close()
 
     w.run(main())
@@ -483,16 +483,16 @@ def test_a_writer_goes_on_after_a_cut_of_the_acknowledgements_heals() -> None:
 
 def test_closing_with_bytes_unread_is_a_reset() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        start(w, "a", server(Sink, made))
+        start(w, "a", server(Sink, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
-        made[0].transport.pause_reading()
+        accepted[0].transport.pause_reading()
         client.transport.write(b"x" * 100)
         await asyncio.sleep(1)
-        made[0].transport.close()
+        accepted[0].transport.close()
         await asyncio.sleep(1)
         assert isinstance(client.lost[0], ConnectionResetError)
 
@@ -540,7 +540,7 @@ def test_a_busy_process_sends_nothing_after_it_was_stopped(what: str) -> None:
     w.run(main())
 
 
-def test_a_reboot_behind_a_cut_resets_nothing_until_it_heals() -> None:
+def test_a_reboot_behind_a_partition_resets_no_connection_until_it_heals() -> None:
     w = world()
 
     async def main() -> None:
@@ -573,35 +573,35 @@ def test_a_heal_does_not_delay_other_connections() -> None:
             client.transport.write(b"x")
         await asyncio.sleep(1)
         w.cut([])
-        began = seconds(w)
+        began = elapsed_seconds(w)
         fresh = await connect(w)
         fresh.transport.write(b"y")
         while not fresh.data:
             await asyncio.sleep(0.0005)
-        assert seconds(w) - began < 0.01
+        assert elapsed_seconds(w) - began < 0.01
 
     w.run(main())
 
 
-def test_two_processes_of_one_machine_serve_beside_each_other() -> None:
+def test_two_processes_on_one_machine_accept_connections_independently() -> None:
     w = world("a")
-    made: dict[str, list[Echo]] = {"node": [], "log": []}
+    accepted: dict[str, list[Echo]] = {"node": [], "log": []}
 
     async def main() -> None:
-        for name, protocols in made.items():
+        for name, protocols in accepted.items():
             w.start(name, w.machines["a"], server(Echo, protocols))
         await asyncio.sleep(0.1)
         client = await connect(w, name="log")
         client.transport.write(b"x")
         await asyncio.sleep(1)
-        assert (len(made["node"]), len(made["log"])) == (0, 1)
+        assert (len(accepted["node"]), len(accepted["log"])) == (0, 1)
         w.power_off(w.machines["a"])
         assert not w.machines["a"].alive()
 
     w.run(main())
 
 
-def test_connections_that_a_process_may_open() -> None:
+def test_a_process_connects_by_address_and_gets_the_usual_socket_errors() -> None:
     w = world()
     errors: list[str] = []
 
@@ -620,7 +620,7 @@ def test_connections_that_a_process_may_open() -> None:
             writer.write(b"x")
         writer.close()
 
-    def broken():
+    def failing_factory():
         raise ZeroDivisionError
 
     async def main() -> None:
@@ -628,20 +628,20 @@ def test_connections_that_a_process_may_open() -> None:
         start(w, "a", process)
         await asyncio.sleep(5)
         with pytest.raises(ZeroDivisionError):
-            await w.loop.create_connection(broken, "b@c1", 6379)
+            await w.loop.create_connection(failing_factory, "b@c1", 6379)
 
     w.run(main())
     assert errors == ["ConnectionRefusedError", "gaierror", "10.0.0.2"]
 
 
-def sample_latencies(seed: int, count: int = 300, **given: int) -> list[int]:
+def sample_latencies(seed: int, count: int = 300, **delay_options: int) -> list[int]:
     """Return the latencies of `count` segments on a link, in nanoseconds."""
-    w = world(seed=seed, delays=Delays(low_ns=1000, high_ns=2000, **given))
+    w = world(seed=seed, delays=Delays(low_ns=1000, high_ns=2000, **delay_options))
     link = w.network.link("a", "b")
     return [link.latency() for _ in range(count)]
 
 
-def test_latency_is_drawn_from_the_seed_and_sometimes_long() -> None:
+def test_latency_depends_on_the_seed_and_has_a_long_tail() -> None:
     assert sample_latencies(1) == sample_latencies(1) != sample_latencies(2)
     plain = sample_latencies(1, slow_per_1024=0)
     assert all(1000 <= took < 2000 for took in plain)
@@ -655,9 +655,9 @@ def test_jitter_spreads_around_the_delay() -> None:
     w = world(delays=Delays(low_ns=0, high_ns=0, slow_per_1024=0))
     link = w.network.link("a", "b")
     link.shape(0.1, 0.05, 0)
-    drawn = [link.latency() for _ in range(500)]
-    assert 50_000_000 <= min(drawn) < 60_000_000
-    assert 140_000_000 < max(drawn) <= 150_000_000
+    latencies = [link.latency() for _ in range(500)]
+    assert 50_000_000 <= min(latencies) < 60_000_000
+    assert 140_000_000 < max(latencies) <= 150_000_000
 
 
 def test_a_handshake_needs_both_directions() -> None:

@@ -7,7 +7,7 @@ import gc
 
 import pytest
 
-from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start, world
+from tests.simulation.worlds import Echo, Sink, connect, elapsed_seconds, server, start, world
 
 
 def process_with_cleanup(seen: list[str]):
@@ -80,13 +80,13 @@ def test_restarted_process_keeps_its_disk_and_gets_a_new_random_stream() -> None
 
     w.run(main())
     assert [size for size, _ in starts] == [1, 2, 3]
-    assert len({drawn for _, drawn in starts}) == 3
+    assert len({sample for _, sample in starts}) == 3
 
 
 @pytest.mark.parametrize(
     ("how", "code"), [("return", 0), ("raise", 1), ("exit", 3), ("callback", 4)]
 )
-def test_a_process_that_ends_by_itself_is_reported_with_its_exit_code(how: str, code: int) -> None:
+def test_a_process_that_exits_is_reported_with_its_exit_code(how: str, code: int) -> None:
     w = world()
     exits: list[tuple[str, int, bool]] = []
     logs: list[str] = []
@@ -122,16 +122,16 @@ def test_a_process_that_ends_by_itself_is_reported_with_its_exit_code(how: str, 
 
 def test_a_paused_process_does_nothing_until_it_is_resumed() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
     ticks: list[float] = []
 
     async def process(host) -> None:
-        await server(Echo, made)(host)
+        await server(Echo, accepted)(host)
 
     async def ticking(host) -> None:
         while True:
             await asyncio.sleep(0.25)
-            ticks.append(seconds(w))
+            ticks.append(elapsed_seconds(w))
 
     async def main() -> None:
         a, b = start(w, "a", process), start(w, "b", ticking)
@@ -142,15 +142,15 @@ def test_a_paused_process_does_nothing_until_it_is_resumed() -> None:
         client.transport.write(b"hello")
         late = asyncio.create_task(connect(w))
         await asyncio.sleep(2)
-        assert made[0].data == b"", "not a byte is read"
+        assert accepted[0].data == b"", "not a byte is read"
         assert ticks == []
         assert late.done(), "the kernel accepts connections for a stopped process"
-        assert len(made) == 1
+        assert len(accepted) == 1
         w.resume(a)
         w.resume(b)
         await asyncio.sleep(0.3)
         assert client.data == b"hello"
-        assert len(made) == 2
+        assert len(accepted) == 2
         assert ticks[0] == pytest.approx(2.1, abs=0.01)
 
     w.run(main())
@@ -158,10 +158,10 @@ def test_a_paused_process_does_nothing_until_it_is_resumed() -> None:
 
 def test_killing_a_paused_process_runs_none_of_its_code() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        a = start(w, "a", server(Sink, made))
+        a = start(w, "a", server(Sink, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         w.pause(a)
@@ -170,7 +170,7 @@ def test_killing_a_paused_process_runs_none_of_its_code() -> None:
         w.kill(a)
         w.resume(a)
         await asyncio.sleep(1)
-        assert made[0].data == b""
+        assert accepted[0].data == b""
         assert isinstance(client.lost[0], ConnectionResetError)
 
     w.run(main())
@@ -178,7 +178,7 @@ def test_killing_a_paused_process_runs_none_of_its_code() -> None:
 
 def test_commands_take_time_so_that_queues_form() -> None:
     w = world(service_ns=10_000_000)
-    answered: list[float] = []
+    reply_times: list[float] = []
     executed: list[float] = []
 
     class Command(asyncio.Protocol):
@@ -186,7 +186,7 @@ def test_commands_take_time_so_that_queues_form() -> None:
             self.transport = transport
 
         def data_received(self, data: bytes) -> None:
-            executed.append(seconds(w))
+            executed.append(elapsed_seconds(w))
             self.host.charge(len(data))
             self.transport.write(b"x" * len(data))
 
@@ -196,37 +196,39 @@ def test_commands_take_time_so_that_queues_form() -> None:
 
     class Client(Sink):
         def data_received(self, data: bytes) -> None:
-            answered.append(seconds(w))
+            reply_times.append(elapsed_seconds(w))
 
     async def main() -> None:
         start(w, "a", process)
         await asyncio.sleep(0.1)
         clients = [await connect(w, Client) for _ in range(5)]
-        sent = seconds(w)
+        sent = elapsed_seconds(w)
         for client in clients:
             client.transport.write(b"1")
         await asyncio.sleep(1)
-        times = [round(t - sent, 3) for t in answered]
+        times = [round(t - sent, 3) for t in reply_times]
         assert times == [0.012, 0.022, 0.032, 0.042, 0.052]
         begun = [round(t - sent, 3) for t in executed]
         assert begun == [0.001, 0.011, 0.021, 0.031, 0.041], "one after the other"
-        answered.clear()
-        sent = seconds(w)
+        reply_times.clear()
+        sent = elapsed_seconds(w)
         clients[0].transport.write(b"12345")
         await asyncio.sleep(1)
-        assert round(answered[0] - sent, 3) == 0.052, "a pipeline takes as long as single commands"
+        assert round(reply_times[0] - sent, 3) == 0.052, (
+            "a pipeline takes as long as single commands"
+        )
 
     w.run(main())
 
 
-def test_a_fast_clock_ends_timers_early_and_a_change_moves_running_timers() -> None:
+def test_clock_drift_affects_new_and_already_running_timers() -> None:
     w = world()
     ended: dict[str, float] = {}
 
     def sleeper(name: str, secs: float):
         async def main(host) -> None:
             await asyncio.sleep(secs)
-            ended[name] = seconds(w)
+            ended[name] = elapsed_seconds(w)
 
         return main
 
@@ -268,12 +270,12 @@ def test_an_error_in_a_callback_goes_to_the_log_of_its_process() -> None:
     logs: list[str] = []
     w.on_log = lambda process, text: logs.append(f"{process!r} {text}")
 
-    class Breaks(Echo):
+    class RaisingProtocol(Echo):
         def data_received(self, data: bytes) -> None:
             raise ValueError("broken")
 
     async def main() -> None:
-        start(w, "a", server(Breaks, []))
+        start(w, "a", server(RaisingProtocol, []))
         await asyncio.sleep(0.1)
         client = await connect(w)
         client.transport.write(b"x")
@@ -287,10 +289,10 @@ def test_an_error_in_a_callback_goes_to_the_log_of_its_process() -> None:
 
 def test_a_power_cut_kills_paused_processes_too() -> None:
     w = world()
-    made: list[Echo] = []
+    accepted: list[Echo] = []
 
     async def main() -> None:
-        a = start(w, "a", server(Echo, made))
+        a = start(w, "a", server(Echo, accepted))
         await asyncio.sleep(0.1)
         client = await connect(w)
         w.pause(a)
@@ -308,16 +310,16 @@ def test_the_garbage_collector_runs_at_fixed_times_only() -> None:
     w = world()
     seen: list[float] = []
 
-    class Noisy:
+    class CyclicGarbage:
         def __init__(self) -> None:
             self.me = self
 
         def __del__(self) -> None:
-            seen.append(seconds(w))
+            seen.append(elapsed_seconds(w))
 
     async def main() -> None:
         for _ in range(200):
-            Noisy()
+            CyclicGarbage()
             for _ in range(50):
                 [[] for _ in range(100)]
             await asyncio.sleep(0.01)

@@ -22,9 +22,9 @@ from tests.simulation.worlds import start, world
 def sample_randomness_and_time(seed: int) -> list:
     """Return what a process and the harness get from every source of randomness and time."""
     w = world(seed=seed)
-    drawn: list = []
+    samples: list = []
 
-    def draw() -> list:
+    def sample_sources() -> list:
         return [uuid.uuid4(), uuid.uuid1(), secrets.token_hex(8), os.urandom(4), random.random(),
                 random.SystemRandom().random(), time.time(), time.monotonic(),
                 time.perf_counter_ns(), random.Random().random(), os.getrandom(4), os.getpid(),
@@ -34,16 +34,16 @@ def sample_randomness_and_time(seed: int) -> list:
     async def process(host) -> None:
         await asyncio.sleep(0.5)
         random.seed()
-        drawn.extend(draw())
-        drawn.append(host.rng.random())
+        samples.extend(sample_sources())
+        samples.append(host.rng.random())
 
     async def main() -> None:
         start(w, "a", process)
         await asyncio.sleep(1)
-        drawn.extend(draw())
+        samples.extend(sample_sources())
 
     w.run(main())
-    return drawn
+    return samples
 
 
 def test_randomness_and_time_depend_on_the_seed() -> None:
@@ -81,13 +81,13 @@ def test_a_process_reads_the_clock_of_its_machine() -> None:
 
 
 def test_pythons_global_random_depends_on_the_seed() -> None:
-    def drawn(seed: int) -> float:
+    def first_random(seed: int) -> float:
         async def main() -> float:
             return random.random()
 
         return world(seed=seed).run(main())
 
-    assert drawn(1) == drawn(1) != drawn(2)
+    assert first_random(1) == first_random(1) != first_random(2)
 
 
 def test_patched_functions_are_restored_after_the_run() -> None:
@@ -146,7 +146,7 @@ def ask_for_the_name() -> None:
         ask_for_the_name,
     ],
 )
-def test_calls_to_the_outside_raise(call) -> None:
+def test_calls_that_would_escape_the_simulation_raise(call) -> None:
     async def main() -> None:
         call()
 

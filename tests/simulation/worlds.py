@@ -10,19 +10,19 @@ from harness.simulation.link import Delays
 from harness.simulation.process import Process
 from harness.simulation.world import World
 
-FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
+FIXED_1_MS_DELAYS = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 
 
-def world(*machines: str, seed: object = 1, **given: Any) -> World:
+def world(*machines: str, seed: object = 1, **options: Any) -> World:
     """Return a simulation with the given machines (default: a and b) and client host c1.
 
     The latency is 1 ms, unless `delays` is passed.
     """
-    made = World(seed, delays=given.pop("delays", FIXED), **given)
+    simulation = World(seed, delays=options.pop("delays", FIXED_1_MS_DELAYS), **options)
     for name in machines or ("a", "b"):
-        made.add_machine(name)
-    made.add_client_host("c1")
-    return made
+        simulation.add_machine(name)
+    simulation.add_client_host("c1")
+    return simulation
 
 
 def start(w: World, name: str, main: Callable[[Any], Coroutine[Any, Any, None]]) -> Process:
@@ -30,7 +30,7 @@ def start(w: World, name: str, main: Callable[[Any], Coroutine[Any, Any, None]])
     return w.start(name, w.machines[name], main)
 
 
-def seconds(w: World) -> float:
+def elapsed_seconds(w: World) -> float:
     """Return the virtual time since the simulation started, in seconds."""
     return (w.loop.now_ns - 1000 * 10**9) / 1e9
 
@@ -84,5 +84,5 @@ async def connect(
     w: World, protocol: type[Echo] = Sink, name: str = "a", source: str = "c1"
 ) -> Any:
     """Connect from host `source` to process `name`, and return the client's protocol object."""
-    _, made = await w.loop.create_connection(protocol, f"{name}@{source}", 6379)
-    return made
+    _, client = await w.loop.create_connection(protocol, f"{name}@{source}", 6379)
+    return client

@@ -82,11 +82,24 @@ def resolve_command_line(arguments: list[str]) -> dict[str, Any]:
             if each.name in context.params
         }
         if name in ("run", "hunt", "up", "matrix") and values.get("resume") is None:
-            own = ("test-count", "repeat", "junit", "baseline", "results", "jobs", "at-once",
-                   "scheduler", "name", "reuse", "json", "allow-unknown", "trace")  # fmt: skip
-            values = {flag: values[flag] for flag in own if flag in values} | _intercept_launch(
-                context
+            non_spec_flags = (
+                "test-count",
+                "repeat",
+                "junit",
+                "baseline",
+                "results",
+                "jobs",
+                "at-once",
+                "scheduler",
+                "name",
+                "reuse",
+                "json",
+                "allow-unknown",
+                "trace",
             )
+            values = {
+                flag: values[flag] for flag in non_spec_flags if flag in values
+            } | _intercept_launch(context)
     found: dict[str, Any] = json.loads(json.dumps(values, default=str))
     return found
 
@@ -102,13 +115,19 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
 
     name = context.info_name
     module = importlib.import_module(context.command.callback.__module__)
-    boundary = {"run": "_run_one", "hunt": "_hunt", "up": "start", "matrix": "_run_all"}[name]
+    # This module also runs on releases, in which these functions have other names.
+    candidates = {
+        "run": ("_execute_run", "_run_one", "run_one"),
+        "hunt": ("_run_hunt", "_hunt"),
+        "up": ("start",),
+        "matrix": ("_run_remaining_cells", "_run_all"),
+    }[name]
+    boundary = next(each for each in candidates if hasattr(module, each))
     with contextlib.ExitStack() as stack:
         for outside in ("socket.getaddrinfo", "socket.socket.connect", "subprocess.Popen"):
             stack.enter_context(mock.patch(outside, refuse))
         stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
         stack.enter_context(mock.patch("secrets.randbelow", return_value=1))
-        boundary = boundary if hasattr(module, boundary) else "run_one"  # in release 0.1
         stack.enter_context(mock.patch.object(module, boundary, stop))
         if hasattr(module, "workers"):
             stack.enter_context(mock.patch.object(module, "workers"))
@@ -124,8 +143,8 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
             "specs": [resolve_command_line(argv[argv.index("run") :])["specs"][0] for argv in runs]
         }
     if name == "hunt":
-        asked = msgspec.to_builtins(first.asked)
-        return {"specs": [asked.pop("spec")], **asked}
+        hunt_options = msgspec.to_builtins(first.asked)
+        return {"specs": [hunt_options.pop("spec")], **hunt_options}
     return {"specs": [msgspec.to_builtins(second if name == "up" else first)]}
 
 

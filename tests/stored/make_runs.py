@@ -16,23 +16,54 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.stored import SAFELY, strip_owner_and_mtime
+from tests.stored import SAFE_EXTRACT_OPTIONS, strip_owner_and_mtime
 
 ARCHIVE = Path(__file__).with_name("runs.tar.xz")
-KEPT = ("test.json", "history.jsonl", "results.json", "hashes.json")
-FIRST = ("register", "wait", "replica-reads", "set", "counter", "queue", "lock", "ttl")
-SECOND = (*FIRST, "rw-register", "list-append", "bank", "keyspace", "sessions", "stream")
+ARCHIVED_FILES = ("test.json", "history.jsonl", "results.json", "hashes.json")
+FIRST_RELEASE_WORKLOADS = (
+    "register",
+    "wait",
+    "replica-reads",
+    "set",
+    "counter",
+    "queue",
+    "lock",
+    "ttl",
+)
+SECOND_RELEASE_WORKLOADS = (
+    *FIRST_RELEASE_WORKLOADS,
+    "rw-register",
+    "list-append",
+    "bank",
+    "keyspace",
+    "sessions",
+    "stream",
+)
 WORKLOADS = {
-    "d120ed1": (*FIRST, "transactions"),
-    "8f14c01": SECOND,
-    "c9740fa9": (*SECOND, "messages", "dialogues"),
+    "d120ed1": (*FIRST_RELEASE_WORKLOADS, "transactions"),
+    "8f14c01": SECOND_RELEASE_WORKLOADS,
+    "c9740fa9": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
 }
-SMALL = ("--rate", "60", "--concurrency", "4", "--seed", "1")
-HUNT = ("--target", "redis-model", "--bug", "commands-lost-by-replicas", "--workload", "set",
-        "--nemesis", "none", "--time-limit", "2", "--runs", "2", "--at-once", "1")  # fmt: skip
+SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")
+HUNT_OPTIONS = (
+    "--target",
+    "redis-model",
+    "--bug",
+    "commands-lost-by-replicas",
+    "--workload",
+    "set",
+    "--nemesis",
+    "none",
+    "--time-limit",
+    "2",
+    "--runs",
+    "2",
+    "--at-once",
+    "1",
+)
 
 
-def arguments(commit: str) -> list[tuple[str, ...]]:
+def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
     """Return the arguments of each sample run of a release, except `SMALL_RUN_OPTIONS`."""
     runs: list[tuple[str, ...]] = []
     for workload in WORKLOADS[commit]:
@@ -60,7 +91,7 @@ def execute(folder: Path, *command: str) -> None:
     print(done.returncode, *command[1:], (done.stdout or done.stderr).partition("\n")[0])
 
 
-def pack(archive: Path, root: Path, files: Iterable[Path]) -> None:
+def write_archive(archive: Path, root: Path, files: Iterable[Path]) -> None:
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         for file in sorted(files):
             packed.add(file, file.relative_to(root), filter=strip_owner_and_mtime)
@@ -71,21 +102,23 @@ def make_runs(commit: str, harness: str) -> None:
         root = Path(folder)
         with tarfile.open(ARCHIVE) as archive:
             others = [each for each in archive if not each.name.startswith(commit)]
-            archive.extractall(root, others, **SAFELY)
-        for given in arguments(commit):
-            execute(root, harness, "run", *SMALL, *given, "--results", commit)
-        pack(ARCHIVE, root, (file for name in KEPT for file in root.glob(f"*/*/*Z/{name}")))
+            archive.extractall(root, others, **SAFE_EXTRACT_OPTIONS)
+        for run_arguments in sample_run_arguments(commit):
+            execute(root, harness, "run", *SMALL_RUN_OPTIONS, *run_arguments, "--results", commit)
+        write_archive(
+            ARCHIVE, root, (file for name in ARCHIVED_FILES for file in root.glob(f"*/*/*Z/{name}"))
+        )
 
 
 def make_hunt(commit: str, harness: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        execute(root, harness, "hunt", *SMALL, *HUNT)
+        execute(root, harness, "hunt", *SMALL_RUN_OPTIONS, *HUNT_OPTIONS)
         files = [file for file in root.rglob("*.json*") if not file.name.startswith(".")]
         for file in files:  # a hunt stores absolute paths
             text = file.read_text().replace(f"{root}/", "")
             file.write_text(text.replace(f"{tempfile.gettempdir()}/", ""))
-        pack(ARCHIVE.with_name(f"hunt-{commit}.tar.xz"), root, files)
+        write_archive(ARCHIVE.with_name(f"hunt-{commit}.tar.xz"), root, files)
 
 
 if __name__ == "__main__":

@@ -29,8 +29,8 @@ import redis.exceptions as rx
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from harness.environments.ports import Ports
-from tests.stored import SAFELY, strip_owner_and_mtime
+from harness.environments.ports import PortReservations
+from tests.stored import SAFE_EXTRACT_OPTIONS, strip_owner_and_mtime
 
 HERE = Path(__file__).parent
 RELEASES = ("d120ed1", "8f14c01", "c9740fa9")
@@ -49,7 +49,7 @@ READS: dict[bytes, tuple[str, ...]] = {
 def unpack_release_data(release: str, to: Path) -> Path:
     """Unpack the data of a release into a folder; return it."""
     with tarfile.open(HERE / f"reference-{release}.tar.xz") as archive:
-        archive.extractall(to, **SAFELY)
+        archive.extractall(to, **SAFE_EXTRACT_OPTIONS)
     return to
 
 
@@ -71,8 +71,8 @@ def digests() -> Generator[tuple[Any, ...], Any, dict[str, str]]:
         if first == "XRANGE":
             groups = [group[:8] for group in (yield ("XINFO", "GROUPS", key))]
         expires = yield ("PEXPIRETIME", key)
-        all_of_it = repr((bytes(kind), value, groups, expires)).encode()
-        found[key.decode()] = hashlib.sha256(all_of_it).hexdigest()[:16]
+        description = repr((bytes(kind), value, groups, expires)).encode()
+        found[key.decode()] = hashlib.sha256(description).hexdigest()[:16]
     return found
 
 
@@ -92,25 +92,33 @@ class Cluster:
         self.folder = folder
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self._python = python
-        self._every = every
-        self._ports = Ports()
+        self._snapshot_interval = every
+        self._ports = PortReservations()
         self._port = {name: self._ports.take() for name in (*AZS, "n1", "snapshotter")}
 
     def start(self, *names: str, create: bool = False) -> None:
         """Start the named processes, or all processes if no names are given."""
         for name in names or self._port:
             if name in AZS:
-                self._run("az", name, "--dir", str(self.folder / name), *["--create"] * create)
+                self._spawn("az", name, "--dir", str(self.folder / name), *["--create"] * create)
             elif name == "n1":
                 node = ["--node", f"n1=127.0.0.1:{self._port[name]}", "--option", "lease-ms=1000"]
-                self._run("node", name, *node, "--option", "backoff-ms=2000", *self._snapshots())
-            elif self._every:
-                self._run("snapshotter", name, "--every", str(self._every), *self._snapshots())
+                self._spawn(
+                    "node", name, *node, "--option", "backoff-ms=2000", *self._snapshot_options()
+                )
+            elif self._snapshot_interval:
+                self._spawn(
+                    "snapshotter",
+                    name,
+                    "--every",
+                    str(self._snapshot_interval),
+                    *self._snapshot_options(),
+                )
 
-    def _snapshots(self) -> list[str]:
-        return ["--snapshots", str(self.folder / "objects")] if self._every else []
+    def _snapshot_options(self) -> list[str]:
+        return ["--snapshots", str(self.folder / "objects")] if self._snapshot_interval else []
 
-    def _run(self, role: str, name: str, *more: str) -> None:
+    def _spawn(self, role: str, name: str, *more: str) -> None:
         argv = [self._python, "-m", "targets.memorydb_py", role, "--name", name, *more]
         argv += ["--listen", f"127.0.0.1:{self._port[name]}"]
         for az in AZS:
@@ -122,10 +130,10 @@ class Cluster:
 
     def kill(self, *names: str) -> None:
         """Send SIGKILL to the named processes, or to all processes if no names are given."""
-        ending = [self.processes.pop(name) for name in names or list(self.processes)]
-        for process in ending:
+        victims = [self.processes.pop(name) for name in names or list(self.processes)]
+        for process in victims:
             process.kill()
-        for process in ending:
+        for process in victims:
             process.wait()
 
     def close(self) -> None:
@@ -158,27 +166,27 @@ class Cluster:
 
     def digests(self) -> dict[str, str]:
         with self.client() as client:
-            asking, reply = digests(), None
+            commands, reply = digests(), None
             try:
                 while True:
-                    reply = client.execute_command(*asking.send(reply))
+                    reply = client.execute_command(*commands.send(reply))
             except StopIteration as end:
                 return end.value
 
 
-def fill(client: redis.Redis, seed: int) -> None:
+def write_sample_keys(client: redis.Redis, seed: int) -> None:
     """Write keys of every type, and delete some."""
     rng = random.Random(seed)
     for i in range(12):
-        ask = client.execute_command
-        ask("SET", f"string{i}", rng.randbytes(rng.choice([0, 3, 60])))
-        ask("SET", f"expires{i}", seed, "PXAT", YEAR_2100_MS + rng.randrange(1000))
-        ask("INCRBY", f"number{i}", rng.randrange(-(10**12), 10**12))
-        ask("HSET", f"hash{i}", *(rng.randrange(100) for _ in range(2 * rng.randint(1, 9))))
-        ask("RPUSH", f"list{i}", *(rng.randrange(100) for _ in range(rng.randint(1, 9))))
-        ask("SADD", f"set{i}", *(rng.randrange(100) for _ in range(rng.randint(1, 9))))
-        ask("ZADD", f"zset{i}", rng.choice(["1.5", "-inf", "3e-7"]), rng.randrange(100))
-        ask("XADD", f"stream{i}", f"{seed}-{i + 1}", "field", rng.randrange(100))
+        send = client.execute_command
+        send("SET", f"string{i}", rng.randbytes(rng.choice([0, 3, 60])))
+        send("SET", f"expires{i}", seed, "PXAT", YEAR_2100_MS + rng.randrange(1000))
+        send("INCRBY", f"number{i}", rng.randrange(-(10**12), 10**12))
+        send("HSET", f"hash{i}", *(rng.randrange(100) for _ in range(2 * rng.randint(1, 9))))
+        send("RPUSH", f"list{i}", *(rng.randrange(100) for _ in range(rng.randint(1, 9))))
+        send("SADD", f"set{i}", *(rng.randrange(100) for _ in range(rng.randint(1, 9))))
+        send("ZADD", f"zset{i}", rng.choice(["1.5", "-inf", "3e-7"]), rng.randrange(100))
+        send("XADD", f"stream{i}", f"{seed}-{i + 1}", "field", rng.randrange(100))
     client.execute_command("DEL", f"list{seed % 12}")
     if seed == 1:
         client.execute_command("XGROUP", "CREATE", "stream1", "group", "0")
@@ -217,7 +225,7 @@ def make_release_archive(python: str, archive: Path) -> None:
                 while seed < 2 or (every and not is_trimmed(folder)):
                     seed += 1
                     with cluster.client() as client:
-                        fill(client, seed)
+                        write_sample_keys(client, seed)
                     time.sleep(3 if every else 0)
                 found = cluster.digests()
             finally:

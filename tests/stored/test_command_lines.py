@@ -13,7 +13,7 @@ import pytest
 from harness.spec import Spec
 from tests.stored.command_lines import resolve_command_line, write_files
 
-COUNTS = {"d120ed1": 20, "8f14c01": 70, "c9740fa9": 126}
+COMMAND_LINE_COUNTS = {"d120ed1": 20, "8f14c01": 70, "c9740fa9": 126}
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
 
 
@@ -37,12 +37,12 @@ def with_known_changes(release: str, line: str, old: dict[str, Any]) -> dict[str
     return old
 
 
-@pytest.mark.parametrize("release", COUNTS)
+@pytest.mark.parametrize("release", COMMAND_LINE_COUNTS)
 def test_documented_command_lines_keep_their_meaning(
     release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     frozen = json.loads(Path(__file__).with_name(f"command-lines-{release}.json").read_text())
-    assert len(frozen["lines"]) == COUNTS[release]
+    assert len(frozen["lines"]) == COMMAND_LINE_COUNTS[release]
     # Fields that the release lacked must have their defaults.
     default = json.loads(msgspec.json.encode(Spec())) | frozen["default spec"]
     monkeypatch.chdir(tmp_path)

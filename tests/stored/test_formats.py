@@ -82,14 +82,16 @@ def test_verdict_inputs_are_read_from_legacy_fields(tmp_path: Path) -> None:
     """
     spec = {"target": "no:Such", "workload": "no:Such"}
     info = {"target": {"target": "such", "version": "1"}, "environment": {"environment": "local"}}
-    wrote = {"promises": ["log"], "minimum": {"read": 5}, "harms": {"no:Fault": ["disks"]}}
-    run = write_run_record(tmp_path / "run", format=2, command="", spec=spec, **info, **wrote)
+    legacy_fields = {"promises": ["log"], "minimum": {"read": 5}, "harms": {"no:Fault": ["disks"]}}
+    run = write_run_record(
+        tmp_path / "run", format=2, command="", spec=spec, **info, **legacy_fields
+    )
     asked = run.read_record().asked
     assert asked is not None
-    assert (asked.promises, asked.minimum, asked.harms) == tuple(wrote.values())
+    assert (asked.promises, asked.minimum, asked.harms) == tuple(legacy_fields.values())
 
 
-def test_events_of_other_tools_stay_as_they_are(tmp_path: Path) -> None:
+def test_nemesis_events_of_other_tools_are_read_unchanged(tmp_path: Path) -> None:
     """Other tools may use the same event names as the harness."""
     values = ["majority", ["n1", "n2"], {"n1": ["n2"]}, None]
     history = [

@@ -12,13 +12,13 @@ import pytest
 from harness.campaigns.hunt.campaign import STATE
 from harness.cli import run_command
 from harness.results import Run
-from tests.stored import SAFELY
+from tests.stored import SAFE_EXTRACT_OPTIONS
 
 
 @pytest.fixture
 def hunt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(Path(__file__).with_name("hunt-c9740fa9.tar.xz")) as archive:
-        archive.extractall(tmp_path, **SAFELY)
+        archive.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)
     monkeypatch.chdir(tmp_path)
     (folder,) = tmp_path.glob("results/hunt/*Z")
     for run in folder.glob("*/*/test.json"):  # the archive omits the reports, which are large

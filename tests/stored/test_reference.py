@@ -20,22 +20,22 @@ from targets.engine.serialization.rdb_file import Loader
 from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
 from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.store import Meta, Store
-from targets.memorydb_py.snapshots.objects import ShardObjectStore
-from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFELY
+from targets.memorydb_py.snapshots.object_store import ShardObjectStore
+from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
 from tests.stored.reference_data import AZS, RELEASES, digests, unpack_release_data
 from tests.support.exploration import seeds, soak
 from tests.targets.memorydb_py.logs import Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
-LARGE = LARGE_SAMPLES / "memorydb-data-d120ed1.tar.xz"
+LARGE_ARCHIVE = LARGE_SAMPLES / "memorydb-data-d120ed1.tar.xz"
 
 
-def files_in(folder: Path) -> dict[str, bytes]:
+def read_files(folder: Path) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in sorted(folder.iterdir())}
 
 
-async def write(disk: Any, files: Mapping[str, bytes]) -> None:
+async def write_files_durably(disk: Any, files: Mapping[str, bytes]) -> None:
     """Put files on a simulated disk, durably."""
     for name, data in files.items():
         disk.append(name, data)
@@ -46,34 +46,36 @@ async def write(disk: Any, files: Mapping[str, bytes]) -> None:
 class PreloadedShard(Shards):
     """A simulated shard that starts from the AZ files and snapshots in a folder."""
 
-    def __init__(self, seed: object, folder: Path, **given: Any) -> None:
+    def __init__(self, seed: object, folder: Path, **shard_options: Any) -> None:
         self.store = MemoryStore()
-        super().__init__(seed, options=SHORT, objects=ShardObjectStore(self.store, "s1"), **given)
+        super().__init__(
+            seed, options=SHORT, objects=ShardObjectStore(self.store, "s1"), **shard_options
+        )
         self.folder = folder
         if (folder / "objects").exists():
-            self.store.objects |= files_in(folder / "objects")
+            self.store.objects |= read_files(folder / "objects")
 
-    async def copy(self) -> None:
+    async def load_az_disks(self) -> None:
         """Copy the files of each AZ from the folder to the AZ's simulated disk."""
         for az in AZS:
             # Assign the AZ to its machine before it starts, so that other processes can find it.
             self.world.places[az] = self.world.machines[f"m{az[2:]}"]
-            await write(self.world.disk(az), files_in(self.folder / az))
+            await write_files_durably(self.world.disk(az), read_files(self.folder / az))
 
     async def digests(self) -> dict[str, str]:
         """Return the digest of each key, and assert that all nodes have the same digests."""
         await self.settled()
-        found = []
+        digests_per_node = []
         for name in self.names:
-            talk = await self.connect(name, "READONLY")
-            asking, reply = digests(), None
+            connection = await self.connect(name, "READONLY")
+            digest_commands, reply = digests(), None
             try:
                 while True:
-                    reply = await talk.ask(asking.send(reply))
+                    reply = await connection.ask(digest_commands.send(reply))
             except StopIteration as end:
-                found.append(end.value)
-        assert all(each == found[0] for each in found)
-        return found[0]
+                digests_per_node.append(end.value)
+        assert all(each == digests_per_node[0] for each in digests_per_node)
+        return digests_per_node[0]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +95,7 @@ def test_data_of_an_earlier_release_loads_completely(
     assert len(expected) > 90
 
     async def scenario(shards: PreloadedShard) -> None:
-        await shards.copy()
+        await shards.load_az_disks()
         for name in shards.names:
             shards.start_node(name)
         for az in random.Random(release + state).sample(AZS, 3):
@@ -102,9 +104,9 @@ def test_data_of_an_earlier_release_loads_completely(
         assert await shards.digests() == expected
         before = set(shards.store.objects)
         shards.start_snapshotter(every=40)
-        talk = await shards.to_primary()
+        connection = await shards.to_primary()
         for i in range(200):
-            assert await talk.ask(f"INCR after{i % 10}") == i // 10 + 1
+            assert await connection.ask(f"INCR after{i % 10}") == i // 10 + 1
             await asyncio.sleep(0.02)
         async with asyncio.timeout(30):
             while len(shards.store.objects) < 2 or before & set(shards.store.objects):
@@ -121,11 +123,11 @@ def test_data_of_an_earlier_release_loads_completely(
 def test_functions_are_restored_from_a_released_snapshot(tmp_path: Path) -> None:
     folder = unpack_release_data("c9740fa9", tmp_path) / "functions"
     assert not any(b"register_function" in file.read_bytes() for file in folder.glob("az?/*"))
-    for file in files_in(folder / "objects").values():
+    for file in read_files(folder / "objects").values():
         assert Loader(file).auxiliary[b"memorydb-format"] == b"3"
 
     async def scenario(shards: PreloadedShard) -> None:
-        await shards.copy()
+        await shards.load_az_disks()
         for az in AZS:
             shards.start(az)
         for name in shards.names:
@@ -145,49 +147,49 @@ class CrashingDisk:
 
     def __init__(self, disk: Disk, steps: int) -> None:
         self._disk = disk
-        self.left = steps
+        self.steps_left = steps
         self.names, self.size, self.read = disk.names, disk.size, disk.read
 
-    def _step(self) -> None:
-        self.left -= 1
-        if self.left == 0:
+    def _count_step(self) -> None:
+        self.steps_left -= 1
+        if self.steps_left == 0:
             raise Crash
 
     def append(self, name: str, data: bytes) -> None:
         self._disk.append(name, data)
-        self._step()
+        self._count_step()
 
     def truncate(self, name: str, size: int) -> None:
         self._disk.truncate(name, size)
-        self._step()
+        self._count_step()
 
     def rename(self, old: str, new: str) -> None:
         self._disk.rename(old, new)
-        self._step()
+        self._count_step()
 
     def remove(self, name: str) -> None:
         self._disk.remove(name)
-        self._step()
+        self._count_step()
 
     async def fsync(self, name: str) -> None:
         await self._disk.fsync(name)
-        self._step()
+        self._count_step()
 
     async def fsync_dir(self) -> None:
         await self._disk.fsync_dir()
-        self._step()
+        self._count_step()
 
 
 async def open_log_store(host: Any, disk: Any) -> tuple[Meta, list[Any]]:
     """Open the data on a disk as an AZ does; return its metadata and records."""
-    was, host.disk = host.disk, disk
+    original_disk, host.disk = host.disk, disk
     try:
         await upgrade_data_directory(host, ["s1"], create=False)
         store = Store(LogScopedHost(host, "s1"), AZS, lambda: None)
         await store.open(create=False)
     finally:
-        host.disk = was
-    return store.meta, [store.record(i) for i in range(store.base.index + 1, store.last + 1)]
+        host.disk = original_disk
+    return store.meta, [store.read_record(i) for i in range(store.base.index + 1, store.last + 1)]
 
 
 async def open_and_crash(host: Any, after: int, *, power: bool) -> bool:
@@ -210,18 +212,18 @@ async def crash_at_every_step(host: Any, files: Mapping[str, bytes], *, power: b
     Args:
         power: Whether each crash is also a power cut, which can lose unsynced data.
     """
-    await write(host.disk, files)
+    await write_files_durably(host.disk, files)
     expected = await open_log_store(host, host.disk)
     assert len(expected[1]) > 30
     for first in itertools.count(1):
         for second in itertools.count(1):
             host.disk.wipe()
-            await write(host.disk, files)
+            await write_files_durably(host.disk, files)
             if not await open_and_crash(host, first, power=power):
                 return first - 1
-            again = await open_and_crash(host, second, power=power)
+            crashed_again = await open_and_crash(host, second, power=power)
             assert await open_log_store(host, host.disk) == expected, (first, second)
-            if not again:
+            if not crashed_again:
                 break
     raise AssertionError
 
@@ -232,7 +234,7 @@ async def crash_at_every_step(host: Any, files: Mapping[str, bytes], *, power: b
 def test_a_crash_after_any_step_of_opening_loses_nothing(
     release: str, state: str, power: bool, tmp_path: Path
 ) -> None:
-    files = files_in(unpack_release_data(release, tmp_path) / state / "az2")
+    files = read_files(unpack_release_data(release, tmp_path) / state / "az2")
 
     async def scenario(logs: Logs) -> None:
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -254,9 +256,7 @@ def test_a_crash_after_any_step_of_opening_loses_nothing(
 
 
 @pytest.mark.parametrize("seed", seeds(2, 40))
-def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
-    seed: int, tmp_path: Path
-) -> None:
+def test_machine_failures_during_a_format_upgrade_lose_no_data(seed: int, tmp_path: Path) -> None:
     """AZs are killed or lose power at random times while they first open the old data.
 
     One AZ may therefore have files in the current format while another still has the old format.
@@ -265,7 +265,7 @@ def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
     folder = unpack_release_data("d120ed1", tmp_path) / rng.choice(["whole", "trimmed"])
 
     async def scenario(shards: PreloadedShard) -> None:
-        await shards.copy()
+        await shards.load_az_disks()
         for _ in range(20):
             az = rng.choice(AZS)
             if az not in shards.azs or shards.azs[az].state == "dead":
@@ -287,7 +287,7 @@ def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
     PreloadedShard(seed, folder).run(scenario, begin=False)
 
 
-async def value_of(client: Redis, key: bytes, kind: str) -> Any:
+async def read_value(client: Redis, key: bytes, kind: str) -> Any:
     """Return a key's value in the form used for the digests of the shared samples."""
     match kind:
         case "string":
@@ -305,15 +305,15 @@ async def value_of(client: Redis, key: bytes, kind: str) -> Any:
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
+@pytest.mark.skipif(not LARGE_ARCHIVE.exists(), reason=NO_LARGE_SAMPLES)
 def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) -> None:
     """The database has 4,361 keys of all types. Its log is trimmed, so it needs the snapshots."""
-    with tarfile.open(LARGE) as packed:
-        packed.extractall(tmp_path, **SAFELY)
+    with tarfile.open(LARGE_ARCHIVE) as packed:
+        packed.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)
     expected = json.loads((tmp_path / "data" / "digest-old.json").read_text())
 
     async def scenario(shards: PreloadedShard) -> None:
-        await shards.copy()
+        await shards.load_az_disks()
         for az in AZS:
             shards.start(az)
         shards.start_node("n1")
@@ -322,7 +322,7 @@ def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) ->
         async with Redis(host="n1@operator", port=6379) as client:
             async for key in client.scan_iter(count=1000):
                 kind = (await client.type(key)).decode()
-                value = await value_of(client, key, kind)
+                value = await read_value(client, key, kind)
                 expires = await client.execute_command("PEXPIRETIME", key)
                 text = repr((kind, value, expires)).encode()
                 found[key.decode("latin1")] = hashlib.sha1(text).hexdigest()[:12]

@@ -31,18 +31,18 @@ from harness.running.plan import read_plan
 from harness.running.runner import Runner
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
-from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFELY
+from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
 from tests.stored.make_runs import ARCHIVE, WORKLOADS
 from tests.support.exploration import SEED, amount, soak
 from tests.support.headlines import headline_problems
-from tests.support.surface import keys
+from tests.support.surface import json_key_paths
 
-LARGE = LARGE_SAMPLES / "runs-d120ed1.tar.xz"
+LARGE_ARCHIVE = LARGE_SAMPLES / "runs-d120ed1.tar.xz"
 
 
 # Verdicts that changed since the release. Maps a test name to the current verdict and the bug in
 # the old checker that explains the change.
-MENDED = {
+CORRECTED_VERDICTS = {
     "d120ed1/redis-model-ttl-partition,failover": {
         "ttl": (False, "it noticed keys that came back, but not those that a failover lost"),
     },
@@ -60,7 +60,7 @@ SAMPLES = archived_run_names(ARCHIVE)
 
 def unpack_archive(archive: Path, into: Path) -> Path:
     with tarfile.open(archive) as packed:
-        packed.extractall(into, **SAFELY)
+        packed.extractall(into, **SAFE_EXTRACT_OPTIONS)
     return into
 
 
@@ -69,54 +69,66 @@ def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return unpack_archive(ARCHIVE, tmp_path_factory.mktemp("samples"))
 
 
-def sample(samples: Path, begin: str) -> Path:
+def find_sample(samples: Path, prefix: str) -> Path:
     """Return the path of the first sample whose name starts with `prefix`."""
-    return samples / next(name for name in SAMPLES if name.startswith(begin))
+    return samples / next(name for name in SAMPLES if name.startswith(prefix))
 
 
 def property_verdicts(results: Results) -> dict[str, object]:
     """Return the verdict of each checked property, keyed by its current name."""
-    now = {"absent-for-ever": "ttl"}
-    return {now.get(name, name): c.valid for name, c in results.claims.items() if c.judged}
+    current_names = {"absent-for-ever": "ttl"}
+    return {
+        current_names.get(name, name): c.valid for name, c in results.claims.items() if c.judged
+    }
 
 
-def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) -> Results:
+def recheck_and_compare_verdicts(
+    run: Run, corrections: Mapping[str, tuple[bool, str]] | None = None
+) -> Results:
     """Recheck and report a run. Assert that only the verdicts in `corrections` change."""
-    before, changed = run.read_results(), {name: v for name, (v, _) in (mended or {}).items()}
-    fields = set(keys("", json.loads(run.results.read_text())["claims"]))
-    judged = pipeline.recheck_run(run)
-    claims = msgspec.to_builtins(judged.results.claims)
+    before, changed = run.read_results(), {name: v for name, (v, _) in (corrections or {}).items()}
+    fields = set(json_key_paths("", json.loads(run.results.read_text())["claims"]))
+    rechecked = pipeline.recheck_run(run)
+    claims = msgspec.to_builtins(rechecked.results.claims)
     # Runs of d120ed1 have no format number. For the fields that were removed since that release,
     # see [gone] in surface.txt.
     if json.loads(run.test.read_text()).get("format"):
-        assert fields - set(keys("", claims)) == set(), "released fields of the evidence"
-    now = {name: claim.valid for name, claim in judged.results.claims.items()}
-    assert now.items() >= (property_verdicts(before) | changed).items()
-    assert judged.results.valid == worst([before.valid, *changed.values()]), judged.results.why
-    pipeline.report(judged)
-    assert f"{judged.record.spec.target} {judged.record.spec.workload}" in run.report.read_text()
-    return judged.results
+        assert fields - set(json_key_paths("", claims)) == set(), "released fields of the evidence"
+    verdicts = {name: claim.valid for name, claim in rechecked.results.claims.items()}
+    assert verdicts.items() >= (property_verdicts(before) | changed).items()
+    assert rechecked.results.valid == worst([before.valid, *changed.values()]), (
+        rechecked.results.why
+    )
+    pipeline.report(rechecked)
+    assert (
+        f"{rechecked.record.spec.target} {rechecked.record.spec.workload}" in run.report.read_text()
+    )
+    return rechecked.results
 
 
-def is_routine(name: str) -> bool:
+def is_nightly_only_sample(name: str) -> bool:
     """Return whether a sample is a fault-free run whose workload also has a sample with faults."""
     release, test, _ = name.split("/")
     return release != "c9740fa9" and test.endswith("-none") and not re.search("commands|set", test)
 
 
-@pytest.mark.parametrize("name", [soak(name) if is_routine(name) else name for name in SAMPLES])
-def test_a_stored_run_has_the_verdict_that_it_had(name: str, samples: Path) -> None:
-    results = check_again(Run(samples / name), MENDED.get(name.rpartition("/")[0]))
+@pytest.mark.parametrize(
+    "name", [soak(name) if is_nightly_only_sample(name) else name for name in SAMPLES]
+)
+def test_stored_run_keeps_its_verdict(name: str, samples: Path) -> None:
+    results = recheck_and_compare_verdicts(
+        Run(samples / name), CORRECTED_VERDICTS.get(name.rpartition("/")[0])
+    )
     if results.valid is False:  # the samples include invalid runs of almost every workload
         assert headline_problems(results.headline or "") == [], results.headline
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
-def test_larger_runs_have_the_verdicts_that_they_had(tmp_path: Path) -> None:
-    unpack_archive(LARGE, tmp_path)
-    for name in archived_run_names(LARGE):
-        check_again(Run(tmp_path / name))
+@pytest.mark.skipif(not LARGE_ARCHIVE.exists(), reason=NO_LARGE_SAMPLES)
+def test_large_stored_runs_keep_their_verdicts(tmp_path: Path) -> None:
+    unpack_archive(LARGE_ARCHIVE, tmp_path)
+    for name in archived_run_names(LARGE_ARCHIVE):
+        recheck_and_compare_verdicts(Run(tmp_path / name))
 
 
 def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) -> None:
@@ -127,8 +139,11 @@ def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) 
         whole = pipeline.recheck_run(run).results
         written = run.history.read_bytes()
         # Also truncate shortly before the end event, where the final records are incomplete.
-        notes = written.index(b'"f":"end"')
-        for end in (rng.randrange(len(written)), rng.randrange(notes * 9 // 10, notes)):
+        end_event_offset = written.index(b'"f":"end"')
+        for end in (
+            rng.randrange(len(written)),
+            rng.randrange(end_event_offset * 9 // 10, end_event_offset),
+        ):
             run.history.write_bytes(written[:end])
             valid = pipeline.recheck_run(run).results.valid
             assert valid == UNKNOWN or (valid is whole.valid is False), (name, end)
@@ -151,10 +166,10 @@ def test_the_faults_of_a_stored_run_can_be_injected_again(samples: Path, tmp_pat
         assert read_plan(run.test) == record.plan, name
 
 
-def test_a_run_of_the_first_release_replays_and_says_what_differs(
+def test_replay_of_a_first_release_run_reports_the_differences(
     samples: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    run = sample(samples, "d120ed1/memorydb-register-none")
+    run = find_sample(samples, "d120ed1/memorydb-register-none")
     assert run_command(["replay", str(run)]) == 1
     printed = capsys.readouterr().out
     assert "note: code was" in printed
@@ -162,7 +177,7 @@ def test_a_run_of_the_first_release_replays_and_says_what_differs(
     assert "first difference in the history, line 1" in printed
 
 
-def test_histories_of_the_last_format_are_read_as_they_are(samples: Path) -> None:
+def test_histories_in_the_current_format_round_trip_unchanged(samples: Path) -> None:
     for name in SAMPLES:
         if not name.startswith("d120ed1"):
             history = samples / name / "history.jsonl"
@@ -171,12 +186,12 @@ def test_histories_of_the_last_format_are_read_as_they_are(samples: Path) -> Non
             ] == history.read_bytes().splitlines()
 
 
-def test_a_history_alone_is_read_as_well(samples: Path, tmp_path: Path) -> None:
-    ours = Run(sample(samples, "d120ed1/redis-model"))
+def test_old_history_can_be_read_without_its_run_folder(samples: Path, tmp_path: Path) -> None:
+    run = Run(find_sample(samples, "d120ed1/redis-model"))
     moved = tmp_path / "old.jsonl"
-    shutil.copy(ours.history, moved)
-    assert read_history(moved) == read_history(ours.history)
-    began = pipeline.recheck_run(ours).recorded.events.of(FaultBegan)
+    shutil.copy(run.history, moved)
+    assert read_history(moved) == read_history(run.history)
+    began = pipeline.recheck_run(run).recorded.events.of(FaultBegan)
     assert began
     assert all(event.what.did for event in began if event.happened)
 
@@ -185,7 +200,7 @@ def test_runs_of_all_releases_are_listed_compared_and_exported(
     samples: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert {entry.path for entry in entries(samples)} == set(SAMPLES)
-    old, *later = (sample(samples, f"{commit}/memorydb-set") for commit in WORKLOADS)
+    old, *later = (find_sample(samples, f"{commit}/memorydb-set") for commit in WORKLOADS)
     for new in later:
         assert run_command(["compare", str(old), str(new)]) == 0
     assert run_command(["export", str(old)]) == 0
@@ -194,11 +209,11 @@ def test_runs_of_all_releases_are_listed_compared_and_exported(
 
 @pytest.mark.parametrize("commit", WORKLOADS)
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_run_whose_files_an_editor_has_saved_is_read(
+def test_run_files_with_a_byte_order_mark_can_be_read(
     encoding: str, commit: str, samples: Path, tmp_path: Path
 ) -> None:
     """Editors put a byte-order mark before the text."""
-    original = Run(sample(samples, f"{commit}/redis-model"))
+    original = Run(find_sample(samples, f"{commit}/redis-model"))
     saved = Run(shutil.copytree(original.path, tmp_path / "run"))
     for path in (saved.test, saved.results, saved.hashes):
         path.write_bytes(path.read_text().encode(encoding))
@@ -211,7 +226,7 @@ def test_a_plan_without_its_history_is_refused(
     samples: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The faults of this run are read from its history. Without it, no fault would be injected."""
-    shutil.copy(sample(samples, "d120ed1/redis-model") / "test.json", tmp_path)
+    shutil.copy(find_sample(samples, "d120ed1/redis-model") / "test.json", tmp_path)
     plan = str(tmp_path / "test.json")
     assert (
         run_command(["run", "--env", "simulated", "--target", "redis-model", "--plan", plan]) == 254
@@ -223,13 +238,13 @@ def test_verdict_uses_recorded_settings_instead_of_current_classes(
     samples: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A run can be rechecked even if the class of its target cannot be imported."""
-    run = Run(sample(samples, "8f14c01/memorydb-register"))
+    run = Run(find_sample(samples, "8f14c01/memorydb-register"))
     before, record = run.read_results(), run.read_record()
     spec = msgspec.structs.replace(record.spec, target="no:Such")
     monkeypatch.setattr(Run, "read_record", lambda _: msgspec.structs.replace(record, spec=spec))
-    now = property_verdicts(pipeline.recheck_run(run).results)
-    assert now.items() >= property_verdicts(before).items()
-    assert "log-audit" in now
+    verdicts = property_verdicts(pipeline.recheck_run(run).results)
+    assert verdicts.items() >= property_verdicts(before).items()
+    assert "log-audit" in verdicts
 
 
 def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
@@ -243,7 +258,7 @@ def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
     assert record.found is None, "nothing has started yet"
 
 
-def test_a_run_records_the_shards_that_it_found(tmp_path: Path) -> None:
+def test_run_records_the_discovered_shards(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", options={"shards": "2"}, nodes=4,
                 time_limit_s=1.0, rate=20)  # fmt: skip
     pipeline.execute(spec, Run(tmp_path / "run"))

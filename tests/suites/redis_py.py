@@ -16,16 +16,25 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from harness.redis.binaries import find_server
-from tests.suites.servers import cluster_of_one, reference
+from tests.suites.servers import reference_server, single_node_cluster
 
-NAMES = ("commands", "encoding", "function", "lock", "monitor", "pipeline", "pubsub", "scripting")
+TEST_TOPICS = (
+    "commands",
+    "encoding",
+    "function",
+    "lock",
+    "monitor",
+    "pipeline",
+    "pubsub",
+    "scripting",
+)
 FILES = [
-    *(f"tests/test_{name}.py" for name in (*NAMES, "cache", "hash")),
-    *(f"tests/test_asyncio/test_{name}.py" for name in NAMES if name != "function"),
+    *(f"tests/test_{name}.py" for name in (*TEST_TOPICS, "cache", "hash")),
+    *(f"tests/test_asyncio/test_{name}.py" for name in TEST_TOPICS if name != "function"),
 ]
 # This script hides cluster mode from the suite, which would otherwise use cluster clients and skip
 # most of its tests.
-PLAIN = """
+STANDALONE_PYTEST_SCRIPT = """
 import sys, pytest
 class Plain:
     @pytest.hookimpl(trylast=True)
@@ -35,15 +44,15 @@ sys.exit(pytest.main(sys.argv[1:], plugins=[Plain()]))
 """
 
 
-def run_test_file(given, file, server, name):
+def run_test_file(args, file, server, name):
     """Run a file against a server; return the error of each test, "" if it passed."""
-    report = given.out.absolute() / f"{name}-{file.replace('/', '-')}.xml"
+    report = args.out.absolute() / f"{name}-{file.replace('/', '-')}.xml"
     with server as port, report.with_suffix(".log").open("wb") as log:
         subprocess.run(
-            [given.python, "-c", PLAIN, file, f"--redis-url=redis://127.0.0.1:{port}/0",
+            [args.python, "-c", STANDALONE_PYTEST_SCRIPT, file, f"--redis-url=redis://127.0.0.1:{port}/0",
              "--redis-cluster-nodes=1", "-m", "not onlycluster and not redismod and not replica",
              "-p", "no:cacheprovider", "--timeout=20", "--tb=native", f"--junitxml={report}"],
-            cwd=given.source, stdout=log, stderr=log, check=False,
+            cwd=args.source, stdout=log, stderr=log, check=False,
         )  # fmt: skip
     return {
         f"{case.get('classname')}.{case.get('name')}": " ".join(
@@ -53,12 +62,16 @@ def run_test_file(given, file, server, name):
     }
 
 
-def compare_with_redis(given, file):
+def compare_with_redis(args, file):
     """Return how many tests pass on Redis, and the errors of those that fail on the reference."""
-    theirs = run_test_file(given, file, cluster_of_one(find_server("redis")), "redis")
-    ours = run_test_file(given, file, reference(), "reference")
-    passing = [name for name, error in theirs.items() if not error]
-    return len(passing), {name: ours.get(name, "not run") for name in passing if ours.get(name, 1)}
+    redis_errors = run_test_file(args, file, single_node_cluster(find_server("redis")), "redis")
+    reference_errors = run_test_file(args, file, reference_server(), "reference")
+    passing = [name for name, error in redis_errors.items() if not error]
+    return len(passing), {
+        name: reference_errors.get(name, "not run")
+        for name in passing
+        if reference_errors.get(name, 1)
+    }
 
 
 def main():
@@ -67,14 +80,14 @@ def main():
     parser.add_argument("out", type=Path)
     parser.add_argument("--python", default=sys.executable)
     parser.add_argument("--only", action="append", help="a file of the suite")
-    given = parser.parse_args()
+    args = parser.parse_args()
     try:
         socket.create_server(("127.0.0.1", 6379)).close()
     except OSError:
         sys.exit("port 6379 is in use, and some tests would write there: stop its server")
-    given.out.mkdir(parents=True, exist_ok=True)
+    args.out.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor(3) as pool:
-        found = list(pool.map(lambda file: compare_with_redis(given, file), given.only or FILES))
+        found = list(pool.map(lambda file: compare_with_redis(args, file), args.only or FILES))
     failed = {name: error for _, errors in found for name, error in errors.items()}
     for name, error in failed.items():
         print(f"{name}: {error[:200]!r}")

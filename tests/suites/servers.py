@@ -11,31 +11,31 @@ import redis
 from harness.redis.bench import servers
 
 # Keep the log in RAM if possible, because a suite waits for each write to become durable.
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
+RAM_DISK = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 
 @contextlib.contextmanager
-def reference(options=()):
+def reference_server(options=()):
     """Run one node of the reference with its log, and yield the node's port."""
     with (
-        tempfile.TemporaryDirectory(dir=MEMORY) as folder,
+        tempfile.TemporaryDirectory(dir=RAM_DISK) as folder,
         servers.running([servers.REFERENCE], Path(folder), options) as (server,),
     ):
         yield server.port
 
 
 @contextlib.contextmanager
-def cluster_of_one(program):
+def single_node_cluster(program):
     """Run a Redis or a Valkey in cluster mode; yield its port."""
     port, bus = servers.free_ports(2)
     options = {
         "bind": "127.0.0.1", "port": port, "cluster-port": bus, "cluster-enabled": "yes",
         "save": "", "enable-protected-configs": "yes", "enable-debug-command": "yes",
     }  # fmt: skip
-    words = [word for name, value in options.items() for word in (f"--{name}", str(value))]
+    arguments = [word for name, value in options.items() for word in (f"--{name}", str(value))]
     with tempfile.TemporaryDirectory() as folder:
         process = subprocess.Popen(
-            [Path(program).absolute(), *words], cwd=folder, stdout=subprocess.DEVNULL
+            [Path(program).absolute(), *arguments], cwd=folder, stdout=subprocess.DEVNULL
         )
         try:
             while not servers.is_primary_serving(port):

@@ -29,7 +29,7 @@ from os import killpg
 from pathlib import Path
 
 from harness.redis.resp import RequestParser
-from tests.suites.servers import cluster_of_one, reference
+from tests.suites.servers import reference_server, single_node_cluster
 
 # docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html
 RESTRICTED = (
@@ -40,8 +40,8 @@ RESTRICTED = (
 # Exclude the tests that the suite tags as needing DEBUG, SYNC, SAVE or CONFIG SET maxmemory.
 TAGS = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory"
 TEST_START_MARKER = b"### Starting test "
-WANTED = 0.98
-PORTS = itertools.count(12_000, 32)  # the suite also uses each port + 10,000
+MIN_PASS_RATE = 0.98
+BASE_PORTS = itertools.count(12_000, 32)  # the suite also uses each port + 10,000
 
 
 def suite_files(source):
@@ -52,12 +52,12 @@ def suite_files(source):
     return listed.stdout.split()
 
 
-def run_file(source, file, port, log, patience_s):
+def run_suite_file(source, file, port, log, timeout_s):
     """Run one file of the suite, and return how often each test name passed."""
     command = [
         "tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port),
         "--cluster-mode", "--durable", "--dont-clean", "--tags", TAGS, "--single", file,
-        "--baseport", str(next(PORTS)), "--timeout", str(patience_s),
+        "--baseport", str(next(BASE_PORTS)), "--timeout", str(timeout_s),
     ]  # fmt: skip
     with log.open("wb") as out:
         suite = subprocess.Popen(
@@ -82,25 +82,26 @@ class RecordingProxy:
     async def relay(self, reader, writer):
         replies, server = await asyncio.open_connection("127.0.0.1", self._port)
         await asyncio.gather(
-            self._copy(reader, server, RequestParser()), self._copy(replies, writer)
+            self._forward_stream(reader, server, RequestParser()),
+            self._forward_stream(replies, writer),
         )
 
-    async def _copy(self, reader, writer, parser=None):
+    async def _forward_stream(self, reader, writer, parser=None):
         with suppress(OSError):
             while data := await reader.read(1 << 20):
                 for command in parser.feed(data) if parser else ():
-                    self._note(command)
+                    self._record_command(command)
                 writer.write(data)
                 await writer.drain()
         writer.close()
 
-    def _note(self, command):
+    def _record_command(self, command):
         if command[-1].startswith(TEST_START_MARKER):
             name = command[-1].removeprefix(TEST_START_MARKER).decode(errors="replace")
             self.tests.append((name.rpartition(" in ")[0], set()))
         elif self.tests:
-            words = [word[:20].decode("latin-1").upper() for word in command[:2]]
-            self.tests[-1][1].update({words[0], " ".join(words)}.intersection(RESTRICTED))
+            arguments = [word[:20].decode("latin-1").upper() for word in command[:2]]
+            self.tests[-1][1].update({arguments[0], " ".join(arguments)}.intersection(RESTRICTED))
 
 
 def list_suite_tests(source, file, out):
@@ -112,14 +113,16 @@ def list_suite_tests(source, file, out):
     async def listen(port):
         listener = RecordingProxy(port)
         async with await asyncio.start_server(listener.relay, "127.0.0.1", 0) as proxy:
-            front = proxy.sockets[0].getsockname()[1]
+            proxy_port = proxy.sockets[0].getsockname()[1]
             log = out / f"own-{file.replace('/', '-')}.log"
-            return listener.tests, await asyncio.to_thread(run_file, source, file, front, log, 300)
+            return listener.tests, await asyncio.to_thread(
+                run_suite_file, source, file, proxy_port, log, 300
+            )
 
     (server,) = (
         source.glob("src/valkey-server") if is_valkey(source) else source.glob("src/redis-server")
     )
-    with cluster_of_one(server) as port:
+    with single_node_cluster(server) as port:
         tests, passed = asyncio.run(listen(port))
     found = []
     for name, restricted in tests:
@@ -134,11 +137,11 @@ def is_valkey(source):
     return (source / "src" / "valkey-server").exists()
 
 
-def find_failed_tests(given, file, tests):
+def find_failed_tests(args, file, tests):
     """Run a file against the reference. Return the applicable and the other failed tests."""
-    with reference(given.option) as port:
-        log = given.out / f"{file.replace('/', '-')}.log"
-        passed = run_file(given.source, file, port, log, given.patience)
+    with reference_server(args.option) as port:
+        log = args.out / f"{file.replace('/', '-')}.log"
+        passed = run_suite_file(args.source, file, port, log, args.patience)
     failed = {True: [], False: []}
     # If tests share a name, attribute a failure to an applicable test, so as not to overstate the
     # pass rate.
@@ -146,8 +149,8 @@ def find_failed_tests(given, file, tests):
         passed[name] -= 1
         if passed[name] < 0:
             failed[not why].append(name)
-    applying = sum(not why for _, why in tests)
-    print(f"{file}: {applying - len(failed[True])} of {applying}", flush=True)
+    applicable = sum(not why for _, why in tests)
+    print(f"{file}: {applicable - len(failed[True])} of {applicable}", flush=True)
     for name in failed[True]:
         print(f"    failed: {name}", flush=True)
     return failed[True], failed[False]
@@ -162,27 +165,30 @@ def main():
     parser.add_argument("--jobs", type=int, default=2, help="files at once")
     parser.add_argument("--patience", type=int, default=600, help="seconds that a test may take")
     parser.add_argument("--list", action="store_true", help="only list the tests")
-    given = parser.parse_args()
-    given.out.mkdir(parents=True, exist_ok=True)
-    kept = given.out / "tests.json"
-    with ThreadPoolExecutor(given.jobs) as pool:
-        files = json.loads(kept.read_text()) if kept.exists() else {}
-        missing = [file for file in given.only or suite_files(given.source) if file not in files]
-        found = pool.map(lambda file: list_suite_tests(given.source, file, given.out), missing)
+    args = parser.parse_args()
+    args.out.mkdir(parents=True, exist_ok=True)
+    test_list_file = args.out / "tests.json"
+    with ThreadPoolExecutor(args.jobs) as pool:
+        files = json.loads(test_list_file.read_text()) if test_list_file.exists() else {}
+        missing = [file for file in args.only or suite_files(args.source) if file not in files]
+        found = pool.map(lambda file: list_suite_tests(args.source, file, args.out), missing)
         files.update(zip(missing, found, strict=True))
-        kept.write_text(json.dumps(files, indent=1))
-        files = {f: t for f, t in files.items() if t and (not given.only or f in given.only)}
-        whys = Counter(why for tests in files.values() for _, why in tests)
-        applying = whys.pop("", 0)
-        print(f"{applying} tests apply; {whys.total()} do not: {dict(whys.most_common())}")
-        if given.list:
+        test_list_file.write_text(json.dumps(files, indent=1))
+        files = {f: t for f, t in files.items() if t and (not args.only or f in args.only)}
+        reason_counts = Counter(why for tests in files.values() for _, why in tests)
+        applicable = reason_counts.pop("", 0)
+        print(
+            f"{applicable} tests apply; {reason_counts.total()} do not: "
+            f"{dict(reason_counts.most_common())}"
+        )
+        if args.list:
             return 0
-        failed = list(pool.map(lambda file: find_failed_tests(given, file, files[file]), files))
-    passed = applying - sum(len(names) for names, _ in failed)
-    others = whys.total() - sum(len(names) for _, names in failed)
-    print(f"{passed} of the {applying} that apply passed: {passed / max(applying, 1):.1%}")
-    print(f"{others} of the {whys.total()} others passed, too")
-    return int(passed < WANTED * applying)
+        failed = list(pool.map(lambda file: find_failed_tests(args, file, files[file]), files))
+    passed = applicable - sum(len(names) for names, _ in failed)
+    others = reason_counts.total() - sum(len(names) for _, names in failed)
+    print(f"{passed} of the {applicable} that apply passed: {passed / max(applicable, 1):.1%}")
+    print(f"{others} of the {reason_counts.total()} others passed, too")
+    return int(passed < MIN_PASS_RATE * applicable)
 
 
 if __name__ == "__main__":

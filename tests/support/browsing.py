@@ -14,19 +14,19 @@ from selenium.webdriver import ActionChains, Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import WebDriverWait
 
-from tests.conftest import ROOT, require
+from tests.conftest import ROOT, skip_unless_available
 
 AXE = ROOT / "node_modules" / "axe-core" / "axe.min.js"
 HEIGHT = 900
 WIDE, NARROW = 1280, 420
-SEVERE = ("serious", "critical")
+SEVERE_IMPACTS = ("serious", "critical")
 # Wait for two frames, because components measure their sizes during the first.
-SETTLED = """
+WAIT_FOR_LAYOUT_SCRIPT = """
 const [done] = arguments;
 requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(done)));
 setTimeout(done, 1000);
 """
-CHECKED = """
+AXE_AUDIT_SCRIPT = """
 const [rules, done] = arguments;
 const options = {resultTypes: ["violations"], ...(rules.length && {runOnly: rules})};
 const told = node => `${node.target}: ${node.html.slice(0, 200)}: ${node.failureSummary}`;
@@ -45,31 +45,31 @@ class Page:
 
     def open(self, address: Path | str, *, width: int = WIDE, dark: bool = False) -> None:
         """Open a file or a URL in a window of this width, with a light or dark system theme."""
-        self.look(width=width, dark=dark)
+        self.emulate_display(width=width, dark=dark)
         # Reading a log clears it, which discards the entries of the previous page.
         self.browser.get_log("performance")
         self.browser.get_log("browser")
         self.browser.get(address.as_uri() if isinstance(address, Path) else address)
         self.settle()
 
-    def look(self, *, width: int = WIDE, dark: bool = False, media: str = "") -> None:
+    def emulate_display(self, *, width: int = WIDE, dark: bool = False, media: str = "") -> None:
         """Set the window width, the system theme and the CSS media type, such as `print`."""
         theme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
-        self.tell("Emulation.setEmulatedMedia", media=media, features=[theme])
-        self.tell("Emulation.setDeviceMetricsOverride", width=width, height=HEIGHT,
+        self.send_devtools_command("Emulation.setEmulatedMedia", media=media, features=[theme])
+        self.send_devtools_command("Emulation.setDeviceMetricsOverride", width=width, height=HEIGHT,
                   deviceScaleFactor=1, mobile=False)  # fmt: skip
         self.settle()
 
-    def leave(self) -> None:
+    def reset_browser(self) -> None:
         """Undo the display emulation and open a blank page, so that the next test starts clean."""
-        self.tell("Emulation.setEmulatedMedia", media="", features=[])
-        self.tell("Emulation.clearDeviceMetricsOverride")
+        self.send_devtools_command("Emulation.setEmulatedMedia", media="", features=[])
+        self.send_devtools_command("Emulation.clearDeviceMetricsOverride")
         self.browser.get("about:blank")
 
-    def tell(self, command: str, **arguments: Any) -> dict[str, Any]:
+    def send_devtools_command(self, command: str, **arguments: Any) -> dict[str, Any]:
         """Send a Chrome DevTools Protocol command, and return its result."""
-        answer: dict[str, Any] = self.browser.execute_cdp_cmd(command, arguments)
-        return answer
+        result: dict[str, Any] = self.browser.execute_cdp_cmd(command, arguments)
+        return result
 
     def run(self, script: str, *arguments: Any) -> Any:
         """Run JavaScript through WebDriver, which the page's content security policy cannot
@@ -78,7 +78,7 @@ class Page:
 
     def settle(self) -> None:
         """Wait until the page has been laid out and painted."""
-        self.browser.execute_async_script(SETTLED)
+        self.browser.execute_async_script(WAIT_FOR_LAYOUT_SCRIPT)
 
     def until(self, script: str, *arguments: Any) -> Any:
         """Poll a script until its result is truthy, and return that result."""
@@ -87,7 +87,7 @@ class Page:
     def value(self, expression: str) -> Any:
         return self.run(f"return {expression}")
 
-    def other(self, expression: str, before: Any) -> Any:
+    def wait_for_change(self, expression: str, before: Any) -> Any:
         """Wait until a JavaScript expression differs from `before`, and return its new value."""
         return self.until(f"const now = {expression}; return now !== arguments[0] && now", before)
 
@@ -104,13 +104,13 @@ class Page:
     @contextmanager
     def without_scripts(self) -> Iterator[None]:
         """Disable JavaScript in all pages for the duration of the block."""
-        self.tell("Emulation.setScriptExecutionDisabled", value=True)
+        self.send_devtools_command("Emulation.setScriptExecutionDisabled", value=True)
         try:
             yield
         finally:
-            self.tell("Emulation.setScriptExecutionDisabled", value=False)
+            self.send_devtools_command("Emulation.setScriptExecutionDisabled", value=False)
 
-    def unfold(self) -> None:
+    def expand_details(self) -> None:
         """Expand every `<details>` element."""
         self.run("for (const each of document.querySelectorAll('details')) each.open = true")
         self.settle()
@@ -131,11 +131,11 @@ class Page:
 
     def accessibility_violations(self, *rules: str) -> list[Any]:
         """Return the accessibility violations that axe-core finds, optionally only for `rules`."""
-        require(AXE.exists(), "no axe-core: make node_modules/installed")
+        skip_unless_available(AXE.exists(), "no axe-core: make node_modules/installed")
         if not self.run("return Boolean(window.axe)"):
             self.run(AXE.read_text(encoding="utf-8"))
-        found = self.browser.execute_async_script(CHECKED, list(rules))
-        return [each for each in found if each[0] in SEVERE]
+        found = self.browser.execute_async_script(AXE_AUDIT_SCRIPT, list(rules))
+        return [each for each in found if each[0] in SEVERE_IMPACTS]
 
 
 __all__ = ["NARROW", "WIDE", "Keys", "Page"]

@@ -12,7 +12,7 @@ from harness.checkers.linearizability.checker import OPEN, Entry
 from harness.models.base import INCONSISTENT, Model
 
 
-def linearizable(entries: list[Entry], model: Model) -> bool:
+def is_linearizable_by_brute_force(entries: list[Entry], model: Model) -> bool:
     """Try every order that respects real time; open operations may be left out."""
     seen = set()
 
@@ -24,10 +24,10 @@ def linearizable(entries: list[Entry], model: Model) -> bool:
             return False
         seen.add((done, state))
         # An operation cannot come next if another remaining operation completed before it began.
-        deadline = min(entries[i].ret for i in left)
+        earliest_return = min(entries[i].ret for i in left)
         for i in left:
             e = entries[i]
-            if e.call > deadline:
+            if e.call > earliest_return:
                 continue
             after = model.step(state, e.f, e.value, e.known)
             if after is not INCONSISTENT and extend(done | {i}, after):
@@ -37,17 +37,31 @@ def linearizable(entries: list[Entry], model: Model) -> bool:
     return extend(frozenset(), model.init())
 
 
-READING = ("read", "get", "dequeue", "pop", "remove-min", "contains", "size", "any", "score")
+READ_OPERATIONS = (
+    "read",
+    "get",
+    "dequeue",
+    "pop",
+    "remove-min",
+    "contains",
+    "size",
+    "any",
+    "score",
+)
 # For these operations, the result is the last item of the value tuple.
-ANSWERED = ("add", "remove", "contains", "set", "delete", "score")
+OPERATIONS_WITH_RESULT = ("add", "remove", "contains", "set", "delete", "score")
 # A `RequestGenerator` returns a random (f, value). A `ResultFunction` maps (f, value, state before,
 # state after) to the operation's result.
-Ask = Callable[[random.Random, int], tuple[str, Any]]
-Answer = Callable[[str, Any, Any, Any], Any]
+RequestGenerator = Callable[[random.Random, int], tuple[str, Any]]
+ResultFunction = Callable[[str, Any, Any, Any], Any]
 
 
 def random_history(
-    model: Model, ask: Ask, answer: Answer, rng: random.Random, operations: int = 7
+    model: Model,
+    generate_request: RequestGenerator,
+    compute_result: ResultFunction,
+    rng: random.Random,
+    operations: int = 7,
 ) -> list[Entry]:
     """Return a random concurrent history that may or may not be linearizable.
 
@@ -58,11 +72,11 @@ def random_history(
     span, longest = rng.choice([(4, 2), (12, 4), (40, 6), (40, 20)])
     starts = sorted(rng.randrange(span) for _ in range(operations))
     spans = [(start, start + rng.randrange(longest)) for start in starts]
-    asked = [ask(rng, i) for i in range(operations)]
+    requests = [generate_request(rng, i) for i in range(operations)]
     effects = sorted(range(operations), key=lambda i: (rng.uniform(*spans[i]), i))
     state, entries = model.init(), []
     for i in effects:
-        f, value = asked[i]
+        f, value = requests[i]
         unknown = f != "read" and rng.random() < 0.25
         if unknown and rng.random() < 0.5:
             entries.append(Entry(f, value, False, spans[i][0], OPEN))
@@ -76,31 +90,31 @@ def random_history(
             if unknown:
                 entries.append(Entry(f, value, False, spans[i][0], OPEN))
                 continue
-        result = answer(f, value, before, state)
+        result = compute_result(f, value, before, state)
         if unknown:
             entries.append(Entry(f, value, False, spans[i][0], OPEN))
         else:
             entries.append(Entry(f, result, True, spans[i][0], spans[i][1]))
-    reads = [k for k, e in enumerate(entries) if e.f in READING and e.known]
+    reads = [k for k, e in enumerate(entries) if e.f in READ_OPERATIONS and e.known]
     a = rng.choice(reads) if reads else 0
-    alike = [k for k in reads if k != a and entries[k].f == entries[a].f]
-    if alike and rng.random() < 0.8:
-        b = rng.choice(alike)
+    same_function = [k for k in reads if k != a and entries[k].f == entries[a].f]
+    if same_function and rng.random() < 0.8:
+        b = rng.choice(same_function)
         first, second = entries[a], entries[b]
         entries[a] = replace(first, value=second.value)
         # Usually swap the two results instead of copying one, because a history that removes an
         # element twice is too easy to refute.
         if first.f != "read" and rng.random() < 0.7:
             entries[b] = replace(second, value=first.value)
-    answered = [
+    with_result = [
         k
         for k, e in enumerate(entries)
-        if e.f in ANSWERED and e.known and isinstance(e.value, tuple)
+        if e.f in OPERATIONS_WITH_RESULT and e.known and isinstance(e.value, tuple)
     ]
-    a = rng.choice(answered) if answered else 0
-    alike = [k for k in answered if entries[k].f == entries[a].f]
-    if alike and rng.random() < 0.4:
-        other = entries[rng.choice(alike)]
+    a = rng.choice(with_result) if with_result else 0
+    same_function = [k for k in with_result if entries[k].f == entries[a].f]
+    if same_function and rng.random() < 0.4:
+        other = entries[rng.choice(same_function)]
         entries[a] = replace(entries[a], value=(*entries[a].value[:-1], other.value[-1]))
     rng.shuffle(entries)
     return entries

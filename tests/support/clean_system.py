@@ -37,11 +37,18 @@ class CleanSystem:
     def __init__(self, root: Path, packages: Sequence[str] = ()) -> None:
         self._root = root
         self.home = root / "root"
-        every = ",".join(("python3-venv", "ca-certificates", *packages))
+        package_list = ",".join(("python3-venv", "ca-certificates", *packages))
         subprocess.run(
-            ["mmdebstrap", "--quiet", "--variant=apt", f"--include={every}", "bookworm", str(root)],
+            [
+                "mmdebstrap",
+                "--quiet",
+                "--variant=apt",
+                f"--include={package_list}",
+                "bookworm",
+                str(root),
+            ],
             check=True,
-        )  # fmt: skip
+        )
         (root / "wheels").mkdir()
         for name in ("resolv.conf", "hosts"):  # for apt
             shutil.copy(f"/etc/{name}", root / "etc" / name)
@@ -51,9 +58,9 @@ class CleanSystem:
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary", ":all:"]
         # redis-py needs this package on Debian's Python 3.11.2, but not on a newer 3.11, so pip on
         # the host may not download it.
-        older = "async-timeout"
+        backport = "async-timeout"
         subprocess.run(
-            [*command, "--dest", str(self._root / "wheels"), str(wheel), older], check=True
+            [*command, "--dest", str(self._root / "wheels"), str(wheel), backport], check=True
         )
 
     def run(
@@ -67,7 +74,7 @@ class CleanSystem:
             alone: Use a new network namespace with only a loopback interface, so that all ports are
                 free.
         """
-        around = {
+        environment = {
             "HOME": "/root", "LANG": "C.UTF-8", "PATH": "/root/.venv/bin:/usr/bin:/bin:/usr/sbin",
             "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels", **(env or {}),
         }  # fmt: skip
@@ -78,4 +85,4 @@ class CleanSystem:
         if alone:
             up = 'ip link set lo up && exec "$@"'
             command = ["unshare", "--net", "/bin/sh", "-c", up, "sh", *command]
-        return subprocess.run(command, env=around, capture_output=True, text=True, check=False)
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)

@@ -93,10 +93,31 @@ SHAPES = {
     "ZINTERSTORE": "zset 2 zs zs ?weights ?agg", "ZDIFFSTORE": "zset 2 zs zs",
 }  # fmt: skip
 # Other tests cover commands whose replies depend on randomness or time, and a few others.
-LEFT_OUT = {"SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "RANDOMKEY", "TIME", "EVAL",
-            "EVALSHA", "EVAL_RO", "EVALSHA_RO", "SCRIPT|LOAD", "SCRIPT|EXISTS", "SCRIPT|FLUSH",
-            "SCRIPT|KILL", "DUMP", "RESTORE", "OBJECT|ENCODING", "MEMORY|USAGE",
-            "OBJECT|HELP", "MEMORY|HELP", "SCRIPT|HELP", "XGROUP|HELP", "XINFO|HELP"}  # fmt: skip
+EXCLUDED_COMMANDS = {
+    "SPOP",
+    "SRANDMEMBER",
+    "HRANDFIELD",
+    "ZRANDMEMBER",
+    "RANDOMKEY",
+    "TIME",
+    "EVAL",
+    "EVALSHA",
+    "EVAL_RO",
+    "EVALSHA_RO",
+    "SCRIPT|LOAD",
+    "SCRIPT|EXISTS",
+    "SCRIPT|FLUSH",
+    "SCRIPT|KILL",
+    "DUMP",
+    "RESTORE",
+    "OBJECT|ENCODING",
+    "MEMORY|USAGE",
+    "OBJECT|HELP",
+    "MEMORY|HELP",
+    "SCRIPT|HELP",
+    "XGROUP|HELP",
+    "XINFO|HELP",
+}
 
 
 class RandomCommands:
@@ -121,30 +142,30 @@ class RandomCommands:
         # Flush rarely, so that the dataset has time to grow.
         if name.startswith("FLUSH") and rng.random() < 0.9:
             name = "DBSIZE"
-        name, *words = self.draw_of(name)
+        name, *arguments = self.generate_command(name)
         if rng.random() < 0.02:
-            words = words[:-1]
+            arguments = arguments[:-1]
         if rng.random() < 0.05:
             name = name.lower()
-        return [name, *words]
+        return [name, *arguments]
 
-    def draw_of(self, name: str) -> list[str]:
+    def generate_command(self, name: str) -> list[str]:
         """Return the named command with random arguments."""
-        words = [word for shape in SHAPES[name].split() for word in self._argument(shape)]
-        return [*name.split("|"), *words]
+        arguments = [word for shape in SHAPES[name].split() for word in self._expand_shape(shape)]
+        return [*name.split("|"), *arguments]
 
-    def _argument(self, shape: str) -> list[str]:
+    def _expand_shape(self, shape: str) -> list[str]:
         rng = self._rng
         if shape[0] == "?":
-            return self._argument(shape[1:]) if rng.random() < 0.35 else []
+            return self._expand_shape(shape[1:]) if rng.random() < 0.35 else []
         if shape[-1] == "*":
-            return [w for _ in range(rng.randint(1, 3)) for w in self._argument(shape[:-1])]
+            return [w for _ in range(rng.randint(1, 3)) for w in self._expand_shape(shape[:-1])]
         if shape.isupper() or shape.isdigit():
             return [shape]
-        made = getattr(self, f"_{shape}", None)
-        return [self._key(shape)] if made is None else made()
+        generate = getattr(self, f"_{shape}", None)
+        return [self._random_key(shape)] if generate is None else generate()
 
-    def _key(self, kind: str) -> str:
+    def _random_key(self, kind: str) -> str:
         """Return a key of this data type, or occasionally of any type, to provoke WRONGTYPE."""
         if self._rng.random() < 0.06:
             kind = self._rng.choice(list(KEYS))
@@ -165,9 +186,9 @@ class RandomCommands:
         """Return the key of a sorted set or a set."""
         return [self._rng.choice(KEYS["zset"] + KEYS["set"])]
 
-    def _choice(self, *words: str) -> list[str]:
+    def _choose_arguments(self, *alternatives: str) -> list[str]:
         """Choose one of the alternatives at random, and split it into arguments."""
-        return self._rng.choice(words).split()
+        return self._rng.choice(alternatives).split()
 
     def _m(self) -> list[str]:
         """Return a member of a collection."""
@@ -192,7 +213,7 @@ class RandomCommands:
         return [self._rng.choice(VALUES)]
 
     def _pair(self) -> list[str]:
-        return [self._key("string"), *self._value()]
+        return [self._random_key("string"), *self._value()]
 
     def _field(self) -> list[str]:
         return [*self._m(), *self._value()]
@@ -202,10 +223,10 @@ class RandomCommands:
         return [self._rng.choice([f for f in FLOATS if "inf" not in f]), *self._m()]
 
     def _seconds(self) -> list[str]:
-        return self._choice("100", "1000", "-1", "x", "0")
+        return self._choose_arguments("100", "1000", "-1", "x", "0")
 
     def _ms(self) -> list[str]:
-        return self._choice("100000", "1000000", "-1", "x", "0")
+        return self._choose_arguments("100000", "1000000", "-1", "x", "0")
 
     def _at_s(self) -> list[str]:
         return [str(self._now_ms() // 1000 + self._rng.choice([1000, -5]))]
@@ -214,44 +235,73 @@ class RandomCommands:
         return [str(self._now_ms() + self._rng.choice([1_000_000, -5000]))]
 
     def _setopt(self) -> list[str]:
-        return self._choice("NX", "XX", "GET", "KEEPTTL", "EX 100", "PX 100000", "NX GET", "XX GET",
-                            "XX EX 500 GET", "NX XX", "EX", "foo", "EX 0")  # fmt: skip
+        return self._choose_arguments(
+            "NX",
+            "XX",
+            "GET",
+            "KEEPTTL",
+            "EX 100",
+            "PX 100000",
+            "NX GET",
+            "XX GET",
+            "XX EX 500 GET",
+            "NX XX",
+            "EX",
+            "foo",
+            "EX 0",
+        )
 
     def _getexopt(self) -> list[str]:
-        return self._choice("PERSIST", "EX 100", "PX 100000", "EX 0", "foo")
+        return self._choose_arguments("PERSIST", "EX 100", "PX 100000", "EX 0", "foo")
 
     def _lcsopt(self) -> list[str]:
-        return self._choice("LEN", "IDX", "IDX WITHMATCHLEN", "IDX MINMATCHLEN 2", "LEN IDX")
+        return self._choose_arguments(
+            "LEN", "IDX", "IDX WITHMATCHLEN", "IDX MINMATCHLEN 2", "LEN IDX"
+        )
 
     def _expopt(self) -> list[str]:
-        return self._choice("NX", "XX", "GT", "LT", "NX GT", "foo")
+        return self._choose_arguments("NX", "XX", "GT", "LT", "NX GT", "foo")
 
     def _spot(self) -> list[str]:
         """Return a longitude and a latitude, which may be invalid.
 
         The distances between the valid positions all differ.
         """
-        return self._choice("13.361389 38.115556", "15.087269 37.502669", "12.758489 38.788135",
-                            "17.24151 39.1", "-70.5 -33.25", "0 0", "179.9 85", "-180 -85.05112878",
-                            "2.5 10", "200 1", "x 1", "1 inf")  # fmt: skip
+        return self._choose_arguments(
+            "13.361389 38.115556",
+            "15.087269 37.502669",
+            "12.758489 38.788135",
+            "17.24151 39.1",
+            "-70.5 -33.25",
+            "0 0",
+            "179.9 85",
+            "-180 -85.05112878",
+            "2.5 10",
+            "200 1",
+            "x 1",
+            "1 inf",
+        )
 
     def _located(self) -> list[str]:
         """Return a longitude, a latitude and a member for GEOADD."""
         return [*self._spot(), *self._m()]
 
     def _geoaddopt(self) -> list[str]:
-        return self._choice("NX", "XX", "CH", "XX CH", "NX XX", "foo")
+        return self._choose_arguments("NX", "XX", "CH", "XX CH", "NX XX", "foo")
 
     def _radius(self) -> list[str]:
-        return self._choice("0", "150", "200.5", "2000", "-1", "x")
+        return self._choose_arguments("0", "150", "200.5", "2000", "-1", "x")
 
     def _unit(self) -> list[str]:
-        return self._choice("m", "km", "KM", "ft", "mi", "km", "yard")
+        return self._choose_arguments("m", "km", "KM", "ft", "mi", "km", "yard")
 
     def _from(self) -> list[str]:
         """Return the center of a GEOSEARCH."""
-        return [*self._choice("FROMLONLAT"), *self._spot()] if self._rng.random() < 0.5 else [
-            "FROMMEMBER", *self._m()]  # fmt: skip
+        return (
+            [*self._choose_arguments("FROMLONLAT"), *self._spot()]
+            if self._rng.random() < 0.5
+            else ["FROMMEMBER", *self._m()]
+        )
 
     def _shape(self) -> list[str]:
         """Return the area of a GEOSEARCH."""
@@ -260,14 +310,20 @@ class RandomCommands:
         return ["BYBOX", *self._radius(), *self._radius(), *self._unit()]
 
     def _geoshow(self) -> list[str]:
-        return self._choice("WITHDIST", "WITHHASH", "WITHCOORD", "WITHCOORD WITHDIST WITHHASH")
+        return self._choose_arguments(
+            "WITHDIST", "WITHHASH", "WITHCOORD", "WITHCOORD WITHDIST WITHHASH"
+        )
 
     def _geocount(self) -> list[str]:
-        return self._choice("COUNT 1", "COUNT 2", "COUNT 0", "COUNT x", "ANY", "COUNT 9 foo")
+        return self._choose_arguments(
+            "COUNT 1", "COUNT 2", "COUNT 0", "COUNT x", "ANY", "COUNT 9 foo"
+        )
 
     def _xone(self) -> list[str]:
         """Return the ID of a stream entry, for commands that refer to existing entries."""
-        return self._choice("1-1", "1-2", "2-0", "2-1", "3-1", "5-0", "5-5", "7-1", "9-9", "x", "5")
+        return self._choose_arguments(
+            "1-1", "1-2", "2-0", "2-1", "3-1", "5-0", "5-5", "7-1", "9-9", "x", "5"
+        )
 
     def _xid(self) -> list[str]:
         """Return the ID for a new stream entry. The IDs mostly increase, so that XADD succeeds."""
@@ -276,114 +332,160 @@ class RandomCommands:
             self._tick = self._tick % 40 + rng.randint(0, 1)
             ms, seq = divmod(self._tick, 3)
             return [f"{ms}-{seq + 1}" if rng.random() < 0.8 else f"{ms}-*"]
-        return self._choice(
+        return self._choose_arguments(
             "0-0", "0-1", "5", "1-*", "x", "1-x", "+", "-", "18446744073709551616-0"
         )
 
     def _xid1(self) -> list[str]:
         """Return the start ID for XREAD."""
-        return self._choice("0", "0-0", "1-1", "2", "$", ">", "5-3", "20-1", "x")
+        return self._choose_arguments("0", "0-0", "1-1", "2", "$", ">", "5-3", "20-1", "x")
 
     def _xread(self) -> list[str]:
         """Return the start ID for XREADGROUP."""
-        return self._choice(">", ">", ">", ">", "0", "0", "1-2", "5", "$", "x")
+        return self._choose_arguments(">", ">", ">", ">", "0", "0", "1-2", "5", "$", "x")
 
     def _xlow(self) -> list[str]:
-        return self._choice("-", "-", "0", "1-1", "(1-1", "2", "(2", "5-1", "x", "+")
+        return self._choose_arguments("-", "-", "0", "1-1", "(1-1", "2", "(2", "5-1", "x", "+")
 
     def _xhigh(self) -> list[str]:
-        return self._choice("+", "+", "9", "5-1", "(5-1", "(3", "20", "3-0", "(0-0", "x", "-")
+        return self._choose_arguments(
+            "+", "+", "9", "5-1", "(5-1", "(3", "20", "3-0", "(0-0", "x", "-"
+        )
 
     def _xcount(self) -> list[str]:
-        return self._choice("COUNT 1", "COUNT 2", "COUNT 0", "COUNT -1", "COUNT 10", "COUNT x")
+        return self._choose_arguments(
+            "COUNT 1", "COUNT 2", "COUNT 0", "COUNT -1", "COUNT 10", "COUNT x"
+        )
 
     def _xbound(self) -> list[str]:
-        return self._choice("MAXLEN 3", "MAXLEN = 5", "MAXLEN ~ 4", "MAXLEN 0", "MINID 3-1",
-                            "MINID = 2", "MINID ~ 4", "MAXLEN -1", "MAXLEN x", "MINID x",
-                            "MAXLEN ~ 2 LIMIT 2", "MAXLEN 2 LIMIT 1", "MAXLEN ~ 1 LIMIT 0",
-                            "MAXLEN 5 MINID 5")  # fmt: skip
+        return self._choose_arguments(
+            "MAXLEN 3",
+            "MAXLEN = 5",
+            "MAXLEN ~ 4",
+            "MAXLEN 0",
+            "MINID 3-1",
+            "MINID = 2",
+            "MINID ~ 4",
+            "MAXLEN -1",
+            "MAXLEN x",
+            "MINID x",
+            "MAXLEN ~ 2 LIMIT 2",
+            "MAXLEN 2 LIMIT 1",
+            "MAXLEN ~ 1 LIMIT 0",
+            "MAXLEN 5 MINID 5",
+        )
 
     def _xaddopt(self) -> list[str]:
-        return self._xbound() if self._rng.random() < 0.5 else self._choice("NOMKSTREAM", "LIMIT 5")
+        return (
+            self._xbound()
+            if self._rng.random() < 0.5
+            else self._choose_arguments("NOMKSTREAM", "LIMIT 5")
+        )
 
     def _xtrim(self) -> list[str]:
-        return self._xbound() if self._rng.random() < 0.9 else self._choice("LIMIT 5", "x 1")
+        return (
+            self._xbound() if self._rng.random() < 0.9 else self._choose_arguments("LIMIT 5", "x 1")
+        )
 
     def _xsetopt(self) -> list[str]:
-        return self._choice("ENTRIESADDED 20", "ENTRIESADDED 1", "MAXDELETEDID 2-1", "x", "x 1",
-                            "ENTRIESADDED -1")  # fmt: skip
+        return self._choose_arguments(
+            "ENTRIESADDED 20", "ENTRIESADDED 1", "MAXDELETEDID 2-1", "x", "x 1", "ENTRIESADDED -1"
+        )
 
     def _group(self) -> list[str]:
-        return self._choice("g", "g", "g", "h")
+        return self._choose_arguments("g", "g", "g", "h")
 
     def _consumer(self) -> list[str]:
-        return self._choice("alice", "bob", "carol")
+        return self._choose_arguments("alice", "bob", "carol")
 
     def _idle(self) -> list[str]:
-        return self._choice("0", "0", "0", "100000", "-1", "x")
+        return self._choose_arguments("0", "0", "0", "100000", "-1", "x")
 
     def _xclaimopt(self) -> list[str]:
-        return self._choice("JUSTID", "FORCE", "FORCE JUSTID", "RETRYCOUNT 7", "IDLE 100000",
-                            "LASTID 5-1", "TIME 5", "x", "RETRYCOUNT", "IDLE x")  # fmt: skip
+        return self._choose_arguments(
+            "JUSTID",
+            "FORCE",
+            "FORCE JUSTID",
+            "RETRYCOUNT 7",
+            "IDLE 100000",
+            "LASTID 5-1",
+            "TIME 5",
+            "x",
+            "RETRYCOUNT",
+            "IDLE x",
+        )
 
     def _xpending(self) -> list[str]:
-        words = self._choice("", "", "", "IDLE 0", "IDLE 100000", "IDLE x")
-        words += [*self._xlow(), *self._xhigh(), *self._choice("10", "1", "0", "-1", "x")]
-        return words + (self._consumer() if self._rng.random() < 0.4 else [])
+        arguments = self._choose_arguments("", "", "", "IDLE 0", "IDLE 100000", "IDLE x")
+        arguments += [
+            *self._xlow(),
+            *self._xhigh(),
+            *self._choose_arguments("10", "1", "0", "-1", "x"),
+        ]
+        return arguments + (self._consumer() if self._rng.random() < 0.4 else [])
 
     def _xcreate(self) -> list[str]:
-        return self._choice("$", "0", "0-0", "3-1", "5", "x", "-")
+        return self._choose_arguments("$", "0", "0-0", "3-1", "5", "x", "-")
 
     def _xgroupopt(self) -> list[str]:
-        return self._choice("MKSTREAM", "MKSTREAM", "ENTRIESREAD 3", "ENTRIESREAD -1",
+        return self._choose_arguments("MKSTREAM", "MKSTREAM", "ENTRIESREAD 3", "ENTRIESREAD -1",
                             "ENTRIESREAD x", "ENTRIESREAD -2", "x")  # fmt: skip
 
     def _xgroupopt1(self) -> list[str]:
-        return self._choice("ENTRIESREAD 3", "ENTRIESREAD -1", "x", "MKSTREAM")
+        return self._choose_arguments("ENTRIESREAD 3", "ENTRIESREAD -1", "x", "MKSTREAM")
 
     def _NOACK1(self) -> list[str]:
         return ["NOACK"] if self._rng.random() < 0.2 else []
 
     def _place(self) -> list[str]:
         """Return a bit offset for GETBIT or SETBIT."""
-        return self._choice(
+        return self._choose_arguments(
             "0", "1", "7", "8", "9", "15", "16", "31", "100", "-1", "x", "4294967296"
         )
 
     def _bit(self) -> list[str]:
-        return self._choice("0", "1", "0", "1", "0", "1", "2", "x")
+        return self._choose_arguments("0", "1", "0", "1", "0", "1", "2", "x")
 
     def _bitrange(self) -> list[str]:
-        unit = self._choice("", "BYTE", "BIT", "bit", "x") if self._rng.random() < 0.6 else []
+        unit = (
+            self._choose_arguments("", "BYTE", "BIT", "bit", "x")
+            if self._rng.random() < 0.6
+            else []
+        )
         return [*self._n(), *(self._n() if self._rng.random() < 0.95 else []), *unit]
 
     def _bitspan(self) -> list[str]:
         return self._n() if self._rng.random() < 0.3 else self._bitrange()
 
     def _bitop(self) -> list[str]:
-        return self._choice("AND", "OR", "XOR", "NOT", "and", "x")
+        return self._choose_arguments("AND", "OR", "XOR", "NOT", "and", "x")
 
     def _width(self) -> list[str]:
         """Return the integer type of a BITFIELD operation."""
-        return self._choice(
+        return self._choose_arguments(
             "u8", "i8", "u4", "i5", "u1", "i64", "u63", "i16", "u64", "x", "i0", "u13"
         )
 
     def _at(self) -> list[str]:
         """Return the offset of a BITFIELD operation."""
-        return self._choice("0", "#0", "1", "#1", "3", "7", "9", "#2", "20", "#x", "-1")
+        return self._choose_arguments("0", "#0", "1", "#1", "3", "7", "9", "#2", "20", "#x", "-1")
 
     def _bitget(self) -> list[str]:
         return ["GET" if self._rng.random() < 0.95 else "SET", *self._width(), *self._at()]
 
     def _bitwork(self) -> list[str]:
         """Return one BITFIELD operation, which may begin with an OVERFLOW mode."""
-        overflow = self._choice(
+        overflow = self._choose_arguments(
             "", "", "OVERFLOW WRAP", "OVERFLOW SAT", "OVERFLOW FAIL", "OVERFLOW x"
         )
         kind = self._rng.choice(["GET", "SET", "INCRBY"])
-        value = [] if kind == "GET" else self._choice("0", "1", "-1", "5", "100", "300", "-200",
-                                                      "9223372036854775807")  # fmt: skip
+        value = (
+            []
+            if kind == "GET"
+            else self._choose_arguments(
+                "0", "1", "-1", "5", "100", "300", "-200", "9223372036854775807"
+            )
+        )
         return [*overflow, kind, *self._width(), *self._at(), *value]
 
     def _MATCH1(self) -> list[str]:
@@ -392,18 +494,27 @@ class RandomCommands:
     def _TYPE1(self) -> list[str]:
         return [
             "TYPE",
-            *self._choice("string", "list", "set", "zset", "hash", "stream", "x", "LIST"),
+            *self._choose_arguments("string", "list", "set", "zset", "hash", "stream", "x", "LIST"),
         ]
 
     def _sortby(self) -> list[str]:
-        return ["BY", *self._choice("nosort", "s*", "h*->a", "*", "i*")]
+        return ["BY", *self._choose_arguments("nosort", "s*", "h*->a", "*", "i*")]
 
     def _sortget(self) -> list[str]:
-        return self._choice("GET #", "GET s*", "GET h1->*", "GET # GET s*", "GET x")
+        return self._choose_arguments("GET #", "GET s*", "GET h1->*", "GET # GET s*", "GET x")
 
     def _sortopt(self) -> list[str]:
-        return self._choice("ASC", "DESC", "LIMIT 0 2", "LIMIT 1 1", "LIMIT -1 5", "LIMIT 1 -1",
-                            "DESC LIMIT 0 3", "LIMIT 5 1", "x")  # fmt: skip
+        return self._choose_arguments(
+            "ASC",
+            "DESC",
+            "LIMIT 0 2",
+            "LIMIT 1 1",
+            "LIMIT -1 5",
+            "LIMIT 1 -1",
+            "DESC LIMIT 0 3",
+            "LIMIT 5 1",
+            "x",
+        )
 
     def _sortstore(self) -> list[str]:
         return ["STORE", *self._any()]
@@ -417,44 +528,45 @@ class RandomCommands:
         return ["nothing"]
 
     def _pattern(self) -> list[str]:
-        return self._choice("*", "s*", "?1", "[a-z]1", "[^s]*", "l[12]", "*1*", "x")
+        return self._choose_arguments("*", "s*", "?1", "[a-z]1", "[^s]*", "l[12]", "*1*", "x")
 
     def _where(self) -> list[str]:
-        return self._choice("BEFORE", "AFTER", "x")
+        return self._choose_arguments("BEFORE", "AFTER", "x")
 
     def _side(self) -> list[str]:
-        return self._choice("LEFT", "RIGHT")
+        return self._choose_arguments("LEFT", "RIGHT")
 
     def _end(self) -> list[str]:
-        return self._choice("MIN", "MAX")
+        return self._choose_arguments("MIN", "MAX")
 
     def _wait(self) -> list[str]:
-        return self._choice("0.001", "0.002", "x", "-1")
+        return self._choose_arguments("0.001", "0.002", "x", "-1")
 
     def _count(self) -> list[str]:
-        return self._choice("COUNT 1", "COUNT 2", "COUNT 0")
+        return self._choose_arguments("COUNT 1", "COUNT 2", "COUNT 0")
 
     def _limit(self) -> list[str]:
-        return self._choice("LIMIT 0 1", "LIMIT 1 2", "LIMIT 0 -1", "LIMIT -1 1")
+        return self._choose_arguments("LIMIT 0 1", "LIMIT 1 2", "LIMIT 0 -1", "LIMIT -1 1")
 
     def _limit1(self) -> list[str]:
-        return self._choice("LIMIT 1", "LIMIT 0", "LIMIT 5")
+        return self._choose_arguments("LIMIT 1", "LIMIT 0", "LIMIT 5")
 
     def _lposopt(self) -> list[str]:
-        return self._choice("RANK 1", "RANK -1", "RANK 2 COUNT 0", "COUNT 1", "MAXLEN 2", "RANK 0",
-                            "COUNT -1")  # fmt: skip
+        return self._choose_arguments(
+            "RANK 1", "RANK -1", "RANK 2 COUNT 0", "COUNT 1", "MAXLEN 2", "RANK 0", "COUNT -1"
+        )
 
     def _zaddopt(self) -> list[str]:
-        return self._choice("NX", "XX", "GT", "LT", "CH", "XX CH", "NX GT", "GT CH")
+        return self._choose_arguments("NX", "XX", "GT", "LT", "CH", "XX CH", "NX GT", "GT CH")
 
     def _bound(self) -> list[str]:
-        return self._choice("-inf", "+inf", "0", "1", "(1", "2.5", "(3", "x", "(0.1")
+        return self._choose_arguments("-inf", "+inf", "0", "1", "(1", "2.5", "(3", "x", "(0.1")
 
     def _lex(self) -> list[str]:
-        return self._choice("-", "+", "[a", "(a", "[c", "(b", "[aa", "x")
+        return self._choose_arguments("-", "+", "[a", "(a", "[c", "(b", "[aa", "x")
 
     def _weights(self) -> list[str]:
-        return self._choice("WEIGHTS 1 2", "WEIGHTS 0.5 -1", "WEIGHTS 1 1")
+        return self._choose_arguments("WEIGHTS 1 2", "WEIGHTS 0.5 -1", "WEIGHTS 1 1")
 
     def _agg(self) -> list[str]:
-        return self._choice("AGGREGATE SUM", "AGGREGATE MIN", "AGGREGATE MAX")
+        return self._choose_arguments("AGGREGATE SUM", "AGGREGATE MIN", "AGGREGATE MAX")

@@ -18,15 +18,15 @@ PROGRESS = re.compile(
 )
 
 
-def wait_until(holds: Callable[[], object], interval_s: float = 0.02) -> None:
+def wait_until(condition: Callable[[], object], interval_s: float = 0.02) -> None:
     """Poll until a condition is true; fail the test after `TIMEOUT_S`."""
     deadline = time.monotonic() + TIMEOUT_S
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline, f"the condition was still false after {TIMEOUT_S} s"
         time.sleep(interval_s)
 
 
-def recorded(results: Path) -> bytes:
+def read_history_bytes(results: Path) -> bytes:
     """Return what the runs in a results folder have written to their histories so far."""
     return b"".join(path.read_bytes() for path in results.glob("[!.]*/2*/history.jsonl"))
 

@@ -26,7 +26,7 @@ from harness.environments.ports import LOOPBACK
 LAST_LINES = 4  # Redis names a bad option in the lines above its final error
 
 
-def missing(packages: Mapping[str, str]) -> str | None:
+def missing_tool_message(packages: Mapping[str, str]) -> str | None:
     """Return an installation hint for the first missing tool, or None if all are installed.
 
     Args:
@@ -102,14 +102,14 @@ def redis_process(binary: Path, folder: Path, port: int, *options: str | Path) -
     Automatic saves are disabled.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    made = Daemon(
+    daemon = Daemon(
         [binary, "--port", str(port), "--dir", folder, "--save", "",
          "--repl-diskless-sync-delay", "0", *options],
         cwd=folder,
     )  # fmt: skip
     try:
-        made.until_it_listens(port)
+        daemon.until_it_listens(port)
     except BaseException:
-        made.stop()
+        daemon.stop()
         raise
-    return made
+    return daemon

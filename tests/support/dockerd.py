@@ -16,12 +16,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tests.support.conditions import wait_until
-from tests.support.daemon import Daemon, missing
+from tests.support.daemon import Daemon, missing_tool_message
 
 NAMESPACE = f"dockertest{os.getpid()}"  # the pid keeps concurrent test runs apart
 POOL, BRIDGE = "10.214.0.0/16", "10.215.0.1/24"
 
-NEEDED = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
+REQUIRED_TOOLS = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
           "nsenter": "util-linux", "nft": "nftables"}  # fmt: skip
 
 
@@ -29,7 +29,7 @@ def unavailable_reason() -> str | None:
     """Return why this machine cannot run a private Docker engine, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "a Docker engine in a namespace needs root on Linux"
-    return missing(NEEDED)
+    return missing_tool_message(REQUIRED_TOOLS)
 
 
 class Engine:
@@ -59,9 +59,9 @@ class Engine:
             "--bip", BRIDGE, "--default-address-pool", f"base={POOL},size=24",
         ]  # fmt: skip
         self._daemon = Daemon(argv, start_new_session=True)
-        self._daemon.until(self._answers, "dockerd does not answer")
+        self._daemon.until(self._responds_to_ping, "dockerd does not answer")
 
-    def _answers(self) -> bool:
+    def _responds_to_ping(self) -> bool:
         with socket.socket(socket.AF_UNIX) as probe:
             probe.connect(str(self.socket))
         return bool(self.client().ping())
@@ -124,7 +124,7 @@ class Engine:
             container = client.containers.create(
                 image, entrypoint=[command[0]], command=list(command[1:]), name=name,
                 labels={**label, "com.docker.compose.service": service}, network=network,
-                networking_config={network: _alias(client, service)}, **options,
+                networking_config={network: _endpoint_with_alias(client, service)}, **options,
             )  # fmt: skip
             container.start()
             names.append(name)
@@ -143,7 +143,7 @@ class Engine:
         wait_until(is_ready, 0.1)
 
 
-def _alias(client, name: str):
+def _endpoint_with_alias(client, name: str):
     import docker
 
     return docker.types.EndpointConfig(client.api._version, aliases=[name])

@@ -12,8 +12,8 @@ from typing import Any
 
 import redis
 
-from harness.environments.ports import LOOPBACK, Ports
-from tests.conftest import require
+from harness.environments.ports import LOOPBACK, PortReservations
+from tests.conftest import skip_unless_available
 from tests.support.daemon import Daemon, redis_process
 
 
@@ -22,7 +22,7 @@ def certificate(folder: Path) -> tuple[Path, Path]:
 
     The file `client.pem` in the same folder contains both the certificate and the key.
     """
-    require(shutil.which("openssl"), "no openssl: apt install openssl")
+    skip_unless_available(shutil.which("openssl"), "no openssl: apt install openssl")
     cert, key = folder / "cert.pem", folder / "key.pem"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1",
@@ -63,7 +63,7 @@ class Servers:
         self._public: dict[int, int] = {}
         self._folder = folder
         self._binary = binary
-        self.ports = Ports()
+        self.ports = PortReservations()
         self._processes: dict[int, Daemon] = {}
 
     def public(self, port: int) -> int:
@@ -72,17 +72,17 @@ class Servers:
             self._public[port] = self.ports.take()
         return self._public.get(port, port)
 
-    def _secured(self, port: int) -> list[str]:
+    def _tls_arguments(self, port: int) -> list[str]:
         return [*self._tls, "--tls-port", str(self.public(port))] if self._tls else []
 
     def start(self, port: int, *options: str) -> None:
         folder = self._folder / str(port)
-        options = ("--bind", LOOPBACK, *self._secured(port), *options)
+        options = ("--bind", LOOPBACK, *self._tls_arguments(port), *options)
         self._processes[port] = redis_process(self._binary, folder, port, *options)
 
     def start_sentinel(self, port: int, file: Path) -> None:
         argv = [self._binary, file, "--sentinel", "--port", str(port), "--bind", LOOPBACK,
-                *self._secured(port)]  # fmt: skip
+                *self._tls_arguments(port)]  # fmt: skip
         self._processes[port] = Daemon(argv, cwd=self._folder)
 
     def wait(self, condition: Callable[[int], object], port: int, what: str) -> None:
@@ -110,17 +110,17 @@ def sentinels(folder: Path, binary: Path, *, tls: bool = False) -> Iterator[list
             more = follow if port in replicas else []
             servers.start(port, *more)
         servers.wait(_has_two_replicas, primary, "the replicas are not connected")
-        watching = [servers.ports.take() for _ in range(3)]
-        for port in watching:
+        sentinel_ports = [servers.ports.take() for _ in range(3)]
+        for port in sentinel_ports:
             file = folder / f"{port}.conf"
             file.write_text(
                 f"sentinel monitor own {LOOPBACK} {servers.public(primary)} 2\n"
                 "sentinel down-after-milliseconds own 1000\nsentinel failover-timeout own 5000\n"
             )
             servers.start_sentinel(port, file)
-        for port in watching:
+        for port in sentinel_ports:
             servers.wait(_sentinel_is_ready, port, "a Sentinel does not know the others")
-        yield [servers.public(port) for port in watching]
+        yield [servers.public(port) for port in sentinel_ports]
     finally:
         servers.close()
 

@@ -25,8 +25,8 @@ from targets.engine.models.sequential import CommandModel
 from targets.engine.protocol import Context as EngineContext
 from targets.engine.state import State
 
-BEGAN_MS = 1_800_000_000_000
-Change = Callable[[Command], Command]
+START_TIME_MS = 1_800_000_000_000
+CommandRewrite = Callable[[Command], Command]
 
 
 class InProcessConnection:
@@ -38,64 +38,70 @@ class InProcessConnection:
 
     fenced = False
 
-    def __init__(self, lie: Change = lambda command: command) -> None:
-        self._lie = lie
+    def __init__(self, lie: CommandRewrite = lambda command: command) -> None:
+        self._rewrite_command = lie
         self._state = State(sharded=True)
         self._rng = random.Random(0)
         self._queue: list[Command] | None = None
         self._watched: set[bytes] = set()
-        self._touched = False
+        self._watched_key_written = False
 
-    async def call(self, *words: Any) -> Any:
-        (reply,) = await self.calls(words)
+    async def call(self, *arguments: Any) -> Any:
+        (reply,) = await self.calls(arguments)
         if isinstance(reply, Exception):
             raise reply
         return reply
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
-        return [self._answer(tuple(_encoded(w) for w in each)) for each in commands]
+        return [self._handle_command(tuple(_encode_argument(w) for w in each)) for each in commands]
 
     async def close(self) -> None:
         """Do nothing, because there is no socket to close."""
 
-    def _answer(self, command: Command) -> Any:
+    def _handle_command(self, command: Command) -> Any:
         name = command[0].decode()
         documented = CommandModel().command_docs() if name == "COMMAND" else ([], [])
         seconds, rest = divmod(_time_ms(), 1000)
-        known = {
+        canned_replies = {
             "INFO": "redis_version:7.0.15\r\n", "ROLE": ["master", 0, []], "UNWATCH": "OK",
             "TIME": [str(seconds), str(rest * 1000)], "COMMAND": documented[len(command) < 2],
         }  # fmt: skip
-        if name in known:
-            return known[name]
+        if name in canned_replies:
+            return canned_replies[name]
         if name == "WATCH":
-            self._watched, self._touched = {command[1]}, False
+            self._watched, self._watched_key_written = {command[1]}, False
             return "OK"
         if name == "MULTI":
             self._queue = []
             return "OK"
         if name == "EXEC":
-            ended = any(self._state.is_expired(key, _time_ms()) for key in self._watched)
+            expired = any(self._state.is_expired(key, _time_ms()) for key in self._watched)
             queue, self._queue, self._watched = self._queue or [], None, set()
-            return None if self._touched or ended else [self._executed(each) for each in queue]
+            return (
+                None
+                if self._watched_key_written or expired
+                else [self._execute(each) for each in queue]
+            )
         if self._queue is not None:
             self._queue.append(command)
             return "QUEUED"
-        return self._executed(command)
+        return self._execute(command)
 
-    def _executed(self, command: Command) -> Any:
+    def _execute(self, command: Command) -> Any:
         call = Call(self._state, COMMANDS, EngineContext(_time_ms(), self._rng))
-        reply = call.run(self._lie(command))
-        self._touched = self._touched or not self._watched.isdisjoint(call.writes)
+        reply = call.run(self._rewrite_command(command))
+        self._watched_key_written = self._watched_key_written or not self._watched.isdisjoint(
+            call.writes
+        )
         return _as_redis_py_reply(to_resp2(reply))
 
 
 def _time_ms() -> int:
-    return BEGAN_MS + int(asyncio.get_running_loop().time() * 1000)
+    return START_TIME_MS + int(asyncio.get_running_loop().time() * 1000)
 
 
-def _encoded(word: Any) -> bytes:
-    return word if isinstance(word, bytes) else str(word).encode()
+def _encode_argument(argument: Any) -> bytes:
+    return argument if isinstance(argument, bytes) else str(argument).encode()
 
 
 def _as_redis_py_reply(reply: Any) -> Any:
@@ -107,7 +113,9 @@ def _as_redis_py_reply(reply: Any) -> Any:
     return reply.decode("latin-1") if isinstance(reply, bytes) else reply
 
 
-async def operations(connection: Any, version: str, seed: int, count: int) -> list[Op]:
+async def run_generated_operations(
+    connection: Any, version: str, seed: int, count: int
+) -> list[Op]:
     """Run `count` generated operations on one connection, and return their completions.
 
     Operations on key groups that use hash field TTLs are omitted from the result.

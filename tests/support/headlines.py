@@ -51,9 +51,9 @@ VERBS = [
     "failed",
     "exposed",
 ]
-REPR = re.compile(r"[\[{\]}]|\bNone\b|\bTrue\b|\bFalse\b|\bnull\b|': ")
+PYTHON_OR_JSON_SYNTAX = re.compile(r"[\[{\]}]|\bNone\b|\bTrue\b|\bFalse\b|\bnull\b|': ")
 HASH_TAG = re.compile(r"(?<=\S)\{\w+\}")  # braces in a key name are not JSON
-TWICE = re.compile(r"\b(\w+) \1\b")
+REPEATED_WORD = re.compile(r"\b(\w+) \1\b")
 
 
 def headline_problems(headline: str) -> list[str]:
@@ -63,8 +63,9 @@ def headline_problems(headline: str) -> list[str]:
         f"it has {len(headline)} characters": len(headline) >= MAX_HEADLINE_CHARS,
         "it does not begin with a capital letter": not headline[:1].isupper(),
         "it has no verb": not {*words} & {*VERBS},
-        "it shows Python or JSON": REPR.search(HASH_TAG.sub("", headline)) is not None,
-        "it says a word twice": TWICE.search(headline) is not None,
+        "it shows Python or JSON": PYTHON_OR_JSON_SYNTAX.search(HASH_TAG.sub("", headline))
+        is not None,
+        "it says a word twice": REPEATED_WORD.search(headline) is not None,
         "it was cut": headline.endswith(("…", ",", ":", ";")),
     }
-    return [wrong for wrong, found in checks.items() if found]
+    return [problem for problem, found in checks.items() if found]

@@ -34,11 +34,13 @@ def inject_text(run: Path, to: Path, text: str) -> None:
     to.mkdir(parents=True)
     nodes = {f"n{i}": f"n{i}{text}" for i in range(1, 4)}
 
-    def renamed(name: str) -> str:
+    def inject_into_node_names(name: str) -> str:
         return re.sub(r"\bn[1-3]\b", lambda found: nodes[found[0]], name)
 
     lines = (run / "history.jsonl").read_text().splitlines()
-    record = _map_json(json.loads((run / "test.json").read_text()), renamed, lambda number: number)
+    record = _map_json(
+        json.loads((run / "test.json").read_text()), inject_into_node_names, lambda number: number
+    )
     record["prefix"] += text
     record["target"]["version"] += text
     (to / "test.json").write_text(json.dumps(record))
@@ -46,11 +48,14 @@ def inject_text(run: Path, to: Path, text: str) -> None:
         for line in lines:
             op = json.loads(line)
             if op["process"] == "nemesis":
-                op = _map_json(op, renamed, lambda number: number)
+                op = _map_json(op, inject_into_node_names, lambda number: number)
             else:
                 key, value = op["value"]
-                op["value"] = [key, _map_json(value, renamed, lambda number: f"{number}{text}")]
-                op |= {"node": renamed(op["node"])} if "node" in op else {}
+                op["value"] = [
+                    key,
+                    _map_json(value, inject_into_node_names, lambda number: f"{number}{text}"),
+                ]
+                op |= {"node": inject_into_node_names(op["node"])} if "node" in op else {}
                 op |= {"error": op["error"] + text} if "error" in op else {}
             file.write(json.dumps(op) + "\n")
 

@@ -19,13 +19,13 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.support.daemon import Daemon, missing
+from tests.support.daemon import Daemon, missing_tool_message
 
 TAG = os.getpid() % 250  # the pid keeps concurrent test runs apart
 NETWORK = f"10.212.{TAG}"
 SWITCH, DEVICE = f"hosttest{TAG}-switch", f"ht{TAG}-0"
 
-NEEDED = {"ip": "iproute2", "sshd": "openssh-server", "ssh-keygen": "openssh-client",
+REQUIRED_TOOLS = {"ip": "iproute2", "sshd": "openssh-server", "ssh-keygen": "openssh-client",
           "nft": "nftables"}  # fmt: skip
 
 
@@ -33,10 +33,10 @@ def unavailable_reason() -> str | None:
     """Return why this machine cannot create the SSH hosts, or None if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "hosts in network namespaces need root on Linux"
-    return missing(NEEDED)
+    return missing_tool_message(REQUIRED_TOOLS)
 
 
-def _run(*argv: str) -> str:
+def _run_command(*argv: str) -> str:
     return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
 
@@ -63,19 +63,19 @@ class SshHosts:
 
     def up(self) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
-        _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.identity))
-        _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.folder / "host"))
+        _run_command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.identity))
+        _run_command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.folder / "host"))
         Path("/run/sshd").mkdir(exist_ok=True)
-        _run("ip", "netns", "add", SWITCH)
-        _run("ip", "-n", SWITCH, "link", "add", "bridge", "type", "bridge")
-        _run("ip", "-n", SWITCH, "link", "set", "bridge", "up")
-        self._join("", DEVICE, f"{NETWORK}.1")
+        _run_command("ip", "netns", "add", SWITCH)
+        _run_command("ip", "-n", SWITCH, "link", "add", "bridge", "type", "bridge")
+        _run_command("ip", "-n", SWITCH, "link", "set", "bridge", "up")
+        self._connect_to_bridge("", DEVICE, f"{NETWORK}.1")
         key = (self.folder / "host.pub").read_text().split()
         known = []
         for i, (name, address) in enumerate(zip(self.names, self.addresses, strict=True), 1):
-            _run("ip", "netns", "add", name)
-            _run("ip", "-n", name, "link", "set", "lo", "up")
-            self._join(name, f"ht{TAG}-{i}", address)
+            _run_command("ip", "netns", "add", name)
+            _run_command("ip", "-n", name, "link", "set", "lo", "up")
+            self._connect_to_bridge(name, f"ht{TAG}-{i}", address)
             config = self.folder / f"{name}.conf"
             config.write_text(
                 f"ListenAddress {address}\nHostKey {self.folder / 'host'}\n"
@@ -83,10 +83,10 @@ class SshHosts:
                 f"PidFile none\nUsePAM no\nSubsystem sftp internal-sftp\n"
                 f"SetEnv SVDIR={self.folder / name / 'service'} HOSTNAME={name}\n"
             )
-            own = self.folder / name / "tmp"  # each host has a /var/tmp of its own
-            own.mkdir(parents=True)
+            private_tmp = self.folder / name / "tmp"  # each host has a /var/tmp of its own
+            private_tmp.mkdir(parents=True)
             sshd = shutil.which("sshd") or "/usr/sbin/sshd"
-            inside = f"mount --bind {own} /var/tmp && exec {sshd} -D -e -f {config}"
+            inside = f"mount --bind {private_tmp} /var/tmp && exec {sshd} -D -e -f {config}"
             argv = ["ip", "netns", "exec", name, "sh", "-c", inside]
             self.daemons.append(Daemon(argv, start_new_session=True))
             known.append(f"{address} {key[0]} {key[1]}\n")
@@ -94,17 +94,17 @@ class SshHosts:
         for daemon, address in zip(self.daemons, self.addresses, strict=True):
             daemon.until_it_listens(22, address)
 
-    def _join(self, name: str, device: str, address: str) -> None:
+    def _connect_to_bridge(self, name: str, device: str, address: str) -> None:
         """Connect the namespace `name` to the bridge. An empty name stands for this machine."""
-        _run("ip", "link", "add", device, "type", "veth", "peer", "name", f"{device}s")
-        _run("ip", "link", "set", f"{device}s", "netns", SWITCH)
-        _run("ip", "-n", SWITCH, "link", "set", f"{device}s", "master", "bridge", "up")
+        _run_command("ip", "link", "add", device, "type", "veth", "peer", "name", f"{device}s")
+        _run_command("ip", "link", "set", f"{device}s", "netns", SWITCH)
+        _run_command("ip", "-n", SWITCH, "link", "set", f"{device}s", "master", "bridge", "up")
         inside = []
         if name:
-            _run("ip", "link", "set", device, "netns", name)
+            _run_command("ip", "link", "set", device, "netns", name)
             inside = ["-n", name]
-        _run("ip", *inside, "address", "add", f"{address}/24", "dev", device)
-        _run("ip", *inside, "link", "set", device, "up")
+        _run_command("ip", *inside, "address", "add", f"{address}/24", "dev", device)
+        _run_command("ip", *inside, "link", "set", device, "up")
 
     def down(self) -> None:
         for daemon in self.daemons:
@@ -113,9 +113,9 @@ class SshHosts:
             daemon.stop()
         for name in (SWITCH, *self.names):
             with contextlib.suppress(subprocess.CalledProcessError):
-                for pid in _run("ip", "netns", "pids", name).split():
+                for pid in _run_command("ip", "netns", "pids", name).split():
                     subprocess.run(["kill", "-9", pid], check=False)
-                _run("ip", "netns", "del", name)
+                _run_command("ip", "netns", "del", name)
         subprocess.run(["ip", "link", "del", DEVICE], capture_output=True, check=False)
 
 

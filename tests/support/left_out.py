@@ -12,7 +12,7 @@ import pytest
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    reasons = Counter(_reason(report) for report in terminalreporter.stats.get("skipped", ()))
+    reasons = Counter(_skip_reason(report) for report in terminalreporter.stats.get("skipped", ()))
     if not reasons:
         return
     terminalreporter.section("left out", "-")
@@ -20,7 +20,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(f"{count} test{'s' * (count > 1)}: {reason}")
 
 
-def _reason(report: pytest.TestReport) -> str:
+def _skip_reason(report: pytest.TestReport) -> str:
     """Return the message of `pytest.skip`, which the report stores after the file and line."""
     text = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
     return text.removeprefix("Skipped: ")

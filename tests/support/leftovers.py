@@ -10,9 +10,9 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.environments.guard import journals
+from harness.environments.guard import journal_directory
 
-GUARD = journals.__module__
+GUARD_MODULE = journal_directory.__module__
 
 
 def _command_output(*argv: str) -> str:
@@ -29,13 +29,13 @@ def snapshot(
         client: A Docker client whose containers and networks are included.
         folders: Folders whose data files and cleanup journals are included.
     """
-    processes = _processes(namespaces)
+    processes = _find_harness_processes(namespaces)
     state: dict[str, object] = {
         "rules": _command_output("nft", "list", "ruleset"),
-        "journals": [text for text in _journals() if any(str(f) in text for f in folders)],
-        "processes": sorted(text for text in processes.values() if GUARD not in text),
-        "guards": {pid for pid, text in processes.items() if GUARD in text},
-        "files": [text for text in _files(folders) if "/data" in text],
+        "journals": [text for text in _read_journals() if any(str(f) in text for f in folders)],
+        "processes": sorted(text for text in processes.values() if GUARD_MODULE not in text),
+        "guards": {pid for pid, text in processes.items() if GUARD_MODULE in text},
+        "files": [text for text in _list_paths(folders) if "/data" in text],
         "var tmp": sorted(p.name for p in Path("/var/tmp").glob("harness-run-*")),
         "uploads": sorted(p.name for p in Path(tempfile.gettempdir()).glob("tmp*.tar*")),
     }  # fmt: skip
@@ -69,26 +69,26 @@ def snapshot(
     return state
 
 
-def _files(folders: Sequence[Path]) -> list[str]:
+def _list_paths(folders: Sequence[Path]) -> list[str]:
     """Return all paths below `folders`. Unlike `rglob`, this tolerates a folder that vanishes."""
     walks = (walk for folder in folders for walk in os.walk(folder))
     return sorted(os.path.join(at, name) for at, inner, files in walks for name in inner + files)
 
 
-def _journals() -> list[str]:
+def _read_journals() -> list[str]:
     found = []
-    for path in sorted(journals().glob("*")):
+    for path in sorted(journal_directory().glob("*")):
         with contextlib.suppress(OSError):  # the journal may have been deleted since the listing
             found.append(path.read_text())
     return found
 
 
-def _processes(namespaces: Sequence[str]) -> dict[str, str]:
+def _find_harness_processes(namespaces: Sequence[str]) -> dict[str, str]:
     """Return the command line of each server, proxy, guard and watchdog, by pid.
 
     A process is included only if this test session started it or if it runs in one of `namespaces`.
     """
-    there = {
+    namespace_pids = {
         pid for name in namespaces for pid in _command_output("ip", "netns", "pids", name).split()
     }
     mark = f"HARNESS_TESTS={os.getpid()}".encode()
@@ -96,14 +96,14 @@ def _processes(namespaces: Sequence[str]) -> dict[str, str]:
     for path in Path("/proc").glob("[0-9]*"):
         try:
             command = (path / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-            ours = path.name in there or mark in (path / "environ").read_bytes()
+            ours = path.name in namespace_pids or mark in (path / "environ").read_bytes()
         except OSError:
             continue
         # Between fork and exec, a child still has the command line of its parent, `harness run`.
-        words = ("-server", "harness.environments", "targets.", "watchdog.sh", "haproxy",
+        patterns = ("-server", "harness.environments", "targets.", "watchdog.sh", "haproxy",
                  "harness run", "short_watchdog run", " -I -S - harness")  # fmt: skip
-        if ours and any(word in command for word in words) and "pytest" not in command:
-            found[path.name] = GUARD if GUARD in command else command[:120].strip()
+        if ours and any(pattern in command for pattern in patterns) and "pytest" not in command:
+            found[path.name] = GUARD_MODULE if GUARD_MODULE in command else command[:120].strip()
     return found
 
 

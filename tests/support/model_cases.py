@@ -178,8 +178,8 @@ def hash_result(f: str, value: Any, before: Any, after: Any) -> Any:
     if f == "pop-min":
         return min(before, key=lambda pair: (pair[1], pair[0]), default=None)
     field = value[0] if f in ("set", "add") else value
-    was = field in dict(before)
-    return (*value, not was) if f in ("set", "add") else (value, was)
+    existed = field in dict(before)
+    return (*value, not existed) if f in ("set", "add") else (value, existed)
 
 
 def random_sorted_set_op(rng: random.Random, i: int) -> tuple[str, Any]:
@@ -262,7 +262,7 @@ def string_result(f: str, value: Any, before: Any, after: Any) -> Any:
     return before if f == "get" else value
 
 
-def answer(f: str, value: Any, before: Any, after: Any) -> Any:
+def default_result(f: str, value: Any, before: Any, after: Any) -> Any:
     """Return the operation's result, for the models that have no result function of their own."""
     if f in ("txn", "read") and value is not None:
         registers, seen = {0: None, 1: None, **dict(before)}, []
@@ -286,23 +286,23 @@ def result_without_cas_value(f: str, value: Any, before: Any, after: Any) -> Any
     """Return the result, without the value that a failed compare-and-set saw."""
     if f == "cas" and before != value[0]:
         return (*value, DIFFERED)
-    return answer(f, value, before, after)
+    return default_result(f, value, before, after)
 
 
 # Maps a case name to (model, operation generator, result function).
-CASES = {
-    "register": (Register(), random_register_op, answer),
-    "unique-register": (Register(), random_unique_register_op, answer),
-    "cas-register": (CasRegister(), random_cas_op, answer),
+MODEL_CASES = {
+    "register": (Register(), random_register_op, default_result),
+    "unique-register": (Register(), random_unique_register_op, default_result),
+    "cas-register": (CasRegister(), random_cas_op, default_result),
     "cas-register-that-keeps-to-itself": (CasRegister(), random_cas_op, result_without_cas_value),
-    "unique-cas-register": (CasRegister(), random_unique_cas_op, answer),
+    "unique-cas-register": (CasRegister(), random_unique_cas_op, default_result),
     "unique-cas-register-that-keeps-to-itself": (
         CasRegister(),
         random_unique_cas_op,
         result_without_cas_value,
     ),
-    "list": (ListAppend(), random_list_op, answer),
-    "growing-set": (GrowSet(), random_set_op, answer),
+    "list": (ListAppend(), random_list_op, default_result),
+    "growing-set": (GrowSet(), random_set_op, default_result),
     "growing-set-of-unique-elements": (Set(), random_growing_set_op, set_op_result),
     "set": (Set(), random_full_set_op, set_op_result),
     "set-that-is-added-to": (Set(), random_set_op, set_op_result),
@@ -311,9 +311,9 @@ CASES = {
     "hash": (Hash(), random_hash_op, hash_result),
     "hash-of-fields": (Hash(), random_hash_field_op, hash_result),
     "sorted-set": (SortedSet(), random_sorted_set_op, hash_result),
-    "counter": (Counter(), random_counter_op, answer),
-    "unit-counter": (Counter(), random_unit_counter_op, answer),
-    "multi-register": (Transactions(registers=range(2)), random_register_txn, answer),
+    "counter": (Counter(), random_counter_op, default_result),
+    "unit-counter": (Counter(), random_unit_counter_op, default_result),
+    "multi-register": (Transactions(registers=range(2)), random_register_txn, default_result),
     "fifo-queue": (FifoQueue(), random_queue_op, queue_result),
     "unique-fifo-queue": (FifoQueue(), random_unique_queue_op, queue_result),
     "list-queue": (ListQueue(), random_list_queue_op, list_queue_result),
@@ -328,11 +328,11 @@ CASES = {
     ),
     "transactions": (Transactions(), random_list_txn, list_txn_result),
     "bank": (Bank(), random_bank_op, bank_result),
-    "mutex": (Mutex(), random_lock_op, answer),
-    "lock": (OwnedLock(), random_lock_op, answer),
-    "reentrant-lock": (ReentrantLock(), random_lock_op, answer),
-    "semaphore": (Semaphore(2), random_semaphore_op, answer),
-    "unique-ids": (UniqueIds(), random_id_op, answer),
+    "mutex": (Mutex(), random_lock_op, default_result),
+    "lock": (OwnedLock(), random_lock_op, default_result),
+    "reentrant-lock": (ReentrantLock(), random_lock_op, default_result),
+    "semaphore": (Semaphore(2), random_semaphore_op, default_result),
+    "unique-ids": (UniqueIds(), random_id_op, default_result),
     "unordered-queue": (UnorderedQueue(), random_unique_queue_op, unordered_queue_result),
     "repeating-unordered-queue": (UnorderedQueue(), random_queue_op, unordered_queue_result),
     "text": (Text(), random_string_op, string_result),

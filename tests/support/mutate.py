@@ -12,7 +12,7 @@ import ast
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-TURNED = {
+INVERTED_COMPARISONS = {
     ast.Lt: ast.GtE, ast.GtE: ast.Lt, ast.Gt: ast.LtE, ast.LtE: ast.Gt, ast.Eq: ast.NotEq,
     ast.NotEq: ast.Eq, ast.In: ast.NotIn, ast.NotIn: ast.In, ast.Is: ast.IsNot, ast.IsNot: ast.Is,
 }  # fmt: skip
@@ -28,7 +28,7 @@ class Mutant:
     old: str
     new: str
 
-    def of(self, source: bytes) -> bytes:
+    def apply_to(self, source: bytes) -> bytes:
         return source[: self.start] + self.new.encode() + source[self.end :]
 
     def __str__(self) -> str:
@@ -37,15 +37,17 @@ class Mutant:
 
 def mutants(source: bytes) -> Iterator[Mutant]:
     """Yield all mutants of a file."""
-    starts = [0]
+    line_offsets = [0]
     for line in source.splitlines(keepends=True):
-        starts.append(starts[-1] + len(line))
+        line_offsets.append(line_offsets[-1] + len(line))
     for node in _executable_nodes(ast.parse(source)):
-        for place, new in _replacements(node):
-            start = starts[place.lineno - 1] + place.col_offset
-            end = starts[(place.end_lineno or 0) - 1] + (place.end_col_offset or 0)
+        for mutated_node, new in _replacements(node):
+            start = line_offsets[mutated_node.lineno - 1] + mutated_node.col_offset
+            end = line_offsets[(mutated_node.end_lineno or 0) - 1] + (
+                mutated_node.end_col_offset or 0
+            )
             old = source[start:end].decode()
-            yield Mutant(place.lineno, start, end, old, new)
+            yield Mutant(mutated_node.lineno, start, end, old, new)
 
 
 def _executable_nodes(tree: ast.AST) -> Iterator[ast.AST]:
@@ -71,7 +73,10 @@ def _replacements(node: ast.AST) -> Iterator[tuple[ast.expr | ast.stmt, str]]:
     """Yield (node to replace, replacement text) for each mutation that applies to `node`."""
     match node:
         case ast.Compare(left, [op], [right]):
-            yield node, f"({ast.unparse(ast.Compare(left, [TURNED[type(op)]()], [right]))})"
+            yield (
+                node,
+                f"({ast.unparse(ast.Compare(left, [INVERTED_COMPARISONS[type(op)]()], [right]))})",
+            )
         case ast.BoolOp(op, values):
             other = ast.Or() if isinstance(op, ast.And) else ast.And()
             yield node, f"({ast.unparse(ast.BoolOp(other, values))})"

@@ -23,20 +23,20 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     if report.when == "call" or report.failed:
-        _write(report.nodeid, report.outcome, report.duration)
+        _append_outcome(report.nodeid, report.outcome, report.duration)
 
 
 def pytest_collectreport(report: pytest.CollectReport) -> None:
     """Record a test file that cannot be imported as one failure."""
     if report.failed:
-        _write(report.nodeid, report.outcome, 0)
+        _append_outcome(report.nodeid, report.outcome, 0)
 
 
-def _write(*told: object) -> None:
+def _append_outcome(*fields: object) -> None:
     # The xdist controller receives the reports of all workers, so only it writes them.
     if "PYTEST_XDIST_WORKER" not in os.environ:
         with open(os.environ["HARNESS_OUTCOMES"], "a") as file:
-            file.write(json.dumps(told) + "\n")
+            file.write(json.dumps(fields) + "\n")
 
 
 def pytest_sessionfinish() -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 NOISE: list = []
 
 
-def use_memory() -> None:
+def randomize_heap() -> None:
     n = int.from_bytes(os.urandom(2), "big")
     NOISE.extend(bytearray(i % 500) for i in range(n % 3000))
     NOISE.extend([] for _ in range(n % 777))
@@ -31,7 +31,7 @@ def use_memory() -> None:
 
 def main() -> None:
     folder, spec, *flags = sys.argv[1:]
-    use_memory()
+    randomize_heap()
     if "no-hiredis" in flags:
         sys.modules["hiredis"] = None  # type: ignore[assignment]
     import msgspec

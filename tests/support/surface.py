@@ -40,18 +40,23 @@ import msgspec
 
 from harness.compat.old_names import ENTRY_POINTS, MODULES, NAMES
 from harness.registry import load, names
-from tests.support.compatibility import REQUIRED, missing, newly_required, split
+from tests.support.compatibility import (
+    REQUIRED,
+    find_incompatibilities,
+    newly_required,
+    parse_surface_line,
+)
 
 ROOT = Path(__file__).resolve().parents[2]
-LIST = ROOT / "tests" / "repository" / "surface.txt"
-RELEASED = LIST.with_name("released")
-GONE = "gone"
+SURFACE_FILE = ROOT / "tests" / "repository" / "surface.txt"
+RELEASED = SURFACE_FILE.with_name("released")
+REMOVALS_SECTION = "gone"
 # Matches reads of environment variables. HARNESS_* names also match in constants and in assignments
 # that are passed to commands.
-VARIABLE = re.compile(r'(?:environ\.get\(|envvar=)"([A-Z_]+)"|"(HARNESS_[A-Z_]+)["=]')
-OURS = ("harness", "targets")
+ENVIRONMENT_VARIABLE = re.compile(r'(?:environ\.get\(|envvar=)"([A-Z_]+)"|"(HARNESS_[A-Z_]+)["=]')
+PRODUCT_PACKAGES = ("harness", "targets")
 PLUGIN = "consistency_harness.pytest_plugin"
-SERVERS = ("targets.memorydb_py", "targets.redis_model", "targets.replicated.redis_model")
+SERVER_MODULES = ("targets.memorydb_py", "targets.redis_model", "targets.replicated.redis_model")
 TYPED_JSON = {
     "hunt.json": "harness.campaigns.hunt.campaign.HuntState",
     "runs.jsonl": "harness.campaigns.hunt.campaign.RunEntry",
@@ -89,28 +94,35 @@ def imported_names(texts: Iterable[str]) -> list[str]:
     for text in texts:
         for node in ast.walk(tree := ast.parse(text)):
             if isinstance(node, ast.Import):
-                bound |= {a.asname or a.name: a.name for a in node.names if a.name in OURS}
-            if isinstance(node, ast.ImportFrom) and (node.module or "").split(".")[0] in OURS:
+                bound |= {
+                    a.asname or a.name: a.name for a in node.names if a.name in PRODUCT_PACKAGES
+                }
+            if (
+                isinstance(node, ast.ImportFrom)
+                and (node.module or "").split(".")[0] in PRODUCT_PACKAGES
+            ):
                 bound |= {a.asname or a.name: f"{node.module}.{a.name}" for a in node.names}
-        found |= dict.fromkeys(each for each in bound.values() if each not in OURS)
+        found |= dict.fromkeys(each for each in bound.values() if each not in PRODUCT_PACKAGES)
         for node in ast.walk(tree):
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
-                whole = bound.get(node.value.id)
-                if whole not in (None, *OURS) and inspect.ismodule(resolve_dotted_name(whole)):
-                    found.setdefault(f"{whole}.{node.attr}")
+                dotted_name = bound.get(node.value.id)
+                if dotted_name not in (None, *PRODUCT_PACKAGES) and inspect.ismodule(
+                    resolve_dotted_name(dotted_name)
+                ):
+                    found.setdefault(f"{dotted_name}.{node.attr}")
             if isinstance(node, ast.ClassDef):
-                found |= dict.fromkeys(_inherited(node, bound))
+                found |= dict.fromkeys(_used_base_members(node, bound))
     return sorted(found)
 
 
-def _inherited(made: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
+def _used_base_members(subclass: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
     """Yield the members of a harness base class that a user's subclass overrides or uses."""
     names = {
-        n.name for n in ast.walk(made) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)
+        n.name for n in ast.walk(subclass) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)
     }
-    names |= {n.attr for n in ast.walk(made)
+    names |= {n.attr for n in ast.walk(subclass)
               if isinstance(n, ast.Attribute) and ast.unparse(n.value) == "self"}  # fmt: skip
-    for base in (bound.get(ast.unparse(b)) for b in made.bases):
+    for base in (bound.get(ast.unparse(b)) for b in subclass.bases):
         if base is not None:
             yield from (
                 f"{base}.{n}"
@@ -119,7 +131,7 @@ def _inherited(made: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
             )
 
 
-def documents(root: Path) -> Iterator[str]:
+def documented_snippets(root: Path) -> Iterator[str]:
     """Yield the Python code blocks of the README and the documents."""
     for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
         yield from re.findall(r"```python\n(.*?)```", path.read_text(), re.DOTALL)
@@ -152,35 +164,35 @@ def resolve_dotted_name(name: str) -> Any:
     return found
 
 
-def line(name: str) -> str:
+def surface_line(name: str) -> str:
     """Return the listing line of a dotted Python name. Raises ImportError or AttributeError."""
-    holder, _, last = name.rpartition(".")
-    within = resolve_dotted_name(holder) if holder else None
-    if inspect.isclass(within):
-        if last not in _members(within):
+    parent_name, _, last = name.rpartition(".")
+    parent = resolve_dotted_name(parent_name) if parent_name else None
+    if inspect.isclass(parent):
+        if last not in _public_members(parent):
             raise AttributeError(f"{name} is gone")
-        it = inspect.getattr_static(within, last, None)
-        has_default = isinstance(it, bool | int | str)
-        protocol = getattr(within, "_is_protocol", False) and not has_default
+        member = inspect.getattr_static(parent, last, None)
+        has_default = isinstance(member, bool | int | str)
+        protocol = getattr(parent, "_is_protocol", False) and not has_default
         call = ""
-        if inspect.isfunction(it) or isinstance(it, classmethod | staticmethod):
-            call = _signature(getattr(within, last), method=inspect.isfunction(it))
+        if inspect.isfunction(member) or isinstance(member, classmethod | staticmethod):
+            call = _format_signature(getattr(parent, last), method=inspect.isfunction(member))
         return f"{name}{call}{REQUIRED if protocol else ''}"
     found = resolve_dotted_name(name)
-    ours = msgspec.Struct in getattr(found, "__mro__", ()) or (
+    has_product_constructor = msgspec.Struct in getattr(found, "__mro__", ()) or (
         inspect.isfunction(getattr(found, "__init__", None))
-        and found.__init__.__module__.split(".")[0] in OURS
+        and found.__init__.__module__.split(".")[0] in PRODUCT_PACKAGES
     )
-    called = ours and not getattr(found, "_is_protocol", False)
-    return name + (_signature(found) if called or inspect.isroutine(found) else "")
+    list_signature = has_product_constructor and not getattr(found, "_is_protocol", False)
+    return name + (_format_signature(found) if list_signature or inspect.isroutine(found) else "")
 
 
 @functools.cache
-def _members(kind: type) -> list[str]:
+def _public_members(kind: type) -> list[str]:
     """Return the public members and instance attributes that a class has from product classes."""
     found: dict[str, None] = {}
     for each in kind.__mro__:
-        if each.__module__.split(".")[0] in OURS:
+        if each.__module__.split(".")[0] in PRODUCT_PACKAGES:
             found |= dict.fromkeys(
                 [*vars(each), *inspect.get_annotations(each), *_instance_attributes(each)]
             )
@@ -189,14 +201,14 @@ def _members(kind: type) -> list[str]:
 
 def _instance_attributes(kind: type) -> list[str]:
     """Return the attributes that the methods of a class set on `self`."""
-    definition = _classes(kind.__module__).get(kind.__name__)
+    definition = _class_definitions(kind.__module__).get(kind.__name__)
     return [node.attr for node in (ast.walk(definition) if definition else ())
             if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
             and ast.unparse(node.value) == "self"]  # fmt: skip
 
 
 @functools.cache
-def _classes(module: str) -> dict[str, ast.ClassDef]:
+def _class_definitions(module: str) -> dict[str, ast.ClassDef]:
     tree = ast.parse(inspect.getsource(importlib.import_module(module)))
     return {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
 
@@ -216,21 +228,21 @@ def public_names(root: Path) -> Iterator[str]:
     exported = [f"harness.{name}" for name in getattr(harness, "__all__", ())]
     for name in [
         *exported,
-        *imported_names(documents(root)),
+        *imported_names(documented_snippets(root)),
         *names_in_prose(root),
         *fixture_types(),
     ]:
         yield name
         if inspect.isclass(found := resolve_dotted_name(name)):
-            yield from (f"{name}.{member}" for member in _members(found))
+            yield from (f"{name}.{member}" for member in _public_members(found))
     yield from imported_names(
         path.read_text() for path in sorted(root.glob("tests/extensions/*.py"))
     )
 
 
-def _signature(of: Any, *, method: bool = False) -> str:
+def _format_signature(function: Any, *, method: bool = False) -> str:
     try:
-        found = inspect.signature(of)
+        found = inspect.signature(function)
     except (TypeError, ValueError):  # a type alias or a C function may have no signature
         return ""
     parameters = [
@@ -252,12 +264,15 @@ def commands(group: click.Group) -> Iterator[str]:
         assert command is not None
         yield name
         for each in command.params:
-            must = REQUIRED if each.required else ""
+            required_suffix = REQUIRED if each.required else ""
             if isinstance(each, click.Argument):
-                yield f"{name} {(each.name or '').upper()}{'...' if each.nargs == -1 else ''}{must}"
+                yield (
+                    f"{name} {(each.name or '').upper()}"
+                    f"{'...' if each.nargs == -1 else ''}{required_suffix}"
+                )
                 continue
             for flag in (*each.opts, *each.secondary_opts):
-                yield f"{name} {flag}{must}"
+                yield f"{name} {flag}{required_suffix}"
             if isinstance(each.type, click.Choice):
                 yield from (f"{name} {max(each.opts, key=len)}={c}" for c in each.type.choices)
 
@@ -271,9 +286,9 @@ def server_options(module: str) -> Iterator[str]:
     with stop as parse_args, contextlib.suppress(SystemExit):
         main()
     for each in parse_args.call_args.args[0]._actions:
-        must = REQUIRED if each.required else ""
+        required_suffix = REQUIRED if each.required else ""
         for flag in each.option_strings or [each.dest.upper()]:
-            yield f"{module} {flag}{must}"
+            yield f"{module} {flag}{required_suffix}"
             yield from (f"{module} {flag}={choice}" for choice in each.choices or ())
 
 
@@ -307,32 +322,32 @@ def action_inputs(root: Path) -> list[str]:
     return re.findall(r"^  ([\w-]+):", inputs, re.MULTILINE)
 
 
-def bugs() -> Iterator[str]:
+def bug_names() -> Iterator[str]:
     """Yield `target bug` for each value that `--bug` accepts."""
     for name in names("harness.targets"):
         yield from (f"{name} {bug}" for bug in getattr(load("harness.targets", name), "bugs", ()))
 
 
-def options() -> Iterator[str]:
+def target_option_names() -> Iterator[str]:
     """Yield `target option` for each setting that `--option` accepts."""
     for name in names("harness.targets"):
         yield from (f"{name} {option}" for option in load("harness.targets", name).settings)
 
 
-def fields(name: str, kind: Any) -> Iterator[str]:
+def struct_field_paths(name: str, kind: Any) -> Iterator[str]:
     """Yield the paths of the fields of a stored struct, including those of nested structs."""
     info = msgspec.inspect.type_info(kind) if not isinstance(kind, msgspec.inspect.Type) else kind
     if isinstance(info, msgspec.inspect.UnionType):
         for each in info.types:
-            yield from fields(name, each)
+            yield from struct_field_paths(name, each)
     elif isinstance(info, msgspec.inspect.DictType):
-        yield from fields(f"{name}.*", info.value_type)
+        yield from struct_field_paths(f"{name}.*", info.value_type)
     elif isinstance(info, msgspec.inspect.CollectionType):
-        yield from fields(name, info.item_type)
+        yield from struct_field_paths(name, info.item_type)
     elif isinstance(info, msgspec.inspect.StructType):
         for each in info.fields:
             yield f"{name}.{each.encode_name}{REQUIRED if each.required else ''}"
-            yield from fields(f"{name}.{each.encode_name}", each.type)
+            yield from struct_field_paths(f"{name}.{each.encode_name}", each.type)
 
 
 def stored_fields() -> Iterator[str]:
@@ -340,33 +355,33 @@ def stored_fields() -> Iterator[str]:
     from harness.history import events, record
     from harness.history.operations import Op
 
-    yield from fields("test.json", record.RunRecord)
-    yield from fields("results.json", record.Results)
-    yield from fields("hashes.json", record.Hashes)
-    yield from fields("history.jsonl", Op)
+    yield from struct_field_paths("test.json", record.RunRecord)
+    yield from struct_field_paths("results.json", record.Results)
+    yield from struct_field_paths("hashes.json", record.Hashes)
+    yield from struct_field_paths("history.jsonl", Op)
     for kind in (events.FaultBegan, events.FaultEnded):
-        yield from fields(f"history.jsonl {kind.__name__}", kind)
-    for name, noted in events._EVENT_TYPES_BY_NAME.items():
+        yield from struct_field_paths(f"history.jsonl {kind.__name__}", kind)
+    for name, event_type in events._EVENT_TYPES_BY_NAME.items():
         yield f"history.jsonl {name}"
-        yield from fields(f"history.jsonl {name}", noted)
+        yield from struct_field_paths(f"history.jsonl {name}", event_type)
 
 
-def documents_in_json() -> Iterator[str]:
+def json_document_fields() -> Iterator[str]:
     """Yield the fields of the JSON documents in `TYPED_JSON`."""
     for name, kind in TYPED_JSON.items():
-        yield from fields(name, resolve_dotted_name(kind))
+        yield from struct_field_paths(name, resolve_dotted_name(kind))
 
 
-def keys(name: str, value: Any) -> Iterator[str]:
+def json_key_paths(name: str, value: Any) -> Iterator[str]:
     """Yield the paths of the keys in a JSON value. `*` replaces the name of a checked property."""
     if isinstance(value, list):
         for each in value:
-            yield from keys(name, each)
+            yield from json_key_paths(name, each)
     elif isinstance(value, dict):
         for key, each in value.items():
             path = f"{name}.{'*' if name.endswith('.claims') else key}"
             yield path
-            yield from keys(path, each)
+            yield from json_key_paths(path, each)
 
 
 def output_fields() -> Iterator[str]:
@@ -384,11 +399,11 @@ def output_fields() -> Iterator[str]:
     with tempfile.TemporaryDirectory() as folder:
         run = ("run", "--env", "simulated", "--target", "redis-model", "--time-limit", "1",
                "--rate", "50", "--seed", "1", "--results", folder)  # fmt: skip
-        yield from keys("run --json", json.loads(output(*run, "--json")))
+        yield from json_key_paths("run --json", json.loads(output(*run, "--json")))
         history = Path(folder, "history.edn")
         history.write_text(IMPOSSIBLE_READ)
         check = ("check", str(history), "--model", "register")
-        yield from keys("check --json", json.loads(output(*check, "--json")))
+        yield from json_key_paths("check --json", json.loads(output(*check, "--json")))
         header = output(*check, "--csv").splitlines()[0]
         yield from (f"check --csv {column}" for column in header.split(","))
 
@@ -404,28 +419,28 @@ def current_surface(root: Path = ROOT) -> Lines:
     from harness.violations import TYPES
 
     moved = [old.replace(":", ".") for old in (*MODULES, *NAMES)]
-    sources = [path for name in OURS for path in root.glob(f"{name}/**/*.py")]
+    sources = [path for name in PRODUCT_PACKAGES for path in root.glob(f"{name}/**/*.py")]
     known = {"unreachable": verdicts.UNREACHABLE, "wrong usage": verdicts.USAGE,
              "crash": verdicts.CRASH, "interrupted": verdicts.INTERRUPTED}  # fmt: skip
     codes = {{True: "valid", False: "invalid"}.get(v, "unknown"): c
              for v, c in verdicts.CODES.items()} | known  # fmt: skip
     return {
-        "names": _sorted_unique(map(line, [*public_names(root), *moved])),
+        "names": _sorted_unique(map(surface_line, [*public_names(root), *moved])),
         "commands": _sorted_unique(commands(cli)),
         "options of servers": _sorted_unique(
-            each for name in SERVERS for each in server_options(name)
+            each for name in SERVER_MODULES for each in server_options(name)
         ),
         "entry points": _sorted_unique(entry_point_names(root)),
         "pytest plugin": _sorted_unique(pytest_names(resolve_dotted_name(PLUGIN))),
         "inputs of the action": _sorted_unique(action_inputs(root)),
-        "deliberate bugs": _sorted_unique(bugs()),
+        "deliberate bugs": _sorted_unique(bug_names()),
         "types of violations": _sorted_unique(TYPES),
-        "options of targets": _sorted_unique(options()),
+        "options of targets": _sorted_unique(target_option_names()),
         "levels of harness check --model": _sorted_unique(
             [*LEVELS, *consistency.MODELS, *convergence.MODELS]
         ),
         "files of a run": _sorted_unique(stored_fields()),
-        "other JSON documents": _sorted_unique(documents_in_json()),
+        "other JSON documents": _sorted_unique(json_document_fields()),
         "output of commands": _sorted_unique(output_fields()),
         "routes of harness serve": _sorted_unique(routes(application(root, ()))),
         "routes of harness up": _sorted_unique(
@@ -433,7 +448,9 @@ def current_surface(root: Path = ROOT) -> Lines:
         ),
         "exit codes": _sorted_unique(f"{code} {what}" for what, code in codes.items()),
         "environment variables": _sorted_unique(
-            "".join(found) for path in sources for found in VARIABLE.findall(path.read_text())
+            "".join(found)
+            for path in sources
+            for found in ENVIRONMENT_VARIABLE.findall(path.read_text())
         ),
     }
 
@@ -445,7 +462,7 @@ def _sorted_unique(lines: Iterable[str]) -> list[str]:
 # --- the listing files
 
 
-def read(text: str) -> Lines:
+def parse_surface(text: str) -> Lines:
     """Parse the text of a surface file into its lines, by section."""
     found: Lines = {}
     for line in text.splitlines():
@@ -458,22 +475,26 @@ def read(text: str) -> Lines:
 
 def format_surface(lines: Lines, head: str) -> str:
     """Return the text of a surface file that begins with `head`."""
-    return head + "".join(f"\n[{name}]\n" + "".join(f"{x}\n" for x in its)
-                          for name, its in lines.items())  # fmt: skip
+    return head + "".join(f"\n[{name}]\n" + "".join(f"{x}\n" for x in entries)
+                          for name, entries in lines.items())  # fmt: skip
 
 
-def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str, str]:
+def current_lines_by_name(
+    section: str, listed: Iterable[str], now: Iterable[str]
+) -> dict[str, str]:
     """Return the current lines of a section by name, including unlisted items that still work.
 
     A previously listed item still works if it is a Python name that is no longer documented but can
     be imported, an entry point that has moved, or a value of an option that now accepts any value.
     """
-    found = {split(each)[0]: each for each in now}
+    found = {parse_surface_line(each)[0]: each for each in now}
     options = {name.partition("=")[0] for name in found if "=" in name}
-    for name in [split(each)[0] for each in listed if split(each)[0] not in found]:
+    for name in [
+        parse_surface_line(each)[0] for each in listed if parse_surface_line(each)[0] not in found
+    ]:
         if section == "names":
             with contextlib.suppress(ImportError, AttributeError):
-                found[name] = line(name)
+                found[name] = surface_line(name)
         option, equals, _ = name.partition("=")
         if section == "commands" and equals and option in found and option not in options:
             found[name] = name
@@ -484,46 +505,55 @@ def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str
 
 def updated_surface(listed: Lines, now: Lines) -> Lines:
     """Return the listing with new items added. Broken items stay, so the test keeps failing."""
-    made: Lines = {}
+    updated: Lines = {}
     for section in {**now, **listed}:
-        if section == GONE:
+        if section == REMOVALS_SECTION:
             continue
-        old = {split(each)[0]: each for each in listed.get(section, [])}
-        new = by_name(section, old.values(), now.get(section, []))
-        kept = {n: new[n] if n in new and not missing([each], {n: new[n]}) else each
-                for n, each in old.items()}  # fmt: skip
-        more = {n: each for n, each in new.items() if n not in newly_required(old, new)}
-        made[section] = sorted({**more, **kept}.values())
-    return made | ({GONE: listed[GONE]} if GONE in listed else {})
+        old = {parse_surface_line(each)[0]: each for each in listed.get(section, [])}
+        new = current_lines_by_name(section, old.values(), now.get(section, []))
+        retained = {
+            n: new[n] if n in new and not find_incompatibilities([each], {n: new[n]}) else each
+            for n, each in old.items()
+        }
+        added = {n: each for n, each in new.items() if n not in newly_required(old, new)}
+        updated[section] = sorted({**added, **retained}.values())
+    return updated | (
+        {REMOVALS_SECTION: listed[REMOVALS_SECTION]} if REMOVALS_SECTION in listed else {}
+    )
 
 
 def releases() -> dict[str, Lines]:
     """Return the surface of each release."""
-    return {path.stem: read(path.read_text()) for path in sorted(RELEASED.glob("*.txt"))}
+    return {path.stem: parse_surface(path.read_text()) for path in sorted(RELEASED.glob("*.txt"))}
 
 
 def accumulated_surface() -> Lines:
     """Return the surface of all releases together with what was added since."""
     found: dict[str, dict[str, str]] = {}
-    for lines in [*releases().values(), read(LIST.read_text())]:
-        for section, its in lines.items():
-            found.setdefault(section, {}).update((split(each)[0], each) for each in its)
-    return {section: list(its.values()) for section, its in found.items()}
+    for lines in [*releases().values(), parse_surface(SURFACE_FILE.read_text())]:
+        for section, entries in lines.items():
+            found.setdefault(section, {}).update(
+                (parse_surface_line(each)[0], each) for each in entries
+            )
+    return {section: list(entries.values()) for section, entries in found.items()}
 
 
 def breaking_changes(listed: Lines, now: Lines) -> list[str]:
     """Return the incompatible changes to the listed surface, except for accepted removals."""
-    gone = {each.partition(": ")[0] for each in read(LIST.read_text())[GONE]}
+    gone = {
+        each.partition(": ")[0]
+        for each in parse_surface(SURFACE_FILE.read_text())[REMOVALS_SECTION]
+    }
     found = []
     for section, lines in listed.items():
-        if section != GONE:
-            lines = [each for each in lines if split(each)[0] not in gone]
-            today = by_name(section, lines, now.get(section, []))
-            found += [f"[{section}] {each}" for each in missing(lines, today)]
+        if section != REMOVALS_SECTION:
+            lines = [each for each in lines if parse_surface_line(each)[0] not in gone]
+            today = current_lines_by_name(section, lines, now.get(section, []))
+            found += [f"[{section}] {each}" for each in find_incompatibilities(lines, today)]
     return found
 
 
-def freeze(release: str, lines: Lines) -> None:
+def write_release_surface(release: str, lines: Lines) -> None:
     """Write the surface of a release. Raises FileExistsError rather than replace it."""
     with (RELEASED / f"{release}.txt").open("x") as file:
         file.write(
@@ -535,15 +565,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Record the public surface.")
     parser.add_argument("--release", metavar="NAME", help="record it as that of a new release")
     if release := parser.parse_args().release:
-        freeze(release, current_surface())
+        write_release_surface(release, current_surface())
         return
-    text = LIST.read_text()
+    text = SURFACE_FILE.read_text()
     after = updated_surface(accumulated_surface(), current_surface())
     for released in releases().values():
         for section, lines in released.items():
             after[section] = sorted({*after[section]} - {*lines})
-    LIST.write_text(format_surface(after, text[: text.index("\n[")]))
-    print(f"updated {LIST.relative_to(ROOT)}")
+    SURFACE_FILE.write_text(format_surface(after, text[: text.index("\n[")]))
+    print(f"updated {SURFACE_FILE.relative_to(ROOT)}")
 
 
 if __name__ == "__main__":

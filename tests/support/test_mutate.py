@@ -26,13 +26,13 @@ from tests.support.mutate import mutants
     ],
 )
 def test_each_mutant_has_one_fault(source: str, expected: set[str]) -> None:
-    given = source.encode()
-    assert {each.of(given).decode() for each in mutants(given)} == expected
+    source_bytes = source.encode()
+    assert {each.apply_to(source_bytes).decode() for each in mutants(source_bytes)} == expected
 
 
 def test_mutants_of_the_sources_can_be_compiled() -> None:
     source = (ROOT / "harness/generators.py").read_bytes()
-    every = list(mutants(source))
-    assert len(every) > 50
-    for each in every[::4]:
-        ast.parse(each.of(source))
+    all_mutants = list(mutants(source))
+    assert len(all_mutants) > 50
+    for each in all_mutants[::4]:
+        ast.parse(each.apply_to(source))

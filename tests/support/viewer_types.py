@@ -13,7 +13,7 @@ from msgspec import inspect as types
 
 from harness.report.data import Document
 
-FILE = Path(__file__).resolve().parents[2] / "harness/report/viewer/document.d.ts"
+OUTPUT_FILE = Path(__file__).resolve().parents[2] / "harness/report/viewer/document.d.ts"
 HEAD = """\
 // The document that a page shows, as harness/report/data.py computes it.
 // Written by `python -m tests.support.viewer_types`.
@@ -54,8 +54,8 @@ def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
                 # reserve the name first, because the struct may be recursive
                 found[cls.__name__] = ""
                 lines = [f"    {f.encode_name}: {_typescript_type(f.type, found)};" for f in fields]
-                told = (inspect.getdoc(cls) or "").split("\n")
-                doc = "\n".join(f"   * {line}".rstrip() for line in told)
+                doc_lines = (inspect.getdoc(cls) or "").split("\n")
+                doc = "\n".join(f"   * {line}".rstrip() for line in doc_lines)
                 found[cls.__name__] = "\n".join(
                     ["  /**", doc, "   */", f"  interface {cls.__name__} {{", *lines, "  }"]
                 )
@@ -65,4 +65,4 @@ def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
 
 
 if __name__ == "__main__":
-    FILE.write_text(typescript_declarations(), encoding="utf-8")
+    OUTPUT_FILE.write_text(typescript_declarations(), encoding="utf-8")

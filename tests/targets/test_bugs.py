@@ -11,26 +11,26 @@ import pytest
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.selftest import BugSearch, find_bug
 from harness.cli.commands import run_command
-from harness.cli.selftest import row
+from harness.cli.selftest import markdown_row
 from harness.errors import UsageError
 from harness.pipeline import CheckedRun
 from harness.spec import Spec
-from targets.bugs import ActiveBug, Bug, BugHitLogger, plant
+from targets.bugs import ActiveBug, Bug, BugHitLogger, enable_bug
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB
 from targets.replicated.redis_model.bugs import BUGS as OF_REDIS_MODEL
 from tests.support.exploration import seeds
-from tests.support.scripted import AZS, NODES, fault, operation, partition, simulate
+from tests.support.scripted_runs import AZS, NODES, fault, operation, partition, simulate
 
-EVERY = {**OF_MEMORYDB, **OF_REDIS_MODEL}
+ALL_BUGS = {**OF_MEMORYDB, **OF_REDIS_MODEL}
 
 
-@pytest.mark.parametrize("bug", EVERY.values(), ids=EVERY)
-def test_a_bug_replaces_a_method_until_it_is_taken_out(bug: Bug) -> None:
-    right = vars(bug.owner)[bug.method]
-    take_out = plant(bug, lambda: None)
-    assert vars(bug.owner)[bug.method] is not right
-    take_out()
-    assert vars(bug.owner)[bug.method] is right
+@pytest.mark.parametrize("bug", ALL_BUGS.values(), ids=ALL_BUGS)
+def test_bug_replaces_a_method_until_it_is_disabled(bug: Bug) -> None:
+    original = vars(bug.owner)[bug.method]
+    disable_bug = enable_bug(bug, lambda: None)
+    assert vars(bug.owner)[bug.method] is not original
+    disable_bug()
+    assert vars(bug.owner)[bug.method] is original
     assert bug.about.endswith(".")
 
 
@@ -46,12 +46,12 @@ UNCOMMITTED_WRITE = (
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed: int) -> None:
-    def outcomes_of_writes(judged: CheckedRun) -> list[str]:
-        return [p.type for p in judged.recorded.pairs if p.invoke.f == "write"]
+def test_write_acknowledged_before_commit_is_detected_as_lost(tmp_path: Path, seed: int) -> None:
+    def outcomes_of_writes(checked: CheckedRun) -> list[str]:
+        return [p.type for p in checked.recorded.pairs if p.invoke.f == "write"]
 
-    given = {"operations": UNCOMMITTED_WRITE, "time_limit_s": 2.5, "keys": 0, "seed": seed}
-    broken = simulate(tmp_path, CRASH, bug="reply-before-commit", **given)
+    options = {"operations": UNCOMMITTED_WRITE, "time_limit_s": 2.5, "keys": 0, "seed": seed}
+    broken = simulate(tmp_path, CRASH, bug="reply-before-commit", **options)
     assert outcomes_of_writes(broken) == ["ok", "ok"]
     results = broken.results
     assert results.valid is False
@@ -59,7 +59,7 @@ def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed:
     assert results.claims["log-audit"].valid is False
     assert results.bug_hits == 2
     assert any("the bug reply-before-commit was enabled" in text for text in results.warnings)
-    correct = simulate(tmp_path, CRASH, **given)
+    correct = simulate(tmp_path, CRASH, **options)
     assert outcomes_of_writes(correct) == ["ok", "info"]
     assert correct.results.valid is True, correct.results.why
     assert correct.results.bug_hits is None
@@ -72,12 +72,12 @@ def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) 
     script = [*reads, operation(1.6, 9, "write", [0, 1])]
 
     def is_linearizable(clients: str, bug: str | None) -> object:
-        judged = simulate(
+        checked = simulate(
             tmp_path, partition("log", 0.4, 2, "primary", AZS), operations=script, seed=seed,
             time_limit_s=2, clients=clients, bug=bug, keys=0,
         )  # fmt: skip
-        assert [p.type for p in judged.recorded.pairs if p.invoke.f == "write"] == ["ok"]
-        return judged.results.claims["linearizable"].valid
+        assert [p.type for p in checked.recorded.pairs if p.invoke.f == "write"] == ["ok"]
+        return checked.results.claims["linearizable"].valid
 
     assert is_linearizable("stubborn", "lease-not-checked") is False
     assert is_linearizable("following", "lease-not-checked") is True
@@ -85,7 +85,7 @@ def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) 
 
 
 # By bug: the workload, the property that the bug violates, the faults and the operations.
-OF_REDIS = {
+REDIS_BUG_SCENARIOS = {
     # The replicas lack the write when WAIT returns, and one of them is promoted.
     "wait-counts-what-was-sent": (
         "wait", "waited",
@@ -109,27 +109,27 @@ OF_REDIS = {
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("bug", OF_REDIS)
+@pytest.mark.parametrize("bug", REDIS_BUG_SCENARIOS)
 def test_bugs_that_break_redis_guarantees_are_detected(tmp_path: Path, bug: str, seed: int) -> None:
     """Each bug is detected even though asynchronous replication may lose writes by design."""
-    workload, claim, faults, script = OF_REDIS[bug]
-    given = {"target": "redis-model", "workload": workload, "time_limit_s": 1.5, "seed": seed}
-    broken = simulate(tmp_path, *faults, operations=script, bug=bug, **given).results
+    workload, claim, faults, script = REDIS_BUG_SCENARIOS[bug]
+    options = {"target": "redis-model", "workload": workload, "time_limit_s": 1.5, "seed": seed}
+    broken = simulate(tmp_path, *faults, operations=script, bug=bug, **options).results
     assert broken.bug_hits
     assert broken.claims[claim].valid is False
-    correct = simulate(tmp_path, *faults, operations=script, **given).results
+    correct = simulate(tmp_path, *faults, operations=script, **options).results
     assert correct.claims[claim].valid is True
 
 
-def test_a_process_logs_its_hits_ever_more_rarely() -> None:
+def test_bug_hits_are_logged_at_growing_intervals() -> None:
     lines: list[str] = []
     hit = BugHitLogger("some-bug", lines.append)
     for _ in range(1000):
         hit()
     assert len(lines) < 20
-    told = ActiveBug(OF_MEMORYDB, "reads-not-held", simulated=False)
-    assert 500 <= told.hits(["before\n" + "\n".join(lines), None]) <= 1000
-    assert told.argv == ["--bug", "reads-not-held"]
+    active_bug = ActiveBug(OF_MEMORYDB, "reads-not-held", simulated=False)
+    assert 500 <= active_bug.hits(["before\n" + "\n".join(lines), None]) <= 1000
+    assert active_bug.argv == ["--bug", "reads-not-held"]
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def scripted_hunt(
     return BugSearch("memorydb", "reads-not-held", request.param, 60.0)
 
 
-def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
+def test_invalid_run_without_bug_hits_does_not_count_as_a_detection(
     scripted_hunt: BugSearch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise an unrelated failure would count as a detection of the bug."""
@@ -166,23 +166,23 @@ def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", uncounted)
     outcome = find_bug(scripted_hunt, tmp_path)
     assert (outcome.found, outcome.accused, outcome.hits) == (False, True, 0)
-    assert "invalid for a reason other than the bug: harness run " in row(outcome)
+    assert "invalid for a reason other than the bug: harness run " in markdown_row(outcome)
 
 
 def test_unrelated_violation_does_not_count_as_detecting_the_bug(
     scripted_hunt: BugSearch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def harmless(right, hit, *given):
+    def harmless(original, hit, *args):
         hit()
-        return right(*given)
+        return original(*args)
 
     bug = OF_MEMORYDB["reads-not-held"]._replace(broken=harmless)
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", bug)
-    take_out = plant(OF_MEMORYDB["reply-before-commit"], lambda: None)
+    disable_bug = enable_bug(OF_MEMORYDB["reply-before-commit"], lambda: None)
     try:
         outcome = find_bug(scripted_hunt, tmp_path)
     finally:
-        take_out()
+        disable_bug()
     assert (outcome.found, outcome.accused) == (False, True)
     assert outcome.hits > 0
 

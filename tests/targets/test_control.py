@@ -15,7 +15,7 @@ from harness.redis.resp import RequestParser, encode
 from targets.control import ControlPath
 
 
-class OneServer:
+class SingleNodeEnvironment:
     """An environment whose only node is always running."""
 
     def __init__(self, address: Address) -> None:
@@ -31,7 +31,7 @@ class OneServer:
         return "running"
 
 
-async def wait_for(replies: dict[bytes, bytes]) -> None:
+async def wait_for_fake_server(replies: dict[bytes, bytes]) -> None:
     """Wait for readiness of a server that sends fixed `replies` and echoes other commands."""
 
     class Server(asyncio.Protocol):
@@ -43,7 +43,7 @@ async def wait_for(replies: dict[bytes, bytes]) -> None:
                 self.transport.write(replies.get(command[0]) or encode(command[-1]))
 
     async with await asyncio.get_running_loop().create_server(Server, "127.0.0.1", 0) as server:
-        env: Any = OneServer(server.sockets[0].getsockname())
+        env: Any = SingleNodeEnvironment(server.sockets[0].getsockname())
         control = ControlPath(env, Credentials())
         await control.wait("n1", control.is_responsive, "is not ready", 0)
 
@@ -60,4 +60,4 @@ def test_a_timeout_includes_the_last_error(replies: dict[bytes, bytes], reason: 
     with pytest.raises(
         EnvironmentFailed, match=f"n1 is not ready after 0 s; last error: .*{reason}"
     ):
-        asyncio.run(wait_for(replies))
+        asyncio.run(wait_for_fake_server(replies))

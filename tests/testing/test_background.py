@@ -24,8 +24,8 @@ from hypothesis import strategies as st
 from harness.errors import Unreachable, UsageError
 from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
-from tests.conftest import processes_of
-from tests.repository.test_docs import blocks
+from tests.conftest import processes_using_folder
+from tests.repository.test_docs import python_blocks
 from tests.support.conditions import wait_until
 from tests.support.exploration import amount
 
@@ -42,8 +42,8 @@ def harness(nothing_left: Path) -> Iterator[Harness]:
     folder.mkdir()
     env = {**os.environ, "XDG_STATE_HOME": str(nothing_left / "state")}
 
-    def call(*words: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "harness", *words]
+    def call(*arguments: str) -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "harness", *arguments]
         return subprocess.run(
             command, cwd=folder, env=env, capture_output=True, text=True, check=False, timeout=120
         )
@@ -53,25 +53,25 @@ def harness(nothing_left: Path) -> Iterator[Harness]:
         pass
 
 
-def up(harness: Harness, *words: str) -> dict[str, Any]:
-    done = harness("up", "--json", *words)
-    assert done.returncode == 0, done.stderr
-    told: dict[str, Any] = json.loads(done.stdout)
-    return told
+def start_database(harness: Harness, *arguments: str) -> dict[str, Any]:
+    result = harness("up", "--json", *arguments)
+    assert result.returncode == 0, result.stderr
+    details: dict[str, Any] = json.loads(result.stdout)
+    return details
 
 
 @pytest.mark.real
-def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
-    told = up(harness, "--nodes", "2")
-    assert told["name"] == "shop"
-    client = redis.Redis.from_url(told["variables"]["REDIS_URL"], socket_timeout=5)
+def test_killed_primary_restarts_empty_and_the_lost_write_is_reported(harness: Harness) -> None:
+    details = start_database(harness, "--nodes", "2")
+    assert details["name"] == "shop"
+    client = redis.Redis.from_url(details["variables"]["REDIS_URL"], socket_timeout=5)
     assert client.set("stock", 7)
     again = harness("up")
     assert again.returncode == 254
     assert "database 'shop' is already running" in again.stderr
     assert harness("up", "--export").stdout == "false\n", "the output must make `eval` fail"
     exported = harness("up", "--reuse", "--export").stdout
-    assert f"export REDIS_URL={told['variables']['REDIS_URL']}\n" in exported
+    assert f"export REDIS_URL={details['variables']['REDIS_URL']}\n" in exported
     assert harness("fault", "kill", "primary").stdout == "1  kill: n1, the primary, was killed\n"
     with pytest.raises(redis.ConnectionError):
         client.get("stock")
@@ -88,20 +88,20 @@ def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
 
 
 @pytest.mark.real
-def test_a_primary_is_killed_in_mid_test_as_the_documents_show(
+def test_documented_example_that_kills_a_primary_passes(
     harness: Harness, nothing_left: Path
 ) -> None:
-    (example,) = blocks("any-language.md")
+    (example,) = python_blocks("any-language.md")
     (nothing_left / "shop" / "test_shop.py").write_text(example)
-    variables = up(harness, "--target", "sentinel")["variables"]
+    variables = start_database(harness, "--target", "sentinel")["variables"]
     state = str(nothing_left / "state")
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "no:cacheprovider"], cwd=nothing_left / "shop",
         env={**os.environ, **variables, "PATH": path, "XDG_STATE_HOME": state},
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
+    assert "1 passed" in result.stdout, result.stdout + result.stderr
     down = harness("down")
     assert "1 of 1 kill fault had an effect" in down.stdout
     assert down.returncode == 0, down.stdout
@@ -126,16 +126,18 @@ def has_socket(pid: int) -> bool:
 def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
     harness: Harness, nothing_left: Path
 ) -> None:
-    variables = up(harness, "--nodes", "2")["variables"]
+    variables = start_database(harness, "--nodes", "2")["variables"]
     begun = json.loads(harness("fault", "pause", "n2", "--for", "1s", "--json").stdout)
     assert begun == {"number": 1, "fault": "pause", "did": {"node": "n2", "was_primary": False},
                      "for_s": 1.0}  # fmt: skip
     wait_until(lambda: not active_faults(variables), 0.1)
     assert harness("heal").stdout == "no fault is active\n"
     state = {"XDG_STATE_HOME": str(nothing_left / "state")}
-    (process,) = [p for p in processes_of(nothing_left) if " harness.testing.daemon " in f"{p} "]
-    keeper = int(process.split()[0])
-    os.kill(keeper, signal.SIGSTOP)  # so that `down` still waits when it is interrupted
+    (process,) = [
+        p for p in processes_using_folder(nothing_left) if " harness.testing.daemon " in f"{p} "
+    ]
+    daemon_pid = int(process.split()[0])
+    os.kill(daemon_pid, signal.SIGSTOP)  # so that `down` still waits when it is interrupted
     try:
         first = subprocess.Popen(
             [sys.executable, "-m", "harness", "down"],
@@ -146,7 +148,7 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
         first.send_signal(signal.SIGINT)
         assert first.wait() == 130
     finally:
-        os.kill(keeper, signal.SIGCONT)
+        os.kill(daemon_pid, signal.SIGCONT)
     assert "unknown  redis application, faults pause" in harness("down").stdout, "no commands ran"
 
 
@@ -160,10 +162,10 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
 def test_everything_stops_when_a_component_is_killed(
     harness: Harness, nothing_left: Path, part: str, why: str
 ) -> None:
-    up(harness, "--nodes", "2")
-    (process,) = [p for p in processes_of(nothing_left) if f" {part} " in f"{p} "]
+    start_database(harness, "--nodes", "2")
+    (process,) = [p for p in processes_using_folder(nothing_left) if f" {part} " in f"{p} "]
     os.kill(int(process.split()[0]), signal.SIGKILL)
-    wait_until(lambda: not processes_of(nothing_left), 0.1)
+    wait_until(lambda: not processes_using_folder(nothing_left), 0.1)
     assert "has stopped" in harness("fault", "kill").stderr
     down = harness("down")
     assert down.returncode in (253, 255)
@@ -173,31 +175,33 @@ def test_everything_stops_when_a_component_is_killed(
 
 @pytest.mark.real
 def test_writes_during_shutdown_are_not_reported_as_lost(harness: Harness) -> None:
-    told = up(harness, "--nodes", "1")
-    ended, works = [], threading.Event()
+    details = start_database(harness, "--nodes", "1")
+    disconnected, is_working = [], threading.Event()
 
     def work() -> None:
-        client = redis.Redis.from_url(told["variables"]["REDIS_URL"], socket_timeout=5)
+        client = redis.Redis.from_url(details["variables"]["REDIS_URL"], socket_timeout=5)
         try:
             while True:
                 client.rpush("jobs", 1)
                 client.lpop("jobs")
                 if client.incr("done") == 100:
-                    works.set()
+                    is_working.set()
         except redis.ConnectionError:
-            ended.append(True)
+            disconnected.append(True)
 
     worker = threading.Thread(target=work)
     worker.start()
-    assert works.wait(60)
+    assert is_working.wait(60)
     down = harness("down")
     worker.join(10)
-    assert ended
+    assert disconnected
     assert down.returncode == 0, down.stdout
 
 
 @pytest.mark.real
-def test_up_says_why_it_fails_and_leaves_nothing(harness: Harness, nothing_left: Path) -> None:
+def test_failed_up_reports_the_reason_and_leaves_no_state_file(
+    harness: Harness, nothing_left: Path
+) -> None:
     failed = harness("up", "--option", "maxmemory=nonsense")
     assert failed.returncode == 254
     assert re.fullmatch(r"harness: .*maxmemory.*\n", failed.stderr)
@@ -220,7 +224,7 @@ def test_every_name_has_a_file_of_its_own(
         assert not StateFile(name).is_running
 
 
-def test_a_database_is_found_from_the_folders_around_it_only(
+def test_database_is_found_only_from_its_own_parent_or_child_folders(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Even a sole running database is not the default elsewhere: someone else may be using it."""

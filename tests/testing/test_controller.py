@@ -77,7 +77,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
     )  # fmt: skip
     run.perform = partial(RunContext.perform, run)
 
-    async def ask(database: FaultController) -> None:
+    async def send_random_request(database: FaultController) -> None:
         await asyncio.sleep(rng.random() / 50)
         try:
             async with asyncio.timeout(rng.random() / 100):
@@ -89,15 +89,15 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
         except (HarnessError, TimeoutError):
             pass
 
-    async def play() -> None:
+    async def scenario() -> None:
         database = FaultController(run)
-        await asyncio.gather(*(ask(database) for _ in range(12)))
+        await asyncio.gather(*(send_random_request(database) for _ in range(12)))
         await database.close()
         written = len(recorder)
         await asyncio.sleep(0.02)
         assert len(recorder) == written, "nothing may be recorded after close()"
 
-    asyncio.run(play())
+    asyncio.run(scenario())
     pairs = recorder.nemesis_pairs()
     assert all(pair.done is not None for pair in pairs)
     begun = [e.what.number for e in read(pairs).of(FaultBegan)]

@@ -24,7 +24,7 @@ with Database(Spec(nodes=2), pathlib.Path("run")) as database, database.fault("p
 """
 
 
-def test_errors_keep_their_class(nothing_left: Path) -> None:
+def test_errors_from_the_daemon_keep_their_exception_class(nothing_left: Path) -> None:
     with pytest.raises(UsageError, match="needs real servers"):
         Database(Spec(target="memorydb", environment="simulated"), nothing_left)
     with Database(Spec(nodes=2), nothing_left) as database:
@@ -34,19 +34,19 @@ def test_errors_keep_their_class(nothing_left: Path) -> None:
             database.address("n9")
         with pytest.raises(UsageError, match="unknown fault"), database.fault("typo"):
             pass
-        with database.fault("kill", victim="n2") as done:
-            assert done["node"] == "n2"
-        assert "effect" in done
+        with database.fault("kill", victim="n2") as details:
+            assert details["node"] == "n2"
+        assert "effect" in details
     with pytest.raises(EnvironmentFailed, match="has exited"):
         database.primary()
 
 
 def test_the_database_stops_when_the_tests_are_killed(nothing_left: Path) -> None:
     # The daemon inherits standard error, so this returns only after the daemon has exited.
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", KILLED_DURING_A_FAULT], cwd=nothing_left, capture_output=True,
         text=True, check=False,
     )  # fmt: skip
-    assert (done.returncode, done.stderr) == (-9, "")
+    assert (result.returncode, result.stderr) == (-9, "")
     assert (nothing_left / "run" / "logs").exists()
     assert not (nothing_left / "run" / "data").exists()

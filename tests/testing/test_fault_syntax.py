@@ -21,13 +21,13 @@ from harness.testing.fault_syntax import parse_fault
 def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> System[Any, Any]:
     """A system that was not started, with n1 as its primary."""
     spec = Spec(target="redis-model", environment="simulated")
-    made = assemble(spec, tmp_path, plan=Plan()).system
-    topology = made.target.topology().with_primary("n1")
-    monkeypatch.setattr(made.target, "topology", lambda: topology)
-    return made
+    assembled = assemble(spec, tmp_path, plan=Plan()).system
+    topology = assembled.target.topology().with_primary("n1")
+    monkeypatch.setattr(assembled.target, "topology", lambda: topology)
+    return assembled
 
 
-CUT_OFF = {"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}
+GRUDGE_ISOLATING_N2 = {"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}
 
 
 @pytest.mark.parametrize(
@@ -40,15 +40,15 @@ CUT_OFF = {"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}
         ("slow n3", {"delay_ms": "20"}, "slow", {"victim": "n3", "delay_ms": 20}),
         ("slow n3", {"delay_ms": 20}, "slow", {"victim": "n3", "delay_ms": 20}),
         ("failover n2", {}, "failover", {"to": "n2"}),
-        ("partition n2", {}, "partition", {"kind": "one", "grudge": CUT_OFF}),
-        ("partition replica", {}, "partition", {"kind": "one", "grudge": CUT_OFF}),
+        ("partition n2", {}, "partition", {"kind": "one", "grudge": GRUDGE_ISOLATING_N2}),
+        ("partition replica", {}, "partition", {"kind": "one", "grudge": GRUDGE_ISOLATING_N2}),
     ],
 )
 def test_faults_are_parsed_with_their_arguments(
     system: System[Any, Any], text: str, given: dict[str, Any], fault: str, arguments: Any
 ) -> None:
-    found, whole = parse_fault(text, given, random.Random(1), system)
-    assert (found.name, whole) == (fault, arguments)
+    found, parsed_arguments = parse_fault(text, given, random.Random(1), system)
+    assert (found.name, parsed_arguments) == (fault, arguments)
 
 
 def test_a_kind_of_partition_can_be_named(system: System[Any, Any]) -> None:

@@ -51,8 +51,8 @@ def test_faults_can_be_requested(client: TestClient, database: FakeDatabase) -> 
     assert client.delete("/faults").json() == []
     client.delete("/faults/3")
     client.delete("/")
-    asked = [("slow n1", {"delay_ms": 5}, 0.5), ("heal", None), ("heal", 3), "end"]
-    assert database.asked == asked
+    expected = [("slow n1", {"delay_ms": 5}, 0.5), ("heal", None), ("heal", 3), "end"]
+    assert database.asked == expected
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_unauthorized_requests_are_refused(
 def test_bad_requests_get_an_error_response(
     client: TestClient, database: FakeDatabase, body: bytes, status: int, why: str
 ) -> None:
-    answer = client.post("/faults", content=body)
-    assert answer.status_code == status
-    assert why in answer.json()["error"]
+    response = client.post("/faults", content=body)
+    assert response.status_code == status
+    assert why in response.json()["error"]
     assert database.asked == []

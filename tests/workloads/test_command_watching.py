@@ -15,17 +15,17 @@ from targets.engine.models.sequential import CommandModel
 from tests.support.generated_commands import InProcessConnection
 
 
-class Interrupted(InProcessConnection):
+class InterferingConnection(InProcessConnection):
     """A connection that runs another client's command just before each WATCH."""
 
     def __init__(self, other: tuple[str, ...]) -> None:
         super().__init__()
         self._other = other
 
-    async def call(self, *words: Any) -> Any:
-        if words[0] == WATCH:
+    async def call(self, *command: Any) -> Any:
+        if command[0] == WATCH:
             await super().call(*self._other)
-        return await super().call(*words)
+        return await super().call(*command)
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ class Interrupted(InProcessConnection):
      (("SET", "k", "a"), ("PERSIST", "k")), (("DEL", "k"), ("SET", "k", "b"))],
     ids=lambda words: " ".join(words),
 )  # fmt: skip
-def test_a_key_that_another_client_changed_before_it_was_watched_is_left_alone(
+def test_transaction_is_skipped_if_the_key_changed_before_watch(
     before: tuple[str, ...], other: tuple[str, ...]
 ) -> None:
     """Regression test for a false positive.
@@ -42,14 +42,14 @@ def test_a_key_that_another_client_changed_before_it_was_watched_is_left_alone(
     A correct server was reported for executing the transaction although the watched key had
     expired.
     """
-    asked = [WATCH, "k", ["PEXPIRE", "k", "30"], ["SETRANGE", "k", "0", "7"]]
+    request = [WATCH, "k", ["PEXPIRE", "k", "30"], ["SETRANGE", "k", "0", "7"]]
 
-    async def sent() -> tuple[Any, Any]:
-        connection: Any = Interrupted(other)
+    async def send() -> tuple[Any, Any]:
+        connection: Any = InterferingConnection(other)
         await connection.call(*before)
-        (_, done), _ = await send_watched(connection, asked, CommandModel.bytes_of)
+        (_, done), _ = await send_watched(connection, request, CommandModel.bytes_of)
         return done, await connection.call("GET", "k")
 
-    done, left = asyncio.run(sent())
+    done, final_value = asyncio.run(send())
     assert done is None
-    assert left in ("a", "b")
+    assert final_value in ("a", "b")

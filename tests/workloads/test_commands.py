@@ -24,10 +24,14 @@ from harness.workloads.base import WorkloadOptions
 from targets.engine.models.sequential import CommandModel
 from tests.simulation.worlds import world
 from tests.support.exploration import seeds
-from tests.support.generated_commands import InProcessConnection, model_mismatches, operations
+from tests.support.generated_commands import (
+    InProcessConnection,
+    model_mismatches,
+    run_generated_operations,
+)
 
 
-def test_a_read_that_stores_what_it_found_counts_as_a_write() -> None:
+def test_pfcount_counts_as_a_write() -> None:
     """PFCOUNT stores the count in its key, so a PFCOUNT without a reply may have changed it.
 
     Regression test for a false positive: a later GETEX correctly returned the value with the stored
@@ -37,21 +41,21 @@ def test_a_read_that_stores_what_it_found_counts_as_a_write() -> None:
     assert kind_of(["GET", "k"], reads=True) == "read"
 
 
-def test_a_server_older_than_the_model_is_refused_not_accused() -> None:
+def test_server_older_than_the_model_is_refused_as_a_usage_error() -> None:
     """Regression test: Redis 5.0.6 was reported for rejecting options of later versions."""
 
-    class Old:
+    class OldServer:
         async def call(self, *command: Any) -> str:
             assert command == ("INFO", "server")
             return "# Server\r\nredis_version:5.0.6\r\n"
 
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=4))
     with pytest.raises(UsageError, match=r"6\.2 or later, but the server is redis 5\.0\.6"):
-        asyncio.run(workload.prepare(Old()))  # type: ignore[arg-type]
+        asyncio.run(workload.prepare(OldServer()))  # type: ignore[arg-type]
 
 
 # Injected bugs, by name: the affected command, and a function that alters its arguments.
-LIES: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
+COMMAND_BUGS: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
     "inserts after": (
         b"LINSERT", lambda c: tuple(b"AFTER" if w == b"BEFORE" else w for w in c)
     ),
@@ -64,7 +68,7 @@ LIES: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
 
 
 # For each bug, a sequence of commands whose last reply exposes the bug.
-EXPOSING = {
+EXPOSING_COMMANDS = {
     "inserts after": ["RPUSH k a", "LINSERT k BEFORE a b", "LRANGE k 0 -1"],
     "adds whole numbers": ["HINCRBYFLOAT k f 1.5"],
     "looks at two keys": ["SADD a x y", "SADD b x y", "SADD c x", "SINTER a b c"],
@@ -72,7 +76,7 @@ EXPOSING = {
 }
 
 
-class Timed(InProcessConnection):
+class FixedLatencyConnection(InProcessConnection):
     """Each request takes a fixed simulated time, so that the same keys expire in every run."""
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
@@ -80,43 +84,51 @@ class Timed(InProcessConnection):
         return await super().calls(*commands)
 
 
-def lying(lie: str) -> InProcessConnection:
-    name, change = LIES[lie]
-    return Timed(lambda c: change(c) if c[0] == name and len(c) > 3 else c)
+def connection_with_bug(bug: str) -> InProcessConnection:
+    name, change = COMMAND_BUGS[bug]
+    return FixedLatencyConnection(lambda c: change(c) if c[0] == name and len(c) > 3 else c)
 
 
-@pytest.mark.parametrize("lie", LIES)
-def test_a_lie_of_one_command_is_found(lie: str) -> None:
+@pytest.mark.parametrize("lie", COMMAND_BUGS)
+def test_bug_in_a_single_command_is_detected(lie: str) -> None:
     async def send(connection: Any) -> list[Op]:
         workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1))
-        ops = [Op(0, 0, "invoke", 0, "write", [0, [line.split(), None]]) for line in EXPOSING[lie]]
+        ops = [
+            Op(0, 0, "invoke", 0, "write", [0, [line.split(), None]])
+            for line in EXPOSING_COMMANDS[lie]
+        ]
         return [await workload.apply(connection, op) for op in ops]
 
-    assert not model_mismatches(world().run(send(Timed())), "redis 7.0")
-    ((words, _),) = model_mismatches(world().run(send(lying(lie))), "redis 7.0")
-    assert words == EXPOSING[lie][-1].split()
+    assert not model_mismatches(world().run(send(FixedLatencyConnection())), "redis 7.0")
+    ((command_arguments, _),) = model_mismatches(
+        world().run(send(connection_with_bug(lie))), "redis 7.0"
+    )
+    assert command_arguments == EXPOSING_COMMANDS[lie][-1].split()
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
-@pytest.mark.parametrize("lie", LIES)
-def test_generated_commands_find_a_lie(lie: str, seed: int) -> None:
+@pytest.mark.parametrize("lie", COMMAND_BUGS)
+def test_generated_commands_detect_an_injected_bug(lie: str, seed: int) -> None:
     """Searches randomly, in sessions with as many operations as a run of six seconds.
 
     Each bug was found in all of 5 or 6 measured sessions, so its hit rate is above 0.54 with 95%
     confidence. Ten sessions therefore miss it in fewer than one of 2,000 nightly runs.
     """
-    sessions = (world().run(operations(lying(lie), "redis 7.0", seed + n, 3000)) for n in range(10))
+    sessions = (
+        world().run(run_generated_operations(connection_with_bug(lie), "redis 7.0", seed + n, 3000))
+        for n in range(10)
+    )
     assert any(model_mismatches(ops, "redis 7.0") for ops in sessions)
 
 
 @pytest.fixture(scope="module")
 def honest() -> list[Op]:
     """The completed operations of 2,500 generated requests to an engine without bugs."""
-    return world().run(operations(Timed(), "redis 7.0", 2, 2500))
+    return world().run(run_generated_operations(FixedLatencyConnection(), "redis 7.0", 2, 2500))
 
 
-def test_the_same_engine_without_a_lie_is_explained(honest: list[Op]) -> None:
+def test_engine_without_bugs_matches_the_model(honest: list[Op]) -> None:
     assert not model_mismatches(honest, "redis 7.0")
 
 
@@ -129,17 +141,21 @@ def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
     command and the transaction in one step.
     """
     watched = [op.value[1][0] for op in honest if op.f == "watched"]
-    several = [words for words in watched if len(set(CommandModel().keys_of(words))) > 1]
+    several = [
+        command_arguments
+        for command_arguments in watched
+        if len(set(CommandModel().keys_of(command_arguments))) > 1
+    ]
     assert several
     assert all(inside == ["TYPE", key] for _, key, _, inside in several)
 
 
-def test_commands_that_had_few_effects_are_drawn_until_they_have_more(honest: list[Op]) -> None:
+def test_generator_favours_commands_that_have_had_few_effects(honest: list[Op]) -> None:
     """Without this bias, XACK and other commands had no effect in 2,500 operations.
 
     That is a sixth of the operations of a run.
     """
-    found = count_command_effects(recorded(honest), CommandModel())
+    found = count_command_effects(sequential_history(honest), CommandModel())
     assert len(found) > 150
     assert min(found.values()) > 1
     assert sum(times < 5 for times in found.values()) < 10
@@ -148,29 +164,29 @@ def test_commands_that_had_few_effects_are_drawn_until_they_have_more(honest: li
 def test_an_error_is_followed_by_a_read_of_the_key(honest: list[Op]) -> None:
     model, refused = CommandModel(), 0
     for op, after in pairwise(honest):
-        words, seen = op.value[1][:2]
+        command_arguments, seen = op.value[1][:2]
         if op.f in ("read", "write") and error_in(seen):
             refused += 1
-            look = after.value[1][0]
+            next_read = after.value[1][0]
             assert after.value[0] == op.value[0]
-            assert look[0] in {"TYPE", *(name for name, *_ in READ_COMMANDS.values())}
-            assert look[1] in (model.keys_of(words) or [look[1]])
+            assert next_read[0] in {"TYPE", *(name for name, *_ in READ_COMMANDS.values())}
+            assert next_read[1] in (model.keys_of(command_arguments) or [next_read[1]])
     assert refused > 100
 
 
-def test_of_wrong_calls_the_one_with_the_rarest_outcome_is_taken(honest: list[Op]) -> None:
+def test_generator_prefers_invalid_calls_with_rare_errors(honest: list[Op]) -> None:
     """The preference yields 137 distinct (command, error) pairs, compared with 93 without it."""
     model = CommandModel()
     errors = {
-        (model.name_of(words), error_in(seen))
-        for words, seen, *_ in (op.value[1] for op in honest)
+        (model.name_of(command_arguments), error_in(seen))
+        for command_arguments, seen, *_ in (op.value[1] for op in honest)
         if error_in(seen)
     }
     assert len(errors) > 115
 
 
 @pytest.mark.parametrize(("server", "valid"), [("memorydb_py 0.1.0", False), ("Redis 7.0", True)])
-def test_a_reply_of_no_known_kind_is_a_violation_where_the_server_has_the_models_engine(
+def test_unrecognized_reply_is_a_violation_only_if_the_server_shares_the_models_engine(
     server: str, valid: bool
 ) -> None:
     """Other servers may support more than the model does, so their unknown replies are skipped.
@@ -180,28 +196,33 @@ def test_a_reply_of_no_known_kind_is_a_violation_where_the_server_has_the_models
     replies: list[tuple[list[str], Any]] = [
         (["RPUSH", "k", "a"], 1), (["LLEN", "k"], "one"), (["LRANGE", "k", "0", "-1"], ["a"]),
     ]  # fmt: skip
-    ops = [Op(0, 0, "ok", 0, "write", [0, [words, reply]]) for words, reply in replies]
+    ops = [
+        Op(0, 0, "ok", 0, "write", [0, [command_arguments, reply]])
+        for command_arguments, reply in replies
+    ]
     claim = LinearizableCommands(CommandModel.of(server))
-    assert claim.check(recorded(ops)).valid is valid
+    assert claim.check(sequential_history(ops)).valid is valid
     assert bool(claim.unexplained) is valid
 
 
-def recorded(ops: Sequence[Op]) -> Recorded:
+def sequential_history(ops: Sequence[Op]) -> Recorded:
     """Return a history in which the operations run one after the other."""
     history = History()
     for i, op in enumerate(ops):
-        words = op.value[1][0]
-        asked = replace(op, index=2 * i, type="invoke", value=[op.value[0], [words, None]])
-        history += [asked, replace(op, index=2 * i + 1)]
+        command_arguments = op.value[1][0]
+        invocation = replace(
+            op, index=2 * i, type="invoke", value=[op.value[0], [command_arguments, None]]
+        )
+        history += [invocation, replace(op, index=2 * i + 1)]
     return Recorded(history)
 
 
-def test_a_look_that_is_refused_is_not_followed_by_another_one() -> None:
+def test_failed_follow_up_read_does_not_trigger_another_follow_up_read() -> None:
     """Regression test: a client mistook a list for a sorted set, and repeated that read forever."""
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0"))
-    asked = []
+    command_names = []
 
-    async def refused() -> None:
+    async def fail_every_command() -> None:
         await workload.prepare(InProcessConnection())  # type: ignore[arg-type]
         generator: Generator = workload.generator()
         for i in range(200):
@@ -210,23 +231,23 @@ def test_a_look_that_is_refused_is_not_followed_by_another_one() -> None:
             assert step is not None
             op = step[0]
             assert isinstance(op, Op)
-            group, (words, *_) = op.value
-            asked.append(words[0])
-            error = [words, [["error", "WRONGTYPE"]]]
+            group, (command_arguments, *_) = op.value
+            command_names.append(command_arguments[0])
+            error = [command_arguments, [["error", "WRONGTYPE"]]]
             done = op.completed(
-                "ok", value=[group, error if op.f != "watched" else [words, [1, None]]]
+                "ok", value=[group, error if op.f != "watched" else [command_arguments, [1, None]]]
             )
             generator = step[1].update(context, done)
 
-    asyncio.run(refused())
-    assert asked.count("TYPE") < 120
+    asyncio.run(fail_every_command())
+    assert command_names.count("TYPE") < 120
 
 
 @pytest.mark.parametrize(
     ("refusal", "role"), [("wrong number of arguments for 'hkeys' command", None),
                           ("WRONGTYPE Operation against a key", "replica")],
 )  # fmt: skip
-def test_a_wrong_number_of_arguments_is_refused_by_any_node(refusal: str, role: str | None) -> None:
+def test_arity_error_is_not_attributed_to_a_role(refusal: str, role: str | None) -> None:
     """Any node may reject a wrong number of arguments.
 
     Regression test: a replica that did so was reported for replying in place of the primary.
@@ -243,7 +264,7 @@ def test_a_wrong_number_of_arguments_is_refused_by_any_node(refusal: str, role: 
     assert asyncio.run(workload.apply(Replica(), op)).role == role  # type: ignore[arg-type]
 
 
-def test_when_another_node_answers_all_that_the_keys_held_is_looked_at() -> None:
+def test_all_key_contents_are_read_after_a_failover() -> None:
     """Data that a failover has lost is detected only if a client reads it."""
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0"))
     expected: list[Any] = []
@@ -266,6 +287,15 @@ def test_when_another_node_answers_all_that_the_keys_held_is_looked_at() -> None
                 expected.extend(generator.parts[0].inner.views)  # type: ignore[attr-defined]
 
     asyncio.run(commands())
-    assert len({words[1] for words in expected if words[0] == "PTTL"}) > 10
-    assert {"HGETALL", "ZRANGE"} <= {words[0] for words in expected}
-    assert all(words in seen for words in expected)
+    assert (
+        len(
+            {
+                command_arguments[1]
+                for command_arguments in expected
+                if command_arguments[0] == "PTTL"
+            }
+        )
+        > 10
+    )
+    assert {"HGETALL", "ZRANGE"} <= {command_arguments[0] for command_arguments in expected}
+    assert all(command_arguments in seen for command_arguments in expected)

@@ -22,25 +22,25 @@ from harness.history.events import FaultEnded
 from harness.history.record import Results
 from harness.points import subscribe_to_marks
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
-from harness.redis.checkers.dialogues import CONTRADICTION
-from harness.redis.workloads.dialogues import LOOPING, Dialogues
+from harness.redis.checkers.multi_connection_scenarios import CONTRADICTION
+from harness.redis.workloads.dialogues import LOOP_WINDOW, Dialogues
 from harness.redis.workloads.scenario_executor import ScenarioExecutor
 from harness.redis.workloads.server_info import _measure_clock_offset_ms
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.simulation.worlds import world
 from tests.support.exploration import seeds
-from tests.support.scripted import AZS, fault, operation, partition, simulate
+from tests.support.scripted_runs import AZS, fault, operation, partition, simulate
 
 SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
              "options": {"lease-ms": "200", "backoff-ms": "350"}}  # fmt: skip
 
 
-def run(folder: Path, **given) -> Results:
-    spec = Spec(workload="dialogues", concurrency=30, **given)
-    made = plan_run(folder, spec.directory_name)
-    pipeline.execute(spec, made)
-    return pipeline.judge(made).results
+def run_dialogues(folder: Path, **spec_fields) -> Results:
+    spec = Spec(workload="dialogues", concurrency=30, **spec_fields)
+    planned_run = plan_run(folder, spec.directory_name)
+    pipeline.execute(spec, planned_run)
+    return pipeline.judge(planned_run).results
 
 
 KEY = "{d}a"
@@ -64,13 +64,15 @@ BUGS = {
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("bug", BUGS)
-def test_a_bug_is_found_and_its_absence_too(tmp_path: Path, bug: str, seed: int) -> None:
+def test_scripted_dialogue_fails_only_with_the_bug_enabled(
+    tmp_path: Path, bug: str, seed: int
+) -> None:
     kind, planned, steps = BUGS[bug]
-    given = {"workload": "dialogues", "time_limit_s": 1.6, "options": SIMULATED["options"],
+    spec_fields = {"workload": "dialogues", "time_limit_s": 1.6, "options": SIMULATED["options"],
              "operations": [operation(0.2, 0, "dialogue", [0, steps])], "seed": seed}  # fmt: skip
-    broken = simulate(tmp_path, planned, bug=bug, **given).results.claims["dialogues"]
+    broken = simulate(tmp_path, planned, bug=bug, **spec_fields).results.claims["dialogues"]
     assert kind in broken.evidence["violations"]
-    correct = simulate(tmp_path, planned, **given).results.claims["dialogues"]
+    correct = simulate(tmp_path, planned, **spec_fields).results.claims["dialogues"]
     assert correct.valid is True, correct.why
 
 
@@ -82,7 +84,7 @@ def test_generated_dialogues_find_a_bug(
 ) -> None:
     # A script with a loop makes the primary request a long lease. If the primary is then
     # partitioned, the shard has no primary for ten seconds, and the remaining faults are skipped.
-    monkeypatch.setattr("harness.redis.workloads.dialogues.LOOPING", range(0))
+    monkeypatch.setattr("harness.redis.workloads.dialogues.LOOP_WINDOW", range(0))
     kind, planned, _ = BUGS[bug]
     faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
     done = simulate(tmp_path, *faults, workload="dialogues", concurrency=30, time_limit_s=12,
@@ -94,7 +96,7 @@ def test_generated_dialogues_find_a_bug(
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_generated_dialogues_are_explained_across_a_failover(tmp_path: Path, seed: int) -> None:
+def test_generated_dialogues_are_valid_across_a_failover(tmp_path: Path, seed: int) -> None:
     results = simulate(
         tmp_path, fault("slow-disk", 0.1, 0.5, fsync_ms=20),
         partition("log", 0.7, 1.4, "primary", AZS), workload="dialogues", concurrency=30,
@@ -113,8 +115,8 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
     The next dialogue reused its connection, and Valkey was reported for refusing the nested MULTI.
     """
     connection = AsyncMock(**{"receive.return_value": "OK"})
-    lender = Mock(lend=AsyncMock(return_value=connection))
-    lender.topology().of_keys.return_value = SimpleNamespace(primary="n1")
+    pool = Mock(lend=AsyncMock(return_value=connection))
+    pool.topology().of_keys.return_value = SimpleNamespace(primary="n1")
     steps = [
         Step("a", [["MULTI"]], AWAIT_REPLY),
         Step(PAUSE, [], 1000),
@@ -124,59 +126,61 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
     async def play() -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                await ScenarioExecutor(lender, {KEY: "k"}, str.encode, 0).play(steps)
+                await ScenarioExecutor(pool, {KEY: "k"}, str.encode, 0).play(steps)
 
     world().run(play())
-    assert (lender.take_back.called, connection.close.called) == (is_reused, not is_reused)
+    assert (pool.take_back.called, connection.close.called) == (is_reused, not is_reused)
 
 
-def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
+def test_slow_reply_to_time_does_not_skew_the_clock_offset() -> None:
     """Regression test: a reply to TIME took 80 ms, and correct PTTL replies were then reported.
 
     Seen with workload `dialogues`, nemesis `all`, seed 401815.
     """
 
-    class Far:
+    class SlowServer:
         def __init__(self) -> None:
-            self.ways_back = [0.08, 0.02, 0.0]
+            self.reply_delays_s = [0.08, 0.02, 0.0]
 
         async def call(self, *command) -> list[int]:
             now = asyncio.get_running_loop().time() + 5
-            await asyncio.sleep(self.ways_back.pop(0))
+            await asyncio.sleep(self.reply_delays_s.pop(0))
             return [int(now), int(now % 1 * 1e6)]
 
-    async def ask() -> float:
-        return await _measure_clock_offset_ms(Far())
+    async def measure() -> float:
+        return await _measure_clock_offset_ms(SlowServer())
 
-    assert world().run(ask()) == pytest.approx(5000, abs=0.01)
+    assert world().run(measure()) == pytest.approx(5000, abs=0.01)
 
 
-def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(
+def test_no_long_lease_is_requested_before_the_looping_scripts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """During a long lease, no other node could take over for the rest of a short run."""
     events: list[int | str] = []  # the numbers of generated dialogues, and the marks reached
-    draw = Dialogues._generate_steps
+    generate_steps = Dialogues._generate_steps
 
     def recording(workload: Dialogues, rng: random.Random, number: int) -> list[Step]:
         events.append(number)
-        return draw(workload, rng, number)
+        return generate_steps(workload, rng, number)
 
     monkeypatch.setattr(Dialogues, "_generate_steps", recording)
     with subscribe_to_marks(events.append):
-        run(tmp_path, **SIMULATED | {"time_limit_s": 2.1})
-    assert events.index("long work waited for a longer lease") > events.index(LOOPING.start)
+        run_dialogues(tmp_path, **SIMULATED | {"time_limit_s": 2.1})
+    assert events.index("long work waited for a longer lease") > events.index(LOOP_WINDOW.start)
 
 
 @pytest.mark.parametrize("given", [{"timeout_s": 1.0}, {"write_concern": "wait=1"}], ids=str)
 def test_what_dialogues_have_no_use_for_is_refused(tmp_path: Path, given: dict) -> None:
     with pytest.raises(UsageError, match="--workload dialogues"):
-        run(tmp_path, **SIMULATED, **given)
+        run_dialogues(tmp_path, **SIMULATED, **given)
 
 
 @pytest.mark.real
-def test_a_real_server_is_explained(tmp_path: Path, any_server: Path) -> None:
-    results = run(tmp_path, target="redis", binary=str(any_server), time_limit_s=4.0, seed=1)
+def test_dialogues_are_valid_on_a_real_server(tmp_path: Path, any_server: Path) -> None:
+    results = run_dialogues(
+        tmp_path, target="redis", binary=str(any_server), time_limit_s=4.0, seed=1
+    )
     assert results.valid is True, results.why
     assert results.claims["dialogues"].evidence["replies"] > 500
 

@@ -14,7 +14,7 @@ from harness.workloads.base import WorkloadOptions
 
 
 @pytest.mark.parametrize("f", ["read", "size", "any"])
-def test_a_node_that_imports_a_slot_is_not_asked_for_all_keys(f: str) -> None:
+def test_keyspace_reads_are_not_sent_to_a_node_that_imports_the_slot(f: str) -> None:
     connection = RedisConnection(("127.0.0.1", 1), Credentials(), 0.1)
     connection.asking = True  # as after an ASK redirect
     workload = Keyspace(WorkloadOptions(nodes=("n1", "n2"), concurrency=1))

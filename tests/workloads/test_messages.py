@@ -10,10 +10,10 @@ import pytest
 
 from harness.history.record import PlannedOperation, Results
 from harness.redis.checkers import pubsub as claim
-from targets.memorydb_py.node.channels import Channels
+from targets.memorydb_py.node.channels import PubSubChannels
 from targets.memorydb_py.node.execution import Execution
 from tests.support.exploration import seeds
-from tests.support.scripted import fault, operation, simulate
+from tests.support.scripted_runs import fault, operation, simulate
 
 # By name: the faults, and the number of nodes and shards.
 SCENARIOS = {
@@ -24,45 +24,49 @@ SCENARIOS = {
 }
 
 
-def run(folder: Path, scenario: str, **given: Any) -> Results:
+def run_scenario(folder: Path, scenario: str, **spec_fields: Any) -> Results:
     faults, nodes, shards = SCENARIOS[scenario]
     options = {"lease-ms": "300", "backoff-ms": "500", "shards": str(shards)}
     return simulate(
-        folder, *faults, workload="messages", nodes=nodes, options=options, **given
+        folder, *faults, workload="messages", nodes=nodes, options=options, **spec_fields
     ).results
 
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_the_reference_is_valid(tmp_path: Path, scenario: str, seed: int) -> None:
-    results = run(tmp_path, scenario, seed=seed, time_limit_s=3, rate=150, concurrency=20)
+    results = run_scenario(tmp_path, scenario, seed=seed, time_limit_s=3, rate=150, concurrency=20)
     assert results.valid is True, results.why
     assert results.claims["messages"].evidence["heard"] > 500
 
 
-def too_early(right: Callable[..., int], self: Execution, session: Any, outcome: Any) -> int:
+def deliver_before_commit(
+    original: Callable[..., int], self: Execution, session: Any, outcome: Any
+) -> int:
     """Deliver messages before their entry is committed."""
     self._node.channels.publish(outcome.messages)
     outcome.messages = []
-    return right(self, session, outcome)
+    return original(self, session, outcome)
 
 
-def but_to_one(right: Callable[..., None], self: Channels, messages: Any) -> None:
+def skip_one_subscriber(original: Callable[..., None], self: PubSubChannels, messages: Any) -> None:
     """Deliver messages to all but the first subscriber, if a channel has three or more."""
     for message in messages:
-        its = self.listeners[b"s" if message.sharded else b""].get(message.channel, {})
-        first = dict(list(its.items())[:1]) if len(its) > 2 else {}
+        subscribers = self.listeners[b"s" if message.sharded else b""].get(message.channel, {})
+        first = dict(list(subscribers.items())[:1]) if len(subscribers) > 2 else {}
         for number in first:
-            del its[number]
-        right(self, [message])
-        its.update(first)
+            del subscribers[number]
+        original(self, [message])
+        subscribers.update(first)
 
 
-def untold(right: Callable[..., None], self: Channels, name: bytes) -> None:
+def keep_sharded_subscribers(
+    original: Callable[..., None], self: PubSubChannels, name: bytes
+) -> None:
     """Do nothing, so that subscribers stay subscribed after their slot has migrated."""
 
 
-def script(nodes: int) -> list[PlannedOperation]:
+def scripted_operations(nodes: int) -> list[PlannedOperation]:
     """Return three subscribers for each node, and one publisher, all active during the fault."""
     listens = [
         operation(0.1, client, "listen", [0, 1000], node=f"n{client % nodes + 1}")
@@ -78,19 +82,29 @@ def script(nodes: int) -> list[PlannedOperation]:
 @pytest.mark.parametrize(
     ("owner", "method", "lie", "scenario", "kind"),
     [
-        (Execution, "settle", too_early, "cut-and-kill", claim.UNCOMMITTED),
-        (Channels, "deliver", but_to_one, "none", claim.MISSED),
-        (Channels, "end_sharded", untold, "move-slots", claim.OUTLIVED_SLOT),
+        (Execution, "log_outcome", deliver_before_commit, "cut-and-kill", claim.UNCOMMITTED),
+        (PubSubChannels, "deliver", skip_one_subscriber, "none", claim.MISSED),
+        (
+            PubSubChannels,
+            "close_shard_channel",
+            keep_sharded_subscribers,
+            "move-slots",
+            claim.OUTLIVED_SLOT,
+        ),
     ],
     ids=["too early", "but to one", "untold"],
 )
-def test_lies_are_found(
+def test_injected_delivery_bugs_are_detected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, method: str, lie: Any,
     scenario: str, kind: str, seed: int,
 ) -> None:  # fmt: skip
-    given = {"operations": script(SCENARIOS[scenario][1]), "concurrency": 13, "time_limit_s": 1.3}
-    assert run(tmp_path, scenario, seed=seed, **given).claims["messages"].valid is True
-    right = getattr(owner, method)
-    monkeypatch.setattr(owner, method, lambda *given: lie(right, *given))
-    found = run(tmp_path, scenario, seed=seed, **given).claims["messages"]
+    given = {
+        "operations": scripted_operations(SCENARIOS[scenario][1]),
+        "concurrency": 13,
+        "time_limit_s": 1.3,
+    }
+    assert run_scenario(tmp_path, scenario, seed=seed, **given).claims["messages"].valid is True
+    original = getattr(owner, method)
+    monkeypatch.setattr(owner, method, lambda *given: lie(original, *given))
+    found = run_scenario(tmp_path, scenario, seed=seed, **given).claims["messages"]
     assert kind in found.evidence.get("violations", {}), found

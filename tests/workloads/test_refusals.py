@@ -24,7 +24,7 @@ OPTIONS = WorkloadOptions(nodes=("n1", "n2"), concurrency=2, owned=True)
 REFUSED = rx.NoPermissionError("this user has no permissions")
 
 
-class Answering(RedisConnection):
+class ScriptedConnection(RedisConnection):
     """A connection with a scripted reply for each command name; other commands get OK."""
 
     def __init__(self, **replies: Any) -> None:
@@ -47,7 +47,9 @@ class Answering(RedisConnection):
         self.closed = True
 
 
-def applied(workload: Any, connection: Answering, f: str, value: Any, how: str | None) -> Op:
+def apply_operation(
+    workload: Any, connection: ScriptedConnection, f: str, value: Any, how: str | None
+) -> Op:
     return asyncio.run(workload.apply(connection, Op(0, 0, "invoke", 0, f, value, how=how)))
 
 
@@ -61,40 +63,46 @@ def applied(workload: Any, connection: Answering, f: str, value: Any, how: str |
 )
 def test_a_write_may_have_happened_before_an_error(how: str, replies: dict[str, Any]) -> None:
     with pytest.raises(rx.RedisError) as raised:
-        applied(Wait(OPTIONS), Answering(**replies), "write", [0, 1], how)
+        apply_operation(Wait(OPTIONS), ScriptedConnection(**replies), "write", [0, 1], how)
     assert outcome_of(raised.value, read=False, form=Wait.forms.get(how, "command"))[0] == "info"
 
 
 @pytest.mark.parametrize(("number", "refused"), [(2, "SET"), (3, "DISCARD")])
-def test_no_connection_is_used_again_that_may_watch_or_queue(number: int, refused: str) -> None:
-    connection = Answering(**{refused: REFUSED})
+def test_connection_that_may_still_be_in_watch_or_multi_is_closed(
+    number: int, refused: str
+) -> None:
+    connection = ScriptedConnection(**{refused: REFUSED})
     with pytest.raises(rx.NoPermissionError):
-        applied(MessagesOfChannels(OPTIONS), connection, "publish-in-vain", [0, number], "PUBLISH")
+        apply_operation(
+            MessagesOfChannels(OPTIONS), connection, "publish-in-vain", [0, number], "PUBLISH"
+        )
     assert connection.closed
 
 
-def test_a_push_that_has_begun_is_not_sent_again_elsewhere() -> None:
-    connection = Answering(RPUSH=1, RENAMENX=rx.MovedError("1 a:1"))
+def test_partly_executed_push_is_not_retried_after_a_redirect() -> None:
+    connection = ScriptedConnection(RPUSH=1, RENAMENX=rx.MovedError("1 a:1"))
     with pytest.raises(rx.TryAgainError):
-        applied(RedisQueue(OPTIONS), connection, "push", [0, 0], "RENAMENX")
+        apply_operation(RedisQueue(OPTIONS), connection, "push", [0, 0], "RENAMENX")
 
 
-def test_a_redirected_client_asks_again_after_discard() -> None:
-    connection = Answering()
+def test_redirected_client_sends_asking_again_after_discard() -> None:
+    connection = ScriptedConnection()
     connection.asking = True
     asyncio.run(connection.calls(("MULTI",), ("DISCARD",), ("GET", "k")))
     assert connection.sent == ["ASKING", "MULTI", "DISCARD", "ASKING", "GET"]
 
 
-def test_a_script_that_finds_no_key_at_a_replica_is_no_answer_of_the_primary() -> None:
-    connection = Answering(EVAL=None, ROLE=["slave", "a", 1, "connected", 0])
-    assert applied(Ttl(OPTIONS), connection, "touch", [0, None], "APPEND").role == "replica"
+def test_nil_script_reply_from_a_replica_is_not_attributed_to_the_primary() -> None:
+    connection = ScriptedConnection(EVAL=None, ROLE=["slave", "a", 1, "connected", 0])
+    assert apply_operation(Ttl(OPTIONS), connection, "touch", [0, None], "APPEND").role == "replica"
 
 
 @pytest.mark.parametrize(
     ("f", "value"), [("ack", 7), ("claim", [7, "c2", None]), ("look", [7, None, None])]
 )
-def test_nothing_is_asked_of_an_entry_that_only_another_run_delivered(f: str, value: Any) -> None:
-    connection = Answering()
-    assert applied(Stream(OPTIONS), connection, f, [0, value], None).type == "fail"
+def test_operation_on_a_stream_entry_from_another_run_fails_without_a_request(
+    f: str, value: Any
+) -> None:
+    connection = ScriptedConnection()
+    assert apply_operation(Stream(OPTIONS), connection, f, [0, value], None).type == "fail"
     assert not connection.sent

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from targets.engine import cost_estimate
-from tests.support.scripted import simulate
+from tests.support.scripted_runs import simulate
 
 
 @pytest.mark.parametrize("workload", ["bank", "list-append", "lock", "register", "rw-register"])
-def test_no_script_lets_a_primary_renew_for_long(
+def test_no_workload_script_triggers_a_long_lease(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str
 ) -> None:
     """A primary that expects a script to run long requests a lease of several seconds.
@@ -19,10 +19,10 @@ def test_no_script_lets_a_primary_renew_for_long(
     If that primary is then killed, no node serves until the lease ends, and the run tests very
     little.
     """
-    sizes, measured = [], cost_estimate._script_work
+    sizes, original = [], cost_estimate._script_work
 
-    def script_work(*given) -> int:
-        sizes.append(measured(*given))
+    def script_work(*arguments) -> int:
+        sizes.append(original(*arguments))
         return sizes[-1]
 
     monkeypatch.setattr(cost_estimate, "_script_work", script_work)

@@ -30,7 +30,7 @@ from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
 from tests.support.exploration import seeds
 from tests.support.generated_commands import InProcessConnection
-from tests.support.scripted import operation, simulate
+from tests.support.scripted_runs import operation, simulate
 
 HELD = "held for 100 ms"
 # One scenario for each rule of transactions. Each scenario uses its own group of keys.
@@ -52,7 +52,7 @@ SCRIPT = [
 ]
 
 
-def run(folder: Path, seed: int) -> Results:
+def run_scenarios(folder: Path, seed: int) -> Results:
     return simulate(
         folder, operations=SCRIPT, workload="rw-register", time_limit_s=1.2, timeout_s=2, seed=seed
     ).results
@@ -60,7 +60,7 @@ def run(folder: Path, seed: int) -> Results:
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_correct_server_passes_the_scenarios(tmp_path: Path, seed: int) -> None:
-    claims = run(tmp_path, seed).claims
+    claims = run_scenarios(tmp_path, seed).claims
     for claim in ("log-audit", "linearizable", "replies", "aborts"):
         assert claims[claim].valid is True, claims[claim].why
     assert claims["aborts"].evidence["aborted"] == 2
@@ -70,12 +70,12 @@ def test_a_correct_server_passes_the_scenarios(tmp_path: Path, seed: int) -> Non
 def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> None:
     def shape(op: Any) -> tuple[Any, ...]:
         steps = op.value[1]
-        reads = sum(what == "r" for what, _, _ in steps)
+        reads = sum(kind == "r" for kind, _, _ in steps)
         return (
             op.f,
             op.how,
             reads,
-            [value // VALUE_RANGE for what, _, value in steps if what == "w"],
+            [value // VALUE_RANGE for kind, _, value in steps if kind == "w"],
         )
 
     generator = RedisRwRegister(WorkloadOptions(nodes=("n1",), concurrency=1)).generator()
@@ -86,62 +86,62 @@ def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> No
     assert not missing
 
 
-def failed_scripts_are_not_logged(right: Callable[..., int]) -> Callable[..., int]:
-    """Wrap `Execution.settle` so that the effects of a script that fails are dropped."""
+def failed_scripts_are_not_logged(original: Callable[..., int]) -> Callable[..., int]:
+    """Wrap `Execution.log_outcome` so that the effects of a script that fails are dropped."""
 
     def settle(execution: Execution, session: Any, outcome: Outcome) -> int:
         if isinstance(outcome.reply, Error):
             outcome.effects = []
-        return right(execution, session, outcome)
+        return original(execution, session, outcome)
 
     return settle
 
 
-def nothing_is_logged_after_an_error(right: Callable[..., None]) -> Callable[..., None]:
+def nothing_is_logged_after_an_error(original: Callable[..., None]) -> Callable[..., None]:
     """Wrap `Outcome.add` so that a transaction's effects are dropped from its first error on."""
 
-    def add(whole: Outcome, other: Outcome) -> None:
-        whole.reply = whole.reply or isinstance(other.reply, Error)
-        if whole.reply is not True:
-            right(whole, other)
+    def add(combined: Outcome, other: Outcome) -> None:
+        combined.reply = combined.reply or isinstance(other.reply, Error)
+        if combined.reply is not True:
+            original(combined, other)
 
     return add
 
 
-def only_the_first_key_is_watched(right: Callable[..., None]) -> Callable[..., None]:
+def only_the_first_key_is_watched(original: Callable[..., None]) -> Callable[..., None]:
     def watch(transactions: Transactions, session: Any, keys: Sequence[bytes], ms: int) -> None:
         if not session.watched:
-            right(transactions, session, list(keys)[:1], ms)
+            original(transactions, session, list(keys)[:1], ms)
 
     return watch
 
 
-def keys_stay_watched_after_discard(right: Callable[..., None]) -> Callable[..., None]:
+def keys_stay_watched_after_discard(original: Callable[..., None]) -> Callable[..., None]:
     def discard(transactions: Transactions, session: Any) -> Any:
         watched, session.watched = session.watched, {}
-        reply = right(transactions, session)
+        reply = original(transactions, session)
         session.watched = watched
         return reply
 
     return discard
 
 
-def a_rename_is_no_change(right: Callable[..., None]) -> Callable[..., None]:
+def a_rename_is_no_change(original: Callable[..., None]) -> Callable[..., None]:
     """Wrap `Transactions.touch` so that RENAME does not abort transactions that watch its keys."""
 
     def touch(transactions: Transactions, keys: Any) -> None:
         names = list(keys)
         if len(names) == 1 or not any(name.endswith(b"-") for name in names):
-            right(transactions, names)
+            original(transactions, names)
 
     return touch
 
 
-def any_write_ends_every_watch(right: Callable[..., None]) -> Callable[..., None]:
+def any_write_ends_every_watch(original: Callable[..., None]) -> Callable[..., None]:
     """Wrap `Transactions.touch` so that any write aborts every transaction that watches a key."""
 
     def touch(transactions: Transactions, keys: Any) -> None:
-        right(transactions, list(transactions.watchers))
+        original(transactions, list(transactions.watchers))
 
     return touch
 
@@ -150,7 +150,7 @@ def any_write_ends_every_watch(right: Callable[..., None]) -> Callable[..., None
 @pytest.mark.parametrize(
     ("broken", "owner", "method", "claim"),
     [
-        (failed_scripts_are_not_logged, Execution, "settle", "log-audit"),
+        (failed_scripts_are_not_logged, Execution, "log_outcome", "log-audit"),
         (nothing_is_logged_after_an_error, Outcome, "add", "log-audit"),
         (only_the_first_key_is_watched, Transactions, "watch", "linearizable"),
         (keys_stay_watched_after_discard, Transactions, "discard", "replies"),
@@ -159,15 +159,15 @@ def any_write_ends_every_watch(right: Callable[..., None]) -> Callable[..., None
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_server_that_breaks_a_rule_of_transactions_is_found(
+def test_server_that_breaks_a_transaction_rule_is_detected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, broken: Any, owner: Any, method: str,
     claim: str, seed: int,
 ) -> None:  # fmt: skip
     monkeypatch.setattr(owner, method, broken(getattr(owner, method)))
-    assert run(tmp_path, seed).claims[claim].valid is False
+    assert run_scenarios(tmp_path, seed).claims[claim].valid is False
 
 
-class Mixed(InProcessConnection):
+class ReplySwappingConnection(InProcessConnection):
     """A connection that swaps two adjacent replies of a pipeline.
 
     Args:
@@ -178,11 +178,11 @@ class Mixed(InProcessConnection):
         super().__init__()
         self._first = first
 
-    def _answer(self, command: tuple[bytes, ...]) -> Any:
+    def _handle_command(self, command: tuple[bytes, ...]) -> Any:
         known = {b"ECHO": lambda: command[1].decode(), b"PING": lambda: "PONG"}
         if command[0] == b"BLPOP":
             return None
-        return known[command[0]]() if command[0] in known else super()._answer(command)
+        return known[command[0]]() if command[0] in known else super()._handle_command(command)
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
         found = await super().calls(*commands)
@@ -192,13 +192,17 @@ class Mixed(InProcessConnection):
         return found
 
 
-def test_replies_in_the_order_of_a_pipeline_are_right() -> None:
-    sent = send_in_pipeline(Mixed(None), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
+def test_pipeline_replies_in_order_are_accepted() -> None:
+    sent = send_in_pipeline(
+        ReplySwappingConnection(None), "own", [("SET", "k", "1")], is_durable=True
+    )  # type: ignore[arg-type]
     assert asyncio.run(sent) == ["OK"]
 
 
 @pytest.mark.parametrize("first", [2, 3, 4, 6, 7, 8, 9, 10, 12])
-def test_replies_in_another_order_than_the_commands_of_a_pipeline_are_wrong(first: int) -> None:
-    sent = send_in_pipeline(Mixed(first), "own", [("SET", "k", "1")], is_durable=True)  # type: ignore[arg-type]
+def test_pipeline_replies_out_of_order_are_rejected(first: int) -> None:
+    sent = send_in_pipeline(
+        ReplySwappingConnection(first), "own", [("SET", "k", "1")], is_durable=True
+    )  # type: ignore[arg-type]
     with pytest.raises(WrongReply):
         asyncio.run(sent)

@@ -60,19 +60,19 @@ def test_a_damaged_value_is_a_wrong_reply(number: int, place: int, how: str) -> 
         assert VALUES.number("GET", damaged) != number
 
 
-def test_every_hundred_numbers_have_each_kind_of_payload_and_long_ones() -> None:
+def test_values_include_every_kind_and_size_of_payload() -> None:
     for seed in seeds(20):
         values = Values(seed)
-        made = [reply(values, n) for n in range(200)]
-        assert any("\0" in v for v in made)
-        assert any("\r\n" in v for v in made)
-        assert any(v.isascii() is False and _is_utf8(v) for v in made)
-        assert any(not _is_utf8(v) for v in made)
-        payloads = [len(v) - len(str(n)) for n, v in enumerate(made)]
+        replies = [reply(values, n) for n in range(200)]
+        assert any("\0" in v for v in replies)
+        assert any("\r\n" in v for v in replies)
+        assert any(v.isascii() is False and _is_utf8(v) for v in replies)
+        assert any(not _is_utf8(v) for v in replies)
+        payloads = [len(v) - len(str(n)) for n, v in enumerate(replies)]
         *_, short, medium, long = sorted(payloads[:BLOCK])
         assert 64 <= short <= 1_000 <= medium <= 8_000 <= long <= 100_000
         assert all(1_000 <= max(payloads[n : n + BLOCK]) <= 8_000 for n in (BLOCK, 2 * BLOCK))
-        assert sum(v.isdecimal() for v in made) > 180
+        assert sum(v.isdecimal() for v in replies) > 180
 
 
 def _is_utf8(text: str) -> bool:
@@ -83,29 +83,29 @@ def _is_utf8(text: str) -> bool:
     return True
 
 
-def test_the_error_tells_how_a_value_is_damaged() -> None:
-    whole = reply(VALUES, LONG)
+def test_error_describes_how_a_value_is_damaged() -> None:
+    intact = reply(VALUES, LONG)
     with pytest.raises(
         WrongReply,
-        match=rf"{LONG} as it was written, but the reply is truncated \(1024 of {len(whole)}",
+        match=rf"{LONG} as it was written, but the reply is truncated \(1024 of {len(intact)}",
     ):
-        VALUES.number("GET", whole[:1024])
+        VALUES.number("GET", intact[:1024])
     with pytest.raises(WrongReply, match="is different from byte 99 on"):
-        VALUES.number("GET", whole[:99] + whole[100:])
+        VALUES.number("GET", intact[:99] + intact[100:])
 
 
-def test_a_log_has_numbers_and_digests_in_a_history() -> None:
+def test_long_values_in_log_entries_are_shortened_for_the_history() -> None:
     entry = (
         3,
         [["SET", "h:r1", reply(VALUES, LONG)], ["SET", "h:r2", "7"], ["SET", "a", "x" * 500]],
     )
-    ((n, words),) = VALUES.shorten_log_entries([entry])
-    assert (n, words[0], words[1]) == (3, ["SET", "h:r1", str(LONG)], ["SET", "h:r2", "7"])
-    assert len(words[2][2]) < 200
-    assert "500 bytes" in words[2][2]
+    ((n, commands),) = VALUES.shorten_log_entries([entry])
+    assert (n, commands[0], commands[1]) == (3, ["SET", "h:r1", str(LONG)], ["SET", "h:r2", "7"])
+    assert len(commands[2][2]) < 200
+    assert "500 bytes" in commands[2][2]
 
 
-def test_lists_of_long_values_are_short() -> None:
+def test_collection_size_is_capped_for_large_values() -> None:
     assert Values().cap_collection_size(200) == 200
     assert Values(size=0).cap_collection_size(200) == 200
     assert Values(size=10_000).cap_collection_size(200) == 6

@@ -159,7 +159,7 @@ class Hunt:
         for group in self._groups:
             group.shrunk = group.shrunk or shrunk.get(group.folder)
             self._queue_shrink(group)
-        self._earlier_s, self._started = self._state.spent_s, time.monotonic()
+        self._spent_before_resume_s, self._started = self._state.spent_s, time.monotonic()
 
     def run(self, executor: Executor) -> HuntState:
         """Hunt until the budget is spent, and return the final state. Raises `HarnessError`."""
@@ -203,7 +203,7 @@ class Hunt:
     def _spent_s(self) -> float:
         if self._options.simulated:
             return self._state.spent_s
-        return self._earlier_s + time.monotonic() - self._started
+        return self._spent_before_resume_s + time.monotonic() - self._started
 
     def _queue_shrink(self, group: Group) -> None:
         if self._options.shrinks and self._options.simulated and group.shrunk is None:

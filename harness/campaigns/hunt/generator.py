@@ -8,7 +8,7 @@ The opening runs pair every workload with the target's strongest scenarios (`Hun
 each other scenario with the workloads that suit it. Later runs prefer choices that were rare so
 far, and most add a widening fault, which lengthens the windows in which other faults do harm.
 
-In a simulation, half of the later runs mutate a run from the corpus (see `coverage_guidance`). Runs
+In a simulation, half of the later runs mutate a run from the corpus (see `guidance`). Runs
 on real servers are not guided by coverage marks, so they depend only on the seed.
 """
 
@@ -27,12 +27,12 @@ from harness.errors import UsageError
 from harness.hunting import Hunting, HuntScenario, TimeScale, hunt_config_of
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
+from harness.random_streams import stream
 from harness.registry import load, names
 from harness.running.assembly import assemble
 from harness.running.plan import WIDENING_DIVISOR, incompatible
 from harness.running.resolving import protocols_of
 from harness.spec import ALL, APPLICATION, NONE, Spec
-from harness.streams import stream
 
 SIMULATED = "simulated"
 
@@ -40,32 +40,32 @@ SIMULATED = "simulated"
 # few preloaded keys, which every snapshot would copy. Concurrency is high because a client that
 # waits for a partitioned primary sends nothing else.
 DEFAULTS: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
-OLD_KEYS = 50  # keys preloaded for the `register` workload
+PRELOADED_KEY_COUNT = 50  # keys preloaded for the `register` workload
 
 # Many short runs find more than a few long ones, but real servers take seconds to start and to
 # elect a primary. So runs are short only in a simulation of a target that declares a `TimeScale`.
 DEFAULT_TIME_LIMIT_S = 12.0
 DEFAULT_CYCLE_S = 3.2  # a fault-free period, then one fault or several overlapping faults
-UNPACED_FIELDS = ("plan", "application", "require_ok", "require_faults", "interval_s")
+FIELDS_REQUIRING_FULL_RUNS = ("plan", "application", "require_ok", "require_faults", "interval_s")
 # The possible numbers of fault cycles in a short run. Most bugs appear in the first suitable cycle;
 # others need the state that earlier cycles leave.
-CYCLES = (1.25, 1.25, 3.25)
+CYCLE_COUNTS = (1.25, 1.25, 3.25)
 OPENING_CYCLES = 2.1
 STORM_CYCLES = 4.0  # a storm lasts as long as this many cycles of one fault
-ALL_INTERVALS = 10  # the length of a short run with `--nemesis all`, in fault intervals
+NEMESIS_ALL_INTERVALS = 10  # the length of a short run with `--nemesis all`, in fault intervals
 
 # The chance that two operations hit a key within a few milliseconds grows with the square of the
 # rate. Some runs therefore have a high rate, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
 # The relative frequency of each choice; the default is 1. `register` detects the shortest windows
 # of inconsistency, and the other two workloads cover two hundred commands.
-WEIGHTS: Mapping[str, int] = {
+CHOICE_WEIGHTS: Mapping[str, int] = {
     "workload=register": 3,
     "workload=commands": 2,
     "workload=dialogues": 5,
 }
 # Alternative values of spec fields, for any target.
-SETTINGS: Mapping[str, Sequence[Any]] = {
+ALTERNATIVE_SETTINGS: Mapping[str, Sequence[Any]] = {
     "nodes": (2, 4, 5, 6),
     "concurrency": (5, 12, 60),
     "rate": (40.0, 400.0),
@@ -75,25 +75,28 @@ SETTINGS: Mapping[str, Sequence[Any]] = {
     "keys": (0, 2000),
 }
 # Alternative waits between faults, for a simulation and for real servers, which start slowly.
-WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.2, 1.2), "rest_s": (0.0, 0.1)}
-REAL_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
+SIMULATED_FAULT_WAITS: Mapping[str, Sequence[Any]] = {
+    "interval_s": (0.2, 1.2),
+    "rest_s": (0.0, 0.1),
+}
+REAL_FAULT_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
 MAX_FAULTS, MAX_STORM_FAULTS = 2, 4  # per run, plus one widening fault
 
 # The probabilities of the generator's choices for one run.
 GUIDED_PERCENT = 50  # the run is based on an earlier run from the corpus
 MUTATED_PERCENT = 50  # a run from the corpus gets another setting or one more fault
-TRIAL_PERCENT = 60  # the run uses one of the target's scenarios
+SCENARIO_PERCENT = 60  # the run uses one of the target's scenarios
 SUITED_PERCENT = 50  # a scenario is run with one of its preferred workloads
-ALL_PERCENT = 6  # the run uses `--nemesis all`
+NEMESIS_ALL_PERCENT = 6  # the run uses `--nemesis all`
 STORM_PERCENT = 40  # random faults are injected with --storm
 WIDENED_PERCENT = 60  # the run gets a fault that lengthens the other faults' windows
 SETTING_PERCENT = 7  # a setting gets an alternative value; decided per setting
 
 MAX_ATTEMPTS = 300  # attempts to generate a spec that the planner accepts
 # The user may fix these spec fields without affecting the guarantees in `HuntScenario.bounds`.
-BOUND_PRESERVING = frozenset({"target", "environment", "bug"})
+BOUND_PRESERVING_FIELDS = frozenset({"target", "environment", "bug"})
 # The results folder for `assemble` calls that only validate a spec and write nothing.
-NOWHERE = Path("/nonexistent")
+DRY_RUN_FOLDER = Path("/nonexistent")
 Fields = dict[str, Any]  # values for the fields of a `Spec`, plus `cycles`
 
 
@@ -119,15 +122,17 @@ class SpecGenerator:
         self._seed = seed  # seed of the next spec
         self._workloads = self._find_workloads()
         # Preloading keys needs a protocol binding; a plain `Client` has only abstract operations.
-        self._has_old_keys = bool(protocols_of(target, ["register"]).get("register"))
+        self._can_preload_keys = bool(protocols_of(target, ["register"]).get("register"))
         self._faults = {fault.name: fault for fault in catalogue.all_faults()}
-        self._pace = _time_scale_for(self._hunting, self._fixed)
-        waits = WAITS if self._fixed["environment"] == SIMULATED else REAL_WAITS
-        self._settings = {**SETTINGS, **waits, **self._hunting.settings}
-        self._available = self._find_faults_dropping_options()
-        self._trials = self._usable_scenarios()
+        self._time_scale = _time_scale_for(self._hunting, self._fixed)
+        waits = (
+            SIMULATED_FAULT_WAITS if self._fixed["environment"] == SIMULATED else REAL_FAULT_WAITS
+        )
+        self._settings = {**ALTERNATIVE_SETTINGS, **waits, **self._hunting.settings}
+        self._available_faults = self._find_faults_dropping_options()
+        self._scenarios = self._usable_scenarios()
         self._opening = self._opening_runs()
-        self._counts: Counter[str] = Counter()  # how often each choice was made
+        self._choice_counts: Counter[str] = Counter()  # how often each choice was made
         self._number = 0  # run number of the next spec
         is_guided = self._fixed["environment"] == SIMULATED
         self._corpus = Corpus(self._workloads) if is_guided else None
@@ -148,9 +153,9 @@ class SpecGenerator:
         for _ in range(MAX_ATTEMPTS):
             try:
                 spec = self._build_spec(self._next_fields(corpus))
-                self._counts.update(self._choices_in_spec(spec))
+                self._choice_counts.update(self._choices_in_spec(spec))
                 # Assembling the run raises UsageError if the spec is impossible.
-                assemble(spec, NOWHERE)
+                assemble(spec, DRY_RUN_FOLDER)
             except UsageError as e:
                 error = e
             else:
@@ -182,7 +187,7 @@ class SpecGenerator:
         """Call `_find_faults`, and drop the hunt's own options if the target rejects them."""
         with contextlib.suppress(UsageError):
             return self._find_faults()
-        self._pace = None  # the time scale's options may conflict with the user's
+        self._time_scale = None  # the time scale's options may conflict with the user's
         with contextlib.suppress(UsageError):
             return self._find_faults()
         # Servers that are already running accept no options.
@@ -195,15 +200,17 @@ class SpecGenerator:
         An empty change means that the default settings suffice. Raises `UsageError` if the target
         cannot run at all.
         """
-        trial_setups = [_scenario_setup(trial) for trial in self._hunting.trials]
+        scenario_setups = [_scenario_setup(scenario) for scenario in self._hunting.trials]
         domains = self._hunting.domains.items()
-        single = [{"nodes": nodes} for nodes in self._settings["nodes"]]
-        single += [{"options": {name: value}} for name, values in domains for value in values]
+        single_changes = [{"nodes": nodes} for nodes in self._settings["nodes"]]
+        single_changes += [
+            {"options": {name: value}} for name, values in domains for value in values
+        ]
         found: dict[str, list[Fields]] = {}
-        for number, change in enumerate([{}, *trial_setups, *single]):
+        for number, change in enumerate([{}, *scenario_setups, *single_changes]):
             fields = {"workload": self._workloads[0], **change, "nemesis": NONE}
             try:
-                parts = assemble(self._build_spec(fields, planned=False), NOWHERE)
+                parts = assemble(self._build_spec(fields, planned=False), DRY_RUN_FOLDER)
             except UsageError:
                 if number == 0:
                     raise
@@ -215,22 +222,33 @@ class SpecGenerator:
 
     def _usable_scenarios(self) -> list[HuntScenario]:
         """Return the scenarios that fit the fixed fields and the length of the runs."""
-        may_bound = self._pace is not None and self._fixed.keys() <= BOUND_PRESERVING
-        trials = [trial for trial in self._hunting.trials if may_bound or not trial.bounds]
-        return trials if self._pace else [replace(trial, paced={}) for trial in trials]
+        may_bound = self._time_scale is not None and self._fixed.keys() <= BOUND_PRESERVING_FIELDS
+        scenarios = [
+            scenario for scenario in self._hunting.trials if may_bound or not scenario.bounds
+        ]
+        return (
+            scenarios
+            if self._time_scale
+            else [replace(scenario, paced={}) for scenario in scenarios]
+        )
 
     def _opening_runs(self) -> list[Fields]:
         """Return the spec fields of a hunt's first runs, which pair scenarios with workloads.
 
         Scenarios with expected failures are left out.
         """
-        trials, first = [trial for trial in self._trials if not trial.broken], self._hunting.first
-        pairs = [(trial, workload) for trial in trials[:first] for workload in self._workloads]
-        for turn in range(max((len(trial.workloads) for trial in trials), default=0)):
-            pairs += [(t, t.workloads[turn]) for t in trials[first:] if t.workloads[turn:]]
+        scenarios, first = (
+            [scenario for scenario in self._scenarios if not scenario.broken],
+            self._hunting.first,
+        )
+        pairs = [
+            (scenario, workload) for scenario in scenarios[:first] for workload in self._workloads
+        ]
+        for turn in range(max((len(scenario.workloads) for scenario in scenarios), default=0)):
+            pairs += [(t, t.workloads[turn]) for t in scenarios[first:] if t.workloads[turn:]]
         return [
-            {"cycles": OPENING_CYCLES, **_scenario_fields(trial), "workload": w}
-            for trial, w in pairs
+            {"cycles": OPENING_CYCLES, **_scenario_fields(scenario), "workload": w}
+            for scenario, w in pairs
         ]
 
     # --- random specs
@@ -241,7 +259,7 @@ class SpecGenerator:
         If `planned` is False, a fixed nemesis is ignored. Raises `UsageError`.
         """
         fixed = self._fixed if planned else {**self._fixed, "nemesis": NONE}
-        paced = self._pace.options if self._pace else {}
+        paced = self._time_scale.options if self._time_scale else {}
         options = [
             self._hunting.options,
             paced,
@@ -255,34 +273,38 @@ class SpecGenerator:
             merged.pop("beyond_tolerance", None)  # it applies only to a scenario's own faults
         if merged.get("storm") and "rest_s" not in fixed:
             merged.pop("rest_s", None)
-        if self._pace is None:
+        if self._time_scale is None:
             merged = _default_timing(nemesis) | merged
         else:
             faults = [self._faults.get(name) for name in nemesis.split(",")]
             # In a storm the faults overlap, so their number does not affect the run's length.
             if merged.get("storm"):
                 faults, cycles = faults[:1], STORM_CYCLES
-            interval_s = merged.setdefault("interval_s", self._pace.interval_s)
+            interval_s = merged.setdefault("interval_s", self._time_scale.interval_s)
             merged.setdefault(
                 "time_limit_s", _time_limit_for_cycles(nemesis, faults, interval_s, cycles)
             )
-        if merged["workload"] == "register" and self._has_old_keys:
-            merged.setdefault("keys", OLD_KEYS)
+        if merged["workload"] == "register" and self._can_preload_keys:
+            merged.setdefault("keys", PRELOADED_KEY_COUNT)
         return Spec(**merged)
 
     def _next_fields(self, corpus: Corpus | None) -> Fields:
         if self._opening:
             return self._opening.pop(0)
-        if corpus is None or not self._chance(GUIDED_PERCENT):
+        if corpus is None or not self._occurs_with_percent(GUIDED_PERCENT):
             return self._random_fields()
         earlier = corpus.suggest(self._number, self._rng)
-        return self._random_fields() if earlier is None else self._mutate(earlier)
+        return self._random_fields() if earlier is None else self._mutate_fields(earlier)
 
-    def _mutate(self, fields: Fields) -> Fields:
+    def _mutate_fields(self, fields: Fields) -> Fields:
         """Return the fields of an earlier run, with at most one change."""
-        if not self._chance(MUTATED_PERCENT):
+        if not self._occurs_with_percent(MUTATED_PERCENT):
             return fields
-        if fields["nemesis"] in (ALL, NONE) or fields["beyond_tolerance"] or self._chance(50):
+        if (
+            fields["nemesis"] in (ALL, NONE)
+            or fields["beyond_tolerance"]
+            or self._occurs_with_percent(50)
+        ):
             self._change_setting(
                 fields, self._rng.choice([*self._settings, *self._hunting.domains])
             )
@@ -292,33 +314,37 @@ class SpecGenerator:
 
     def _random_fields(self) -> Fields:
         fields: Fields = {"workload": self._choose_favouring_rare("workload", self._workloads)}
-        if self._trials and self._chance(TRIAL_PERCENT):
-            trial = self._choose_favouring_rare("trial", self._trials)
-            self._counts[f"trial={trial}"] += 1
-            fields |= _scenario_fields(trial)
-            if trial.workloads and (trial.bounds or self._chance(SUITED_PERCENT)):
-                fields["workload"] = self._rng.choice(trial.workloads)
-            if trial.bounds:
+        if self._scenarios and self._occurs_with_percent(SCENARIO_PERCENT):
+            scenario = self._choose_favouring_rare("trial", self._scenarios)
+            self._choice_counts[f"trial={scenario}"] += 1
+            fields |= _scenario_fields(scenario)
+            if scenario.workloads and (
+                scenario.bounds or self._occurs_with_percent(SUITED_PERCENT)
+            ):
+                fields["workload"] = self._rng.choice(scenario.workloads)
+            if scenario.bounds:
                 return fields
-        elif self._chance(ALL_PERCENT):
+        elif self._occurs_with_percent(NEMESIS_ALL_PERCENT):
             fields["nemesis"] = ALL
         else:
             chosen: list[str] = []
-            fields["storm"] = storm = self._pace is not None and self._chance(STORM_PERCENT)
+            fields["storm"] = storm = self._time_scale is not None and self._occurs_with_percent(
+                STORM_PERCENT
+            )
             more = MAX_STORM_FAULTS - MAX_FAULTS if storm else 0
             for _ in range(self._rng.randint(1, MAX_FAULTS) + more):
                 chosen = self._add_fault(chosen, fields)
             fields["nemesis"] = ",".join(chosen)
-        if fields["nemesis"] != ALL and self._chance(WIDENED_PERCENT):
+        if fields["nemesis"] != ALL and self._occurs_with_percent(WIDENED_PERCENT):
             named = fields["nemesis"].split(",")
             fields["nemesis"] = ",".join(self._add_fault(named, fields, widens=True))
         for name in (*self._settings, *self._hunting.domains):
-            if self._chance(SETTING_PERCENT):
+            if self._occurs_with_percent(SETTING_PERCENT):
                 self._change_setting(fields, name)
-        fields["cycles"] = self._rng.choice(CYCLES)
+        fields["cycles"] = self._rng.choice(CYCLE_COUNTS)
         in_cycles = fields["nemesis"] != ALL and not fields.get("storm")
-        if self._pace and in_cycles and self._chance(BUSY_PERCENT):
-            fields |= {"rate": BUSY_RATE, "cycles": min(CYCLES)}
+        if self._time_scale and in_cycles and self._occurs_with_percent(BUSY_PERCENT):
+            fields |= {"rate": BUSY_RATE, "cycles": min(CYCLE_COUNTS)}
             fields.pop("time_limit_s", None)
         return fields
 
@@ -331,7 +357,7 @@ class SpecGenerator:
         others = [self._faults[name] for name in chosen if name in self._faults]
         fitting = [
             name
-            for name in self._available
+            for name in self._available_faults
             if name not in chosen
             and not any(_faults_conflict(self._faults[name], o) for o in others)
             if not widens or self._faults[name].traits.widens
@@ -339,8 +365,8 @@ class SpecGenerator:
         if not fitting:
             return chosen
         name = self._choose_favouring_rare("fault", fitting)
-        if {} not in self._available[name]:
-            change = self._rng.choice(self._available[name])
+        if {} not in self._available_faults[name]:
+            change = self._rng.choice(self._available_faults[name])
             options = {**fields.get("options", {}), **change.get("options", {})}
             fields |= {**change, "options": options}
         return [name, *chosen] if widens else [*chosen, name]
@@ -355,13 +381,15 @@ class SpecGenerator:
 
     # --- weighted choices
 
-    def _chance(self, percent: int) -> bool:
+    def _occurs_with_percent(self, percent: int) -> bool:
         return self._rng.randrange(100) < percent
 
     def _choose_favouring_rare(self, kind: str, values: Sequence[Any]) -> Any:
         """Choose a value at random, preferring those that were rarely chosen."""
-        shares = [(WEIGHTS.get(name, 1), name) for name in (f"{kind}={value}" for value in values)]
-        weights = [share / (1 + self._counts[name] / share) for share, name in shares]
+        shares = [
+            (CHOICE_WEIGHTS.get(name, 1), name) for name in (f"{kind}={value}" for value in values)
+        ]
+        weights = [share / (1 + self._choice_counts[name] / share) for share, name in shares]
         return self._rng.choices(values, weights)[0]
 
     def _choices_in_spec(self, spec: Spec) -> list[str]:
@@ -388,7 +416,7 @@ def can_simulate(spec: Spec) -> bool:
         program=spec.program, options=spec.options,
     )  # fmt: skip
     try:
-        assemble(probe, NOWHERE)
+        assemble(probe, DRY_RUN_FOLDER)
     except UsageError:
         return False
     return True
@@ -397,7 +425,11 @@ def can_simulate(spec: Spec) -> bool:
 def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | None:
     """Return the target's time scale for short runs, or None if the user's options rule it out."""
     pace = hunting.pace
-    if pace is None or fixed["environment"] != SIMULATED or any(map(fixed.get, UNPACED_FIELDS)):
+    if (
+        pace is None
+        or fixed["environment"] != SIMULATED
+        or any(map(fixed.get, FIELDS_REQUIRING_FULL_RUNS))
+    ):
         return None
     return pace if pace.options.keys().isdisjoint(fixed.get("options", ())) else None
 
@@ -420,7 +452,9 @@ def _time_limit_for_cycles(
     between = sum(
         1 / WIDENING_DIVISOR if fault and fault.traits.widens else 1 for fault in faults[:-1]
     )
-    return round(interval_s * (ALL_INTERVALS if nemesis == ALL else cycles * (2 + between)), 1)
+    return round(
+        interval_s * (NEMESIS_ALL_INTERVALS if nemesis == ALL else cycles * (2 + between)), 1
+    )
 
 
 def _faults_conflict(one: Fault, other: Fault) -> bool:
@@ -432,12 +466,12 @@ def _faults_conflict(one: Fault, other: Fault) -> bool:
     return incompatible(one, other) or (one.traits.partitions and other.traits.partitions)
 
 
-def _scenario_setup(trial: HuntScenario) -> Fields:
+def _scenario_setup(scenario: HuntScenario) -> Fields:
     """Return the nodes and options of a scenario."""
-    return {"nodes": trial.nodes, "options": dict(trial.options)}
+    return {"nodes": scenario.nodes, "options": dict(scenario.options)}
 
 
-def _scenario_fields(trial: HuntScenario) -> Fields:
+def _scenario_fields(scenario: HuntScenario) -> Fields:
     """Return all fields that a scenario sets."""
-    return {**_scenario_setup(trial), "nemesis": trial.nemesis, "storm": trial.storm,
-            **trial.paced, **trial.bounds}  # fmt: skip
+    return {**_scenario_setup(scenario), "nemesis": scenario.nemesis, "storm": scenario.storm,
+            **scenario.paced, **scenario.bounds}  # fmt: skip

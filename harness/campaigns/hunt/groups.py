@@ -115,10 +115,10 @@ class FailureGroups:
             )
             self._groups[signature] = group
             if files:
-                self._store(group, files, FOUND)
-            elif self._run(group, SHRUNK).report.exists():
+                self._store_run(group, files, FOUND)
+            elif self._stored_run(group, SHRUNK).report.exists():
                 self._update_from_run(
-                    group, SHRUNK, pipeline.load_checked_run(self._run(group, SHRUNK))
+                    group, SHRUNK, pipeline.load_checked_run(self._stored_run(group, SHRUNK))
                 )
         group.times += 1
         path = self._folder / group.folder / COMMANDS
@@ -129,7 +129,7 @@ class FailureGroups:
 
     def store_crashed(self, seed: int, files: bytes) -> None:
         """Store a run without a violation in which a process exited unexpectedly."""
-        self._unpack(files, Run(self._folder / CRASHED / str(seed)))
+        self._unpack_and_report(files, Run(self._folder / CRASHED / str(seed)))
 
     def signature(self, group: Group) -> Signature:
         """Return the signature of a group's first run."""
@@ -137,19 +137,19 @@ class FailureGroups:
 
     def first_run(self, group: Group) -> Path:
         """Return the folder of a group's first run."""
-        return self._run(group, FOUND).path
+        return self._stored_run(group, FOUND).path
 
     def store_shrunk(self, group: Group, files: bytes | None) -> None:
         """Store a group's minimized run. `files` is None if minimization failed."""
         group.shrunk = files is not None
         if files is not None:
-            self._store(group, files, SHRUNK)
+            self._store_run(group, files, SHRUNK)
 
     def report(self, group: Group) -> Path:
         """Return the report of the minimized run if there is one, otherwise of the first run."""
-        return self._run(group, SHRUNK if group.shrunk else FOUND).report
+        return self._stored_run(group, SHRUNK if group.shrunk else FOUND).report
 
-    def _run(self, group: Group, which: str) -> Run:
+    def _stored_run(self, group: Group, which: str) -> Run:
         return Run(self._folder / group.folder / which)
 
     def _folder_name(self, signature: Signature) -> str:
@@ -166,27 +166,29 @@ class FailureGroups:
         taken = {group.folder for group in self}
         return next(n for n in (name, *(f"{name}-{i}" for i in range(2, 1000))) if n not in taken)
 
-    def _store(self, group: Group, files: bytes, which: str) -> None:
+    def _store_run(self, group: Group, files: bytes, which: str) -> None:
         """Write a run into the folder of its group, with its report and the regression test."""
-        self._update_from_run(group, which, self._unpack(files, self._run(group, which)))
+        self._update_from_run(
+            group, which, self._unpack_and_report(files, self._stored_run(group, which))
+        )
 
-    def _unpack(self, files: bytes, run: Run) -> CheckedRun:
+    def _unpack_and_report(self, files: bytes, run: Run) -> CheckedRun:
         shutil.rmtree(run.path, ignore_errors=True)  # a killed hunt may have left partial files
         unpack(files, run.path)
-        _move_plan(run)
-        judged = pipeline.load_checked_run(run)
-        pipeline.report(judged)
+        _update_plan_path(run)
+        checked = pipeline.load_checked_run(run)
+        pipeline.report(checked)
         pipeline.redact_long_values(run)
-        return judged
+        return checked
 
-    def _update_from_run(self, group: Group, which: str, judged: CheckedRun) -> None:
+    def _update_from_run(self, group: Group, which: str, checked: CheckedRun) -> None:
         """Take the group's headline and command from a run, and write the regression test."""
-        record = judged.record
-        group.headline = outcome_of(judged).headline
+        record = checked.record
+        group.headline = outcome_of(checked).headline
         group.command = record.command
         group.shrunk = True if which == SHRUNK else group.shrunk
         name = f"test_{group.folder.replace('-', '_')}"
-        markers = [_pytest_marker(self._run(group, FOUND).read_record().command)]
+        markers = [_pytest_marker(self._stored_run(group, FOUND).read_record().command)]
         if which == SHRUNK:
             plan = Path(str(record.spec.plan)).read_bytes()
             write_whole(self._folder / group.folder / f"{name}.json", plan)
@@ -195,7 +197,7 @@ class FailureGroups:
         write_whole(self._folder / group.folder / f"{name}.py", text)
 
 
-def _move_plan(run: Run) -> None:
+def _update_plan_path(run: Run) -> None:
     """Point the record of a minimized run to the new location of its plan."""
     record, plan = run.read_record(), run.path / PLAN
     if plan.exists():

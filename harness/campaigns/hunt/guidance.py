@@ -22,15 +22,25 @@ from typing import Any
 
 from harness.spec import Spec
 
-MAX_ENTRIES = 60
+MAX_CORPUS_ENTRIES = 60
 # Run n is generated without the results of the latest max(MIN_LAG, n // LAG_DIVISOR) runs.
 MIN_LAG, LAG_DIVISOR = 8, 8
-_FIELDS = ("nemesis", "storm", "beyond_tolerance", "time_limit_s", "nodes", "rate", "concurrency",
-           "interval_s", "rest_s", "options")  # fmt: skip
+_INHERITED_FIELDS = (
+    "nemesis",
+    "storm",
+    "beyond_tolerance",
+    "time_limit_s",
+    "nodes",
+    "rate",
+    "concurrency",
+    "interval_s",
+    "rest_s",
+    "options",
+)
 
 
 @dataclass
-class _Entry:
+class _CorpusEntry:
     spec: Spec
     points: Sequence[str]
     mutations: int = 0
@@ -45,22 +55,22 @@ class Corpus:
 
     def __init__(self, workloads: Sequence[str]) -> None:
         self._workloads = workloads
-        self._pending: dict[int, _Entry] = {}  # finished runs that are not added yet
+        self._pending: dict[int, _CorpusEntry] = {}  # finished runs that are not added yet
         self._next = 0  # the number of the run to add next
-        self._hits: Counter[str] = Counter()
+        self._runs_per_mark: Counter[str] = Counter()
         # The pairs of workload and coverage mark that some run has reached.
         self._covered: set[tuple[str, str]] = set()
-        self._entries: list[_Entry] = []
+        self._entries: list[_CorpusEntry] = []
 
     def record(self, number: int, spec: Spec, reached: Sequence[str]) -> None:
-        self._pending[number] = _Entry(spec, reached)
+        self._pending[number] = _CorpusEntry(spec, reached)
 
     def catch_up(self, number: int) -> bool:
         """Add the runs that run `number` depends on. Return whether all of them have finished."""
         while self._next <= number - max(MIN_LAG, number // LAG_DIVISOR):
             if self._next not in self._pending:
                 return False
-            self._add(self._pending.pop(self._next))
+            self._add_run(self._pending.pop(self._next))
             self._next += 1
         return True
 
@@ -73,28 +83,36 @@ class Corpus:
         if not self._entries:
             return None
         pairs = [(entry, workload) for entry in self._entries for workload in self._workloads]
-        weights = [weight for entry in self._entries for weight in self._weights(entry)]
+        weights = [weight for entry in self._entries for weight in self._workload_weights(entry)]
         entry, workload = rng.choices(pairs, weights)[0]
         entry.mutations += 1
-        return {name: getattr(entry.spec, name) for name in _FIELDS} | {"workload": workload}
+        return {name: getattr(entry.spec, name) for name in _INHERITED_FIELDS} | {
+            "workload": workload
+        }
 
-    def _add(self, run: _Entry) -> None:
-        self._hits.update(run.points)
+    def _add_run(self, run: _CorpusEntry) -> None:
+        self._runs_per_mark.update(run.points)
         self._covered.update((run.spec.workload, point) for point in run.points)
         # An availability or latency bound holds only in its exact scenario, so do not mutate it.
         if run.spec.max_unavailable_s or run.spec.max_p99_s:
             return
         self._entries.append(run)
-        if len(self._entries) > MAX_ENTRIES:
-            self._entries.remove(min(self._entries, key=lambda entry: max(self._weights(entry))))
+        if len(self._entries) > MAX_CORPUS_ENTRIES:
+            self._entries.remove(
+                min(self._entries, key=lambda entry: max(self._workload_weights(entry)))
+            )
 
-    def _weights(self, entry: _Entry) -> list[float]:
+    def _workload_weights(self, entry: _CorpusEntry) -> list[float]:
         """Return, for each workload, the coverage that it may gain from this entry's settings.
 
         Rare marks weigh more, and an entry weighs less each time it is mutated.
         """
         return [
-            sum(1 / self._hits[p] for p in entry.points if (workload, p) not in self._covered)
+            sum(
+                1 / self._runs_per_mark[p]
+                for p in entry.points
+                if (workload, p) not in self._covered
+            )
             / (1 + entry.mutations)
             # A small constant keeps the total weight positive, as `rng.choices` requires.
             + 1e-6

@@ -67,7 +67,7 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         excused=state.verdicts["invalid"] - sum(group.times for group in state.groups),
         workloads=_verdicts_by_workload(read_entries(folder / LOG, RunEntry)),
         crashes={
-            report.parent.name: _url(report, folder)
+            report.parent.name: _relative_url(report, folder)
             for report in sorted(folder.glob(f"{CRASHED}/*/report.html"))
         },
         counted=format_count,
@@ -111,14 +111,20 @@ def _resume_budget(state: HuntState) -> str:
 
 
 def _failure_with_links(group: Group, folder: Path) -> Failure:
-    inside = folder / group.folder
-    reports = {which: inside / which / "report.html" for which in (SHRUNK, FOUND)}
+    group_folder = folder / group.folder
+    reports = {which: group_folder / which / "report.html" for which in (SHRUNK, FOUND)}
     return Failure(
         group=group,
-        reports={which: _url(path, folder) for which, path in reports.items() if path.exists()},
-        commands=_url(inside / COMMANDS, folder),
+        reports={
+            which: _relative_url(path, folder) for which, path in reports.items() if path.exists()
+        },
+        commands=_relative_url(group_folder / COMMANDS, folder),
         test=next(
-            (_read_regression_test(path, folder) for path in sorted(inside.glob("test_*.py"))), None
+            (
+                _read_regression_test(path, folder)
+                for path in sorted(group_folder.glob("test_*.py"))
+            ),
+            None,
         ),
     )
 
@@ -126,13 +132,13 @@ def _failure_with_links(group: Group, folder: Path) -> Failure:
 def _read_regression_test(path: Path, folder: Path) -> RegressionTest:
     files = [path, path.with_suffix(".json")]
     return RegressionTest(
-        links={file.name: _url(file, folder) for file in files if file.exists()},
+        links={file.name: _relative_url(file, folder) for file in files if file.exists()},
         command=command_line(["pytest", str(path)]),
         source=path.read_text(encoding="utf-8", errors="replace"),
     )
 
 
-def _url(path: Path, folder: Path) -> str:
+def _relative_url(path: Path, folder: Path) -> str:
     return quote(path.relative_to(folder).as_posix())
 
 

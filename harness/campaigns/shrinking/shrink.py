@@ -72,15 +72,15 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
     Raises:
         UsageError: The run was not simulated, or its failure does not reproduce.
     """
-    judged = check_simulated(run)
-    unexpected = unexpected_violations(judged)
-    failures = unexpected or violations(judged.results, judged.recorded)
+    checked = check_simulated(run)
+    unexpected = unexpected_violations(checked)
+    failures = unexpected or violations(checked.results, checked.recorded)
     if not failures:
         raise UsageError(f"cannot minimize {run.path}: no check failed in this run")
-    wanted = failures[0]
-    record, ranking = judged.record, rank(judged, wanted)
+    violation_to_keep = failures[0]
+    record, ranking = checked.record, rank(checked, violation_to_keep)
     original = Candidate(_spec_without_faults(record), tuple(record.plan), None)
-    trials = CandidateRunner(wanted, say, by_design=not unexpected)
+    trials = CandidateRunner(violation_to_keep, say, by_design=not unexpected)
     try:
         candidate = initial_operations(trials, original, ranking)
         if candidate is None and trials.fails(original):
@@ -100,13 +100,17 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
     write_json(
         plan, {"format": FORMAT, "plan": candidate.faults, "operations": candidate.operations}
     )
-    final = judged.recorded.final_index
-    generated = [p for p in judged.recorded.pairs if final is None or p.invoke.index < final]
+    final = checked.recorded.final_index
+    generated = [p for p in checked.recorded.pairs if final is None or p.invoke.index < final]
     return ShrinkResult(
-        claim=wanted.claim, id=wanted.id, kind=wanted.kind, before=_size(original, len(generated)),
-        after=_size(candidate, len(candidate.operations or ())), trials=trials.count,
+        claim=violation_to_keep.claim,
+        id=violation_to_keep.id,
+        kind=violation_to_keep.kind,
+        before=_measure_candidate(original, len(generated)),
+        after=_measure_candidate(candidate, len(candidate.operations or ())),
+        trials=trials.count,
         results=results,
-    )  # fmt: skip
+    )
 
 
 def _spec_without_faults(record: RunRecord) -> Spec:
@@ -118,7 +122,7 @@ def _spec_without_faults(record: RunRecord) -> Spec:
     return msgspec.structs.replace(record.spec, nemesis=nemesis, plan=None)
 
 
-def _size(candidate: Candidate, operations: int) -> RunSize:
+def _measure_candidate(candidate: Candidate, operations: int) -> RunSize:
     spec = candidate.spec
     return RunSize(
         candidate.faults,

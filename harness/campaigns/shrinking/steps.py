@@ -27,14 +27,14 @@ from harness.topology import Shard
 
 T = TypeVar("T")
 
-TAIL_S = 0.5  # from the last event of the plan to the end of the run
-GROWTH = 4  # the factor by which the number of operations grows between trials
+TIME_AFTER_LAST_EVENT_S = 0.5  # from the last event of the plan to the end of the run
+OPERATION_GROWTH_FACTOR = 4  # the factor by which the number of operations grows between trials
 OPERATIONS_PER_SECOND = 100  # a second of virtual time costs as much CPU as this many operations
-GAPS_S = (0.01, 0.05, 0.2)  # the gaps between two events to try, shortest first
+CANDIDATE_GAPS_S = (0.01, 0.05, 0.2)  # the gaps between two events to try, shortest first
 MIN_SAVING_S, MIN_SAVING_RATIO = 0.1, 0.25  # a shorter gap is tried only if it saves this much
-FOLDED_CLIENTS = (4, 8)  # when merging clients, try these numbers of clients
-MAX_NUMBERINGS = 12  # assignments of client numbers to try
-SHARDS = "shards"  # the target option that sets the number of shards
+MERGED_CLIENT_COUNTS = (4, 8)  # when merging clients, try these numbers of clients
+MAX_CLIENT_NUMBERINGS = 12  # assignments of client numbers to try
+SHARDS_OPTION = "shards"  # the target option that sets the number of shards
 # Spec fields that have no effect when the plan lists the operations.
 GENERATOR_FIELDS = ("rate", "interval_s", "rest_s")
 # Spec fields that may matter to the violation, but have a default.
@@ -71,8 +71,8 @@ def _minimize_generated(trials: CandidateRunner, candidate: Candidate) -> Candid
     """Minimize a run whose operations cannot be replayed individually."""
     candidate = _with_needed_faults(trials, candidate)
     candidate = _shorten_idle_gaps(trials, candidate)
-    ended = _trim_time_limit(candidate)
-    candidate = ended if trials.fails(ended) else candidate
+    trimmed = _trim_time_limit(candidate)
+    candidate = trimmed if trials.fails(trimmed) else candidate
     # Find the smallest number of clients that still fails, by binary search.
     low, high = _min_clients(candidate.spec), candidate.spec.concurrency
     while low < high:
@@ -118,9 +118,9 @@ def initial_operations(
     Candidates are tried in the order of their estimated CPU cost. Returns None if the run passes
     even with all ranked operations.
     """
-    ends = [ranking.end_s] if ranking.end_s is not None else _end_times(candidate)
+    ends = [ranking.end_s] if ranking.end_s is not None else _candidate_end_times(candidate)
     size, sizes = ranking.min_count, list[int]()
-    growth = GROWTH if ranking.end_s is not None else GROWTH**2
+    growth = OPERATION_GROWTH_FACTOR if ranking.end_s is not None else OPERATION_GROWTH_FACTOR**2
     while not sizes or sizes[-1] < len(ranking.operations):
         sizes.append(size)
         size *= growth
@@ -136,7 +136,7 @@ def initial_operations(
     return None
 
 
-def _end_times(candidate: Candidate) -> list[float]:
+def _candidate_end_times(candidate: Candidate) -> list[float]:
     """Return the times at which to try ending the run, in seconds.
 
     These are the time limit and, if it is much earlier, the time at which the first faults heal.
@@ -212,7 +212,8 @@ def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Ca
 def _trim_time_limit(candidate: Candidate) -> Candidate:
     """Return a candidate that ends soon after the last event of its plan."""
     limit = min(
-        candidate.spec.time_limit_s, math.ceil(10 * (_last_event_time(candidate) + TAIL_S)) / 10
+        candidate.spec.time_limit_s,
+        math.ceil(10 * (_last_event_time(candidate) + TIME_AFTER_LAST_EVENT_S)) / 10,
     )
     return replace(candidate, spec=replace(candidate.spec, time_limit_s=limit))
 
@@ -223,7 +224,7 @@ def _shorten_idle_gaps(trials: CandidateRunner, candidate: Candidate) -> Candida
         range(len(_fault_gaps(candidate))), key=lambda n: -_fault_gaps(candidate)[n][1]
     ):
         begin, length = _fault_gaps(candidate)[number]
-        for gap in GAPS_S:
+        for gap in CANDIDATE_GAPS_S:
             attempt = _cap_gaps_between(candidate, begin, begin + length, gap)
             saved = _last_event_time(candidate) - _last_event_time(attempt)
             if saved > max(MIN_SAVING_S, MIN_SAVING_RATIO * length) and trials.fails(attempt):
@@ -234,8 +235,12 @@ def _shorten_idle_gaps(trials: CandidateRunner, candidate: Candidate) -> Candida
 
 def _fault_gaps(candidate: Candidate) -> list[tuple[float, float]]:
     """Return the start and the length of each gap between the starts and ends of faults."""
-    marks = {0.0, _last_event_time(candidate), *_event_times(replace(candidate, operations=None))}
-    return [(a, b - a) for a, b in itertools.pairwise(sorted(marks))]
+    boundaries = {
+        0.0,
+        _last_event_time(candidate),
+        *_event_times(replace(candidate, operations=None)),
+    }
+    return [(a, b - a) for a, b in itertools.pairwise(sorted(boundaries))]
 
 
 def _cap_gaps_between(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
@@ -276,8 +281,8 @@ def _last_event_time(candidate: Candidate) -> float:
 def _with_fewer_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Move one client's operations to another client wherever the run still fails."""
     candidate = _renumber_clients(trials, candidate)
-    for one, other in itertools.permutations(reversed(_clients(candidate)), 2):
-        if one in _clients(candidate) and other in _clients(candidate):
+    for one, other in itertools.permutations(reversed(_active_clients(candidate)), 2):
+        if one in _active_clients(candidate) and other in _active_clients(candidate):
             attempt = _with_client_numbers(candidate, {one: other})
             candidate = attempt if trials.fails(attempt) else candidate
     return _renumber_clients(trials, candidate)
@@ -285,10 +290,10 @@ def _with_fewer_clients(trials: CandidateRunner, candidate: Candidate) -> Candid
 
 def _merge_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
     """Move all operations to a few clients if possible, since every client slows a trial down."""
-    for count in FOLDED_CLIENTS:
+    for count in MERGED_CLIENT_COUNTS:
         if _min_clients(candidate.spec) <= count < candidate.spec.concurrency:
             attempt = _with_client_numbers(
-                candidate, {client: client % count for client in _clients(candidate)}
+                candidate, {client: client % count for client in _active_clients(candidate)}
             )
             attempt = replace(attempt, spec=replace(attempt.spec, concurrency=count))
             if trials.fails(attempt):
@@ -302,9 +307,9 @@ def _renumber_clients(trials: CandidateRunner, candidate: Candidate) -> Candidat
     A client's number determines its host, its timeout, and whether it stays with a partitioned
     primary, so several numberings are tried.
     """
-    clients = _clients(candidate)
+    clients = _active_clients(candidate)
     ways = _client_numberings(len(clients), candidate.spec.concurrency)
-    for numbers in itertools.islice(ways, MAX_NUMBERINGS):
+    for numbers in itertools.islice(ways, MAX_CLIENT_NUMBERINGS):
         attempt = _with_client_numbers(candidate, dict(zip(clients, numbers, strict=True)))
         count = max(_min_clients(candidate.spec), max(numbers, default=0) + 1)
         attempt = replace(attempt, spec=replace(attempt.spec, concurrency=count))
@@ -329,7 +334,7 @@ def _min_clients(spec: Spec) -> int:
     return 3 if spec.clients == "stubborn" else 1
 
 
-def _clients(candidate: Candidate) -> list[int]:
+def _active_clients(candidate: Candidate) -> list[int]:
     return sorted({each.client for each in candidate.operations or ()})
 
 
@@ -354,9 +359,9 @@ def _with_one_shard(
 
     If no single shard fails, try two shards.
     """
-    if SHARDS not in candidate.spec.options:
+    if SHARDS_OPTION not in candidate.spec.options:
         return candidate
-    options = {name: text for name, text in candidate.spec.options.items() if name != SHARDS}
+    options = {name: text for name, text in candidate.spec.options.items() if name != SHARDS_OPTION}
     for shard in shards:
         first = node_names(len(shard.nodes))
         names = {**dict(zip(shard.nodes, first, strict=True)), shard.name: shards[0].name}
@@ -364,7 +369,9 @@ def _with_one_shard(
         if trials.fails(attempt):
             return attempt
     two = replace(
-        candidate.spec, options={**options, SHARDS: "2"}, nodes=candidate.spec.node_count * 2 // 3
+        candidate.spec,
+        options={**options, SHARDS_OPTION: "2"},
+        nodes=candidate.spec.node_count * 2 // 3,
     )
     attempt = replace(candidate, spec=two)
     return attempt if len(shards) > 2 and trials.fails(attempt) else candidate
@@ -377,10 +384,14 @@ def _with_fewer_nodes(trials: CandidateRunner, candidate: Candidate) -> Candidat
     faults mention.
     """
     names = node_names(candidate.spec.node_count)
-    named = [name for name in names if re.search(rf"\b{name}\b", _as_json(candidate.faults))]
-    first = dict(zip(named, names, strict=False))
+    mentioned = [
+        name for name in names if re.search(rf"\b{name}\b", _faults_to_json(candidate.faults))
+    ]
+    to_lowest_names = dict(zip(mentioned, names, strict=False))
     for count in range(1, len(names)):
-        for renamed in ({}, first) if tuple(named) != tuple(names[: len(named)]) else ({},):
+        for renamed in (
+            ({}, to_lowest_names) if tuple(mentioned) != tuple(names[: len(mentioned)]) else ({},)
+        ):
             attempt = _with_nodes(candidate, count, renamed)
             if trials.fails(attempt):
                 return attempt
@@ -398,8 +409,8 @@ def _with_nodes(
     """
     spec, faults, operations = candidate.spec, candidate.faults, candidate.operations
     if names:
-        word = re.compile(rf"\b({'|'.join(names)})\b")
-        renamed = word.sub(lambda match: names[match[1]], _as_json(faults))
+        pattern = re.compile(rf"\b({'|'.join(names)})\b")
+        renamed = pattern.sub(lambda match: names[match[1]], _faults_to_json(faults))
         faults = msgspec.json.decode(renamed, type=tuple[PlannedFault, ...])
         if operations is not None:
             operations = tuple(
@@ -409,7 +420,7 @@ def _with_nodes(
     return Candidate(replace(spec, nodes=count, world=world, **changes), faults, operations)
 
 
-def _as_json(faults: Sequence[PlannedFault]) -> str:
+def _faults_to_json(faults: Sequence[PlannedFault]) -> str:
     return json.dumps(msgspec.to_builtins(faults))
 
 

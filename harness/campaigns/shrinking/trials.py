@@ -79,7 +79,7 @@ class CandidateRunner:
         self.count = 0
         self._wanted = wanted.claim, wanted.id, wanted.cause
         self._by_design = by_design
-        self._say = say
+        self._notify = say
         self._folder = Path(tempfile.mkdtemp(prefix="harness-shrink-"))
         self._deadline = time.process_time() + CPU_BUDGET_S
         self._cache: dict[bytes, OperationRanking | None] = {}
@@ -96,38 +96,38 @@ class CandidateRunner:
 
         Returns None if the candidate passes, or once the CPU budget is spent.
         """
-        name = msgspec.msgpack.encode(candidate)
-        if name not in self._cache:
+        cache_key = msgspec.msgpack.encode(candidate)
+        if cache_key not in self._cache:
             if time.process_time() > self._deadline:
                 return None
-            self._cache[name] = self._run(candidate)
-        return self._cache[name]
+            self._cache[cache_key] = self._run_candidate(candidate)
+        return self._cache[cache_key]
 
-    def _run(self, candidate: Candidate) -> OperationRanking | None:
+    def _run_candidate(self, candidate: Candidate) -> OperationRanking | None:
         self.count += 1
         operations = "all operations"
         if candidate.operations is not None:
             operations = format_count(len(candidate.operations), "operation")
-        self._say(
+        self._notify(
             f"minimizing, attempt {self.count}: {format_count(len(candidate.faults), 'fault')}, "
             f"{format_count(candidate.spec.concurrency, 'client')}, {operations}"
         )
         folder = Run(self._folder / str(self.count))
         try:
             pipeline.execute(candidate.spec, folder, plan=candidate.plan)
-            judged = pipeline.judge(folder)
+            checked = pipeline.judge(folder)
         except HarnessError:  # for example, a fault needs a node that was removed
             return None
         finally:
             shutil.rmtree(folder.path, ignore_errors=True)
         found = (
-            violations(judged.results, judged.recorded)
+            violations(checked.results, checked.recorded)
             if self._by_design
-            else unexpected_violations(judged)
+            else unexpected_violations(checked)
         )
         for each in found:
             if (each.claim, each.id, each.cause) == self._wanted:
-                return rank(judged, each)
+                return rank(checked, each)
         return None
 
 
@@ -168,9 +168,9 @@ def rank(judged: CheckedRun, violation: Violation) -> OperationRanking:
     )
 
 
-def _diverged_keys(judged: CheckedRun) -> set[str]:
+def _diverged_keys(checked: CheckedRun) -> set[str]:
     """Return the keys on which a node finally differed from its primary or from the log."""
-    events = judged.recorded.events
+    events = checked.recorded.events
     found = {each.key for event in events.of(ReplicasCompared) for each in event.what.differences}
     return found | {each.key for event in events.of(Digests) for each in event.what.keys}
 

@@ -22,8 +22,9 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from harness.checkers.consistency.sessions import ListRead, Operations, SessionViolation
-from harness.checkers.isolation import sentences
-from harness.checkers.isolation.facts import MAX_FACT_TRANSACTIONS, Facts
+from harness.checkers.isolation import explanations
+from harness.checkers.isolation.analysis import INITIAL, AnalyzedHistory, Read, value_text
+from harness.checkers.isolation.dependency_facts import MAX_FACT_TRANSACTIONS, Facts
 from harness.checkers.isolation.graph import (
     DATA,
     IMPLIED,
@@ -34,12 +35,11 @@ from harness.checkers.isolation.graph import (
     collapse_consecutive_edges,
 )
 from harness.checkers.isolation.levels import LEVELS
-from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read, value_text
-from harness.checkers.isolation.orders import finds_serial_order
+from harness.checkers.isolation.serial_order_heuristic import finds_serial_order
 
 # The isolation level `causal`, without the requirement that all reads agree on the order of writes.
 CAUSALITY: Final = LEVELS["causal"]._replace(kinds=PROCESS | WR)
-KINDS: Final = PROCESS | WR | IMPLIED  # the edge kinds of the causal order
+CAUSAL_EDGE_KINDS: Final = PROCESS | WR | IMPLIED  # the edge kinds of the causal order
 # Maps each inferred (earlier, later) edge to the read that implies it.
 Reasons = Mapping[tuple[int, int], Read | ListRead]
 # A vector clock: for each process, its last operation in the causal past, or INITIAL.
@@ -51,13 +51,13 @@ def contradiction(observed: AnalyzedHistory, operations: Operations) -> SessionV
     if is_sequential(observed):
         return None
     graph = build_causal_graph(observed, operations)
-    if (cycle := graph.cycle(KINDS)) is not None:
+    if (cycle := graph.cycle(CAUSAL_EDGE_KINDS)) is not None:
         return explain_cycle(observed, operations, cycle, {})
     found = next(_CausalPasts(observed, operations).contradictions(graph), None)
     if found is None:
         return None
     before, after, read = found
-    cycle = [*graph.path(before, after, KINDS), Edge(after, before, IMPLIED)]
+    cycle = [*graph.path(before, after, CAUSAL_EDGE_KINDS), Edge(after, before, IMPLIED)]
     violation = explain_cycle(observed, operations, cycle, {(after, before): read})
     return violation._replace(operations=sorted({*violation.operations, read.reader}))
 
@@ -67,8 +67,8 @@ def is_sequential(observed: AnalyzedHistory) -> bool:
     if observed.anomalies:
         return False
     graph = Graph(len(observed.transactions))
-    graph.order_by_data(observed)
-    graph.order_processes(observed)
+    graph.add_data_edges(observed)
+    graph.add_process_edges(observed)
     return finds_serial_order(observed, graph, DATA | PROCESS)
 
 
@@ -80,7 +80,7 @@ def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Gra
     auxiliary node, which follows the node of its prefix.
     """
     graph = Graph(len(observed.transactions))
-    graph.order_processes(observed)
+    graph.add_process_edges(observed)
     for reader, reads in operations.registers.items():
         for read in reads:
             if read.writer != INITIAL:
@@ -89,18 +89,18 @@ def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Gra
     last: dict[Hashable, tuple[list[int], int]] = {}
     for reader, seen in sorted(operations.lists.items()):
         appends = list(seen.appends)
-        shorter, point = last.get(seen.key, ([], -1))
-        if appends != shorter:
-            grown = shorter == appends[: len(shorter)]
+        previous_appends, list_node = last.get(seen.key, ([], -1))
+        if appends != previous_appends:
+            extends_previous = previous_appends == appends[: len(previous_appends)]
             new = graph.add_auxiliary_node()
-            if grown and shorter:
-                graph.add(point, new, IMPLIED)
-            for append in appends[len(shorter) if grown else 0 :]:
+            if extends_previous and previous_appends:
+                graph.add(list_node, new, IMPLIED)
+            for append in appends[len(previous_appends) if extends_previous else 0 :]:
                 graph.add(append, new, IMPLIED)
-            point = new
-            last[seen.key] = appends, point
+            list_node = new
+            last[seen.key] = appends, list_node
         if appends:
-            graph.add(point, reader, IMPLIED)
+            graph.add(list_node, reader, IMPLIED)
     return graph
 
 
@@ -136,7 +136,7 @@ def explain_cycle(
     ]
     if facts := Facts(observed, involved).contradiction(CAUSALITY):
         shown = {t for fact in facts for each in fact.all() for t in (each.before, each.after)}
-        return SessionViolation(sentences.cycle(observed, facts), sorted(shown))
+        return SessionViolation(explanations.explain_cycle(observed, facts), sorted(shown))
     names = observed.transactions
     clauses = []
     for edge in edges:
@@ -191,10 +191,10 @@ class _CausalPasts:
             for key in keys:
                 by_process = self._writers.setdefault(key, {})
                 by_process.setdefault(self._process[writer], []).append(writer)
-        self._before: dict[int, Clock] = {}  # the causal past of each write
+        self._past_of_write: dict[int, Clock] = {}  # the causal past of each write
         # By key: the longest sequence of appends checked so far, and the union of their causal
         # pasts.
-        self._orders: dict[Hashable, tuple[list[int], Clock]] = {}
+        self._checked_appends: dict[Hashable, tuple[list[int], Clock]] = {}
 
     def contradictions(self, graph: Graph) -> Iterator[tuple[int, int, Read | ListRead]]:
         """Yield (a, b, read), where a causally precedes b but the read implies the opposite."""
@@ -203,7 +203,7 @@ class _CausalPasts:
             past = pasts.pop(node, self._empty_clock)
             if node < graph.transactions:
                 if node in self._operations.writes:
-                    self._before[node] = past
+                    self._past_of_write[node] = past
                 if self._observed.transactions[node].ended is not None:
                     yield from self._check_register_reads(node, past)
                     yield from self._check_list_read(node, past)
@@ -213,7 +213,7 @@ class _CausalPasts:
                 other = pasts.get(after)
                 pasts[after] = past if other is None else list(map(max, other, past))
 
-    def _precedes(self, one: int, past: Clock) -> bool:
+    def _is_in_past(self, one: int, past: Clock) -> bool:
         return past[self._process[one]] >= one
 
     def _check_register_reads(self, reader: int, past: Clock) -> Iterator[tuple[int, int, Read]]:
@@ -227,7 +227,7 @@ class _CausalPasts:
                 last = writers[bisect_right(writers, past[process]) - 1]
                 if read.writer == INITIAL:
                     yield last, reader, read
-                elif self._precedes(read.writer, self._before[last]):
+                elif self._is_in_past(read.writer, self._past_of_write[last]):
                     yield read.writer, last, read
 
     def _check_list_read(self, reader: int, past: Clock) -> Iterator[tuple[int, int, ListRead]]:
@@ -237,8 +237,8 @@ class _CausalPasts:
             return
         writers = self._writers[seen.key]
         counts = {
-            process: bisect_right(of_process, past[process])
-            for process, of_process in writers.items()
+            process: bisect_right(process_appends, past[process])
+            for process, process_appends in writers.items()
         }
         if sum(counts.values()) > len(seen.appends):
             for process, count in counts.items():
@@ -246,14 +246,14 @@ class _CausalPasts:
                     if append not in seen.appends:
                         yield append, reader, seen
         appends = [*seen.appends]
-        done, before = self._orders.get(seen.key, ([], self._empty_clock))
-        if appends == done[: len(appends)]:
+        checked, before = self._checked_appends.get(seen.key, ([], self._empty_clock))
+        if appends == checked[: len(appends)]:
             return
-        if done != appends[: len(done)]:
-            done, before = [], self._empty_clock
-        for append in appends[len(done) :]:
-            if self._precedes(append, before):
-                later = next(a for a in appends if self._precedes(append, self._before[a]))
+        if checked != appends[: len(checked)]:
+            checked, before = [], self._empty_clock
+        for append in appends[len(checked) :]:
+            if self._is_in_past(append, before):
+                later = next(a for a in appends if self._is_in_past(append, self._past_of_write[a]))
                 yield append, later, seen
-            before = list(map(max, before, self._before[append]))
-        self._orders[seen.key] = appends, before
+            before = list(map(max, before, self._past_of_write[append]))
+        self._checked_appends[seen.key] = appends, before

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.consistency import causal, memory, operations
+from harness.checkers.consistency import causal, causal_memory, operations
 from harness.checkers.consistency.sessions import GUARANTEES, Operations, Undecided, contradiction
-from harness.checkers.isolation import sentences
+from harness.checkers.isolation import explanations
+from harness.checkers.isolation.analysis import AnalyzedHistory
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.levels import forbidden_anomalies
-from harness.checkers.isolation.observed import AnalyzedHistory
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import Diagnosis, Witness, as_evidence, diagnosis_of_anomaly
 from harness.history.operations import History, Pair
@@ -22,14 +22,16 @@ LEVELS: Final[dict[str, str]] = {
     "sequential": "strong-session-serializable",
     "causal-convergence": "causal",
 }
-CAUSAL: Final = {"causal-memory": memory.contradiction, "causal": causal.contradiction}
+CAUSAL: Final = {"causal-memory": causal_memory.contradiction, "causal": causal.contradiction}
 MODELS: Final = (*LEVELS, *CAUSAL, *GUARANTEES)  # strongest first: no model implies an earlier one
 DISPLAY_NAMES: Final = {  # the names that verdicts use
     "causal-convergence": "causal convergence",
     "causal-memory": "causal memory",
     "causal": "causal consistency",
 }
-_ANOMALIES: Final = forbidden_anomalies("read-committed")  # reads that no order of writes explains
+_ALWAYS_FORBIDDEN_ANOMALIES: Final = forbidden_anomalies(
+    "read-committed"
+)  # reads that no order of writes explains
 
 # Session guarantees allow a read of a list to skip earlier appends.
 ALLOWED_ANOMALIES: Final = ("incompatible-order",)
@@ -104,11 +106,11 @@ class Sessions:
         transactions = self.observed.transactions
         allowed = () if model in LEVELS else ALLOWED_ANOMALIES
         for anomaly in self.observed.anomalies:
-            if anomaly.name in _ANOMALIES and anomaly.name not in allowed:
+            if anomaly.name in _ALWAYS_FORBIDDEN_ANOMALIES and anomaly.name not in allowed:
                 began = tuple(t.began for t in anomaly.transactions)
                 keys = [] if anomaly.key is None else [anomaly.key]
                 named = diagnosis_of_anomaly(anomaly.name, keys)
-                return ModelResult(False, sentences.anomaly(anomaly), began, named)
+                return ModelResult(False, explanations.explain_anomaly(anomaly), began, named)
         if model in LEVELS:
             found = self._levels.check_level(LEVELS[model])
             diagnosis = found.diagnosis if found.valid is False else None

@@ -9,14 +9,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.checkers.isolation.observed import (
+from harness.checkers.isolation.analysis import (
     AnalyzedHistory,
     Transaction,
     analyze_transactions,
     format_invocation_time,
     value_text,
 )
-from harness.checkers.isolation.repeats import UniqueHistories, make_unique
+from harness.checkers.isolation.repeated_values import UniqueHistories, make_unique
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import Pair
 
@@ -42,26 +42,27 @@ def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
 
     Raises ValueError for anything but `read`, `write`, `append` and compare-and-set (`cas…`).
     """
-    return _confirm_swaps(_as_recorded(pairs, keyed))
+    return _confirm_cas_operations(_to_transactions(pairs, keyed))
 
 
 def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> UniqueHistories:
     """Convert operations with repeated values to transactions; see `isolation.repeats`."""
     # A read proves that a compare-and-set took effect only if the value is unique.
-    certain, guessed = make_unique(_as_recorded(pairs, keyed), initial)
+    certain, guessed = make_unique(_to_transactions(pairs, keyed), initial)
     return UniqueHistories(
-        _confirm_swaps([t for t in certain if t.steps]), _confirm_swaps(guessed or ())
+        _confirm_cas_operations([t for t in certain if t.steps]),
+        _confirm_cas_operations(guessed or ()),
     )
 
 
-def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
+def _to_transactions(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     found: list[Transaction] = []
     for p in pairs:
         key, value = split_key_value(p.invoke, p.value) if keyed else (DEFAULT_KEY, p.value)
         known = p.done is not None and p.done.type == "ok"
         ended = p.done.index if p.done is not None and known else None
         try:
-            steps = tuple(_steps(p.invoke.f, freeze(key), freeze(value), known))
+            steps = tuple(_to_transaction_steps(p.invoke.f, freeze(key), freeze(value), known))
         except ValueError as e:
             raise ValueError(f"operation {p.invoke.index}: {e}") from None
         found.append(
@@ -78,27 +79,31 @@ def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     return found
 
 
-def _confirm_swaps(done: Sequence[Transaction]) -> list[Transaction]:
+def _confirm_cas_operations(recorded: Sequence[Transaction]) -> list[Transaction]:
     """Mark each compare-and-set of unknown outcome as known if its new value was read.
 
     Such an operation took effect, so it read its expected value. That read may in turn confirm
     another compare-and-set.
     """
-    swaps = {
+    unconfirmed = {
         t.steps[1][1:]: i
-        for i, t in enumerate(done)
+        for i, t in enumerate(recorded)
         if not t.known and not t.aborted and len(t.steps) == 2
     }
-    found = list(done)
-    seen = [(key, value) for t in done if t.known for kind, key, value in t.steps if kind == "r"]
-    while swaps and seen:
-        if (i := swaps.pop(seen.pop(), None)) is not None:
-            found[i] = replace(done[i], known=True)
-            seen.append(done[i].steps[0][1:])
+    found = list(recorded)
+    seen = [
+        (key, value) for t in recorded if t.known for kind, key, value in t.steps if kind == "r"
+    ]
+    while unconfirmed and seen:
+        if (i := unconfirmed.pop(seen.pop(), None)) is not None:
+            found[i] = replace(recorded[i], known=True)
+            seen.append(recorded[i].steps[0][1:])
     return found
 
 
-def _steps(f: str, key: Any, value: Any, known: bool) -> Sequence[tuple[str, Any, Any]]:
+def _to_transaction_steps(
+    f: str, key: Any, value: Any, known: bool
+) -> Sequence[tuple[str, Any, Any]]:
     if f == "read":
         return [("r", key, value)]
     if f == "write":

@@ -33,8 +33,8 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
+from harness.checkers.isolation.analysis import INITIAL, AnalyzedHistory, Read, value_or_nothing
 from harness.checkers.isolation.graph import IMPLIED, WW, Edge, Graph
-from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read, value_or_nothing
 from harness.history.names import client_name
 
 MAX_WRITES: Final = 30_000  # the limit for `writes-follow-reads`, whose memory use is quadratic
@@ -126,11 +126,11 @@ class Operations:
         `past` is a chain of auxiliary nodes, each of which follows all the writes added up to it.
         """
         if writer != INITIAL:
-            point = self.graph.add_auxiliary_node()
-            self.add_implied_edge(writer, point)
+            node = self.graph.add_auxiliary_node()
+            self.add_implied_edge(writer, node)
             if past:
-                self.add_implied_edge(past[-1], point)
-            past.append(point)
+                self.add_implied_edge(past[-1], node)
+            past.append(node)
 
     def cycle(self) -> Sequence[Edge] | None:
         """Return a cycle in the order of writes, or None."""
@@ -179,23 +179,23 @@ class Operations:
 # effect late, so it follows the earlier operations of its process but precedes none.
 
 
-def _read_your_writes(ops: Operations) -> SessionViolation | None:
+def _check_read_your_writes(ops: Operations) -> SessionViolation | None:
     # By process and key: the sequence number of each of the process's writes.
     own: dict[SessionKey, dict[int, int]] = defaultdict(dict)
     pasts: dict[SessionKey, list[int]] = defaultdict(list)
     for i, t in enumerate(ops.all):
         if (seen := ops.lists.get(i)) is not None:
-            mine = own[t.process, seen.key]
-            if not mine.keys() <= seen.appends.keys():
-                lost = next(append for append in mine if append not in seen.appends)
+            own_writes = own[t.process, seen.key]
+            if not own_writes.keys() <= seen.appends.keys():
+                lost = next(append for append in own_writes if append not in seen.appends)
                 return ops.lacks(seen, lost, "which it had appended before")
         for read in ops.registers.get(i, ()):
-            mine, past = own[t.process, read.key], pasts[t.process, read.key]
+            own_writes, past = own[t.process, read.key], pasts[t.process, read.key]
             # If the process reads its own write, only its earlier writes must precede that write.
-            at = mine.get(read.writer, len(mine))
+            at = own_writes.get(read.writer, len(own_writes))
             if at:
                 ops.add_implied_edge(past[at - 1], read.writer)
-            for later in list(mine)[at + 1 :] if at + 1 < len(mine) else ():
+            for later in list(own_writes)[at + 1 :] if at + 1 < len(own_writes) else ():
                 ops.add_implied_edge(later, read.writer)
         for key in ops.writes.get(i, ()) if t.ended is not None else ():
             own[t.process, key][i] = len(own[t.process, key])
@@ -203,7 +203,7 @@ def _read_your_writes(ops: Operations) -> SessionViolation | None:
     return None
 
 
-def _monotonic_reads(ops: Operations) -> SessionViolation | None:
+def _check_monotonic_reads(ops: Operations) -> SessionViolation | None:
     last: dict[SessionKey, ListRead] = {}
     for i, seen in sorted(ops.lists.items()):
         session_key = ops.all[i].process, seen.key
@@ -230,7 +230,7 @@ def _successive_reads(ops: Operations) -> Iterator[tuple[Read, Read]]:
                 last[session_key] = read
 
 
-def _monotonic_writes(ops: Operations) -> SessionViolation | None:
+def _check_monotonic_writes(ops: Operations) -> SessionViolation | None:
     last: dict[Hashable, int] = {}
     before: dict[int, int] = {}  # each append's predecessor, by the same process to the same list
     appends: dict[SessionKey, int] = {}
@@ -253,7 +253,7 @@ def _monotonic_writes(ops: Operations) -> SessionViolation | None:
     return None
 
 
-def _writes_follow_reads(ops: Operations) -> SessionViolation | None:
+def _check_writes_follow_reads(ops: Operations) -> SessionViolation | None:
     pasts: dict[Hashable, list[int]] = defaultdict(list)
     for i, t in enumerate(ops.all):
         past = pasts[t.process]
@@ -265,10 +265,10 @@ def _writes_follow_reads(ops: Operations) -> SessionViolation | None:
             for append in list(ops.lists[i].appends)[-1:]:
                 # Only the last append is needed, because the list's other appends precede it.
                 ops.add_write_to_past(past, append)
-    return _lacks_what_was_read(ops) if ops.lists else None
+    return _find_missing_dependency(ops) if ops.lists else None
 
 
-def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
+def _find_missing_dependency(ops: Operations) -> SessionViolation | None:
     """Find a read of a list that contains an append, but not an append that its writer had seen.
 
     Sets of writes are integers with one bit per write.
@@ -284,7 +284,7 @@ def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
     while changed:
         changed = False
         by_process: dict[Hashable, int] = defaultdict(int)
-        shown: dict[int, int] = {}  # caches `_with_dependencies`, by list identity
+        seen_by_list: dict[int, int] = {}  # caches `_with_dependencies`, by list identity
         for i, t in enumerate(ops.all):
             if i in had_seen and had_seen[i] != by_process[t.process]:
                 had_seen[i] = by_process[t.process]
@@ -294,19 +294,19 @@ def _lacks_what_was_read(ops: Operations) -> SessionViolation | None:
                     by_process[t.process] |= 1 << read.writer | had_seen[read.writer]
             if i in ops.lists:
                 appends = ops.lists[i].appends
-                if id(appends) not in shown:
-                    shown[id(appends)] = _all_of(appends, had_seen)
-                by_process[t.process] |= shown[id(appends)]
-    of_key: dict[Hashable, int] = defaultdict(int)
+                if id(appends) not in seen_by_list:
+                    seen_by_list[id(appends)] = _with_dependencies(appends, had_seen)
+                by_process[t.process] |= seen_by_list[id(appends)]
+    writes_by_key: dict[Hashable, int] = defaultdict(int)
     for writer, keys in ops.writes.items():
         for key in keys:
-            of_key[key] |= 1 << writer
+            writes_by_key[key] |= 1 << writer
     for seen in {id(seen.appends): seen for seen in ops.lists.values()}.values():
         present = sum(1 << append for append in seen.appends)
-        if not _all_of(seen.appends, had_seen) & of_key[seen.key] & ~present:
+        if not _with_dependencies(seen.appends, had_seen) & writes_by_key[seen.key] & ~present:
             continue
         for append in seen.appends:
-            if missing := had_seen[append] & of_key[seen.key] & ~present:
+            if missing := had_seen[append] & writes_by_key[seen.key] & ~present:
                 lost = missing.bit_length() - 1
                 saw = "had seen" if _has_seen(ops, append, lost) else "had seen the effects of"
                 although = f"which {ops.who(append)} {saw} before it {ops.wrote(append)}"
@@ -325,7 +325,7 @@ def _has_seen(ops: Operations, operation: int, write: int) -> bool:
     )
 
 
-def _all_of(appends: Iterable[int], had_seen: Mapping[int, int]) -> int:
+def _with_dependencies(appends: Iterable[int], had_seen: Mapping[int, int]) -> int:
     """Return the bit set of some appends and of everything that their processes had seen."""
     found = 0
     for append in appends:
@@ -334,10 +334,10 @@ def _all_of(appends: Iterable[int], had_seen: Mapping[int, int]) -> int:
 
 
 GUARANTEES: Final[Mapping[str, Callable[[Operations], SessionViolation | None]]] = {
-    "read-your-writes": _read_your_writes,
-    "monotonic-reads": _monotonic_reads,
-    "monotonic-writes": _monotonic_writes,
-    "writes-follow-reads": _writes_follow_reads,
+    "read-your-writes": _check_read_your_writes,
+    "monotonic-reads": _check_monotonic_reads,
+    "monotonic-writes": _check_monotonic_writes,
+    "writes-follow-reads": _check_writes_follow_reads,
 }
 
 
@@ -376,19 +376,19 @@ def _explain_implied_edge(
             if (first.writer, then.writer) == (before, after):
                 why = f"{ops.who(then.reader)} {ops.read(then)} after it had {ops.read(first)}"
                 return why, [first.reader, then.reader]
-    reads = [read for of_operation in ops.registers.values() for read in of_operation]
+    reads = [read for operation_reads in ops.registers.values() for read in operation_reads]
     if guarantee == "read-your-writes":
         for read in reads:
-            mine = ops.all[read.reader].process == ops.all[before].process
-            if mine and read.writer == after and read.reader > before:
+            same_process = ops.all[read.reader].process == ops.all[before].process
+            if same_process and read.writer == after and read.reader > before:
                 why = f"{ops.who(before)} {ops.read(read)} after it {ops.wrote(before)}"
                 return why, [before, read.reader]
     if guarantee == "writes-follow-reads":
         every: list[Read | ListRead] = [*reads, *ops.lists.values()]
         for one in every:
-            mine = ops.all[one.reader].process == ops.all[after].process
+            same_process = ops.all[one.reader].process == ops.all[after].process
             saw = before in one.appends if isinstance(one, ListRead) else one.writer == before
-            if mine and saw and one.reader < after:
+            if same_process and saw and one.reader < after:
                 why = f"{ops.who(after)} {ops.wrote(after)} after it had {ops.read(one)}"
                 return why, [one.reader, after]
     return f"{ops.who(after)} {ops.wrote(after)} after it {ops.wrote(before)}", [before, after]

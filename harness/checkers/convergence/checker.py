@@ -8,9 +8,15 @@ from math import inf
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.convergence.counters import check_counter
-from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
+from harness.checkers.convergence.key_history import (
+    Call,
+    KeyHistory,
+    KeyResult,
+    Violation,
+    unsupported,
+)
 from harness.checkers.convergence.sets import check_set, members
-from harness.checkers.isolation.observed import value_text
+from harness.checkers.isolation.analysis import value_text
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
 from harness.errors import UsageError
@@ -24,7 +30,7 @@ from harness.violations import TYPES
 from harness.violations.wording import answered_by, at_node, node_of, process_of, render, subject
 
 MAX_SHOWN_ADDS: Final = 20  # a counter's counterexample only counts its adds beyond this
-OUTCOMES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
+OUTCOME_SUFFIXES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
 
 
 def counterexample(violation: Violation, key: Hashable) -> Witness:
@@ -37,7 +43,7 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
     many = len(context) > MAX_SHOWN_ADDS
     involved = {c.start: c for c in (wrong, first or wrong, *(() if many else context))}
     calls = [involved[start] for start in sorted(involved)]
-    clock = _Clock(calls)
+    clock = _TimeFormatter(calls)
     keys = [] if key is None else [key]
     fields: dict[str, Any] = {
         name: clock.template_fields(value) if isinstance(value, Call) else value
@@ -57,12 +63,15 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
         heading=render(type.heading, fields),
         summary=render(type.summary, fields),
     )
-    lines = [f"{clock.span(c)}: {process_of(c.pair)} {_action(c, elements)}{OUTCOMES[c.pair.type]}"
-             for c in calls]  # fmt: skip
+    lines = [
+        f"{clock.span(c)}: {process_of(c.pair)} "
+        f"{_describe_action(c, elements)}{OUTCOME_SUFFIXES[c.pair.type]}"
+        for c in calls
+    ]
     return Witness(
         operations=[call.start for call in calls],
         sentence=("" if key is None else f"key {key}: ") + render(type.sentence, fields),
-        shown=[_as_json(call, elements, stuck=call is wrong) for call in calls],
+        shown=[_operation_to_json(call, elements, stuck=call is wrong) for call in calls],
         words=[f"… {format_count(len(context), 'add')} …", *lines] if many else lines,
         key=key,
         # The sum of a counter depends on all adds, so its counterexample is not minimized.
@@ -71,7 +80,7 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
     )
 
 
-class _Clock:
+class _TimeFormatter:
     """Formats the times of operations, or their positions if the history has no timestamps."""
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -79,16 +88,16 @@ class _Clock:
         self._timed = has_real_timestamps(ops)
         self._decimals = timestamp_decimals(op.time for op in ops)
 
-    def _time(self, op: Op | None) -> str:
+    def _format_time(self, op: Op | None) -> str:
         if op is None:
             return "never"
         return f"{op.time / 1e9:.{self._decimals}f} s" if self._timed else f"event {op.index}"
 
     def span(self, call: Call) -> str:
-        start = self._time(call.pair.invoke)
+        start = self._format_time(call.pair.invoke)
         if call.pair.type == "info":
             return f"from {start}"
-        return f"{start} to {self._time(call.pair.done)}"
+        return f"{start} to {self._format_time(call.pair.done)}"
 
     def template_fields(self, call: Call) -> dict[str, str]:
         """Return the fields of an operation that the violation templates use."""
@@ -98,30 +107,30 @@ class _Clock:
             "node": node_of(pair) or "the server",
             "at": at_node(pair),
             "by": answered_by(pair),
-            "end": self._time(pair.done),
+            "end": self._format_time(pair.done),
             "f": pair.invoke.f,
         }
 
 
-def _action(call: Call, elements: Sequence[Hashable]) -> str:
+def _describe_action(call: Call, elements: Sequence[Hashable]) -> str:
     if call.pair.invoke.f != "read":
         return f"{'added' if call.ok else 'tried to add'} {value_text(freeze(call.value))}"
     if not elements:
         return f"read {value_text(call.value)}"
     returned = members(call)
-    details = [_occurrences(element, returned.count(element)) for element in elements]
+    details = [_describe_occurrences(element, returned.count(element)) for element in elements]
     return f"read {format_count(len(returned), 'element')}, {' and '.join(details)}"
 
 
-def _occurrences(element: Hashable, times: int) -> str:
+def _describe_occurrences(element: Hashable, times: int) -> str:
     if times > 1:
         return f"with {value_text(element)} {times} times"
     return f"{'with' if times else 'without'} {value_text(element)}"
 
 
-def _as_json(call: Call, elements: Sequence[Hashable], *, stuck: bool) -> dict[str, Any]:
+def _operation_to_json(call: Call, elements: Sequence[Hashable], *, stuck: bool) -> dict[str, Any]:
     """Return an operation in the JSON format of linearizability counterexamples."""
-    pair, action = call.pair, _action(call, elements)
+    pair, action = call.pair, _describe_action(call, elements)
     return {
         "process": pair.invoke.process,
         "f": pair.invoke.f,
@@ -167,9 +176,11 @@ MODELS: Final[Mapping[str, ConvergentModel]] = {
     "g-counter": _COUNTER._replace(about="The same as pn-counter", alias=True),
 }
 MAX_LISTED_ELEMENTS: Final = 100  # for each type of violation, in the evidence
-UNMARKED: Final = "no read is marked as final, so the last read was treated as the final read"
+NO_FINAL_READ_NOTE: Final = (
+    "no read is marked as final, so the last read was treated as the final read"
+)
 # Violations that don't depend on which reads are final.
-_IN_ANY_READ: Final = frozenset(
+_VIOLATIONS_IN_ANY_READ: Final = frozenset(
     {"element-duplicated", "element-never-added", "failed-add-visible", "counter-out-of-range"}
 )
 
@@ -222,7 +233,7 @@ def check(
     }
     if any(result.violations for result in results.values()):
         return _invalid_verdict(results, evidence)
-    notes = [] if final_reads or not evidence["final_reads"] else [UNMARKED]
+    notes = [] if final_reads or not evidence["final_reads"] else [NO_FINAL_READ_NOTE]
     marked = (p for p in operations if p.invoke.f == "read" and p.invoke.index in final_reads)
     if incomplete := sum(p.type != "ok" for p in marked):
         notes.append(f"{format_count(incomplete, 'read')} marked as final did not complete")
@@ -242,9 +253,9 @@ def check(
 
 def _operations_by_key(
     pairs: Iterable[Pair], adds: tuple[str, ...], final_reads: Collection[int], *, keyed: bool
-) -> list[Object]:
+) -> list[KeyHistory]:
     """Group the adds and reads by key. Raises ValueError for an unsupported operation."""
-    objects: dict[Hashable, Object] = {}
+    objects: dict[Hashable, KeyHistory] = {}
     for pair in pairs:
         is_read = pair.invoke.f == "read"
         if not is_read and pair.invoke.f not in adds:
@@ -262,7 +273,7 @@ def _operations_by_key(
             if value is None and pair.type != "fail":
                 raise unsupported(pair, "an add operation must have a value")
         if key not in objects:
-            objects[key] = Object(key, marked=bool(final_reads))
+            objects[key] = KeyHistory(key, marked=bool(final_reads))
         # An add without an acknowledgement may take effect at any later time.
         end = pair.done.index if pair.done is not None and pair.type == "ok" else inf
         calls = objects[key].reads if is_read else objects[key].adds
@@ -280,7 +291,7 @@ def _key_and_value(pair: Pair, value: Any, keyed: bool) -> tuple[Hashable, Any]:
     return freeze(value[0]), value[1]
 
 
-def _unknown_reason(results: Mapping[Hashable, Result], confirmed: int) -> str:
+def _unknown_reason(results: Mapping[Hashable, KeyResult], confirmed: int) -> str:
     """Return why a history without violations is not known to be valid; empty if it is valid."""
     keys = [key for key, result in results.items() if result.undecided]
     if not keys:
@@ -294,7 +305,7 @@ def _unknown_reason(results: Mapping[Hashable, Result], confirmed: int) -> str:
     return prefix + results[keys[0]].undecided + others
 
 
-def _invalid_verdict(results: Mapping[Hashable, Result], evidence: dict[str, Any]) -> Verdict:
+def _invalid_verdict(results: Mapping[Hashable, KeyResult], evidence: dict[str, Any]) -> Verdict:
     """Return the verdict with a counterexample for each type of violation, data loss first."""
     by_id: dict[str, list[tuple[Hashable, Violation]]] = {}
     for key, result in results.items():
@@ -304,8 +315,8 @@ def _invalid_verdict(results: Mapping[Hashable, Result], evidence: dict[str, Any
     witnesses = [counterexample(by_id[id][0][1], by_id[id][0][0]) for id in ids]
     summary = "; ".join(TYPES[id].counted(len(by_id[id])) for id in ids)
     why = f"{summary}: {witnesses[0].sentence}"
-    if not evidence["final_reads_marked"] and not _IN_ANY_READ.issuperset(ids):
-        why += f"; {UNMARKED}"
+    if not evidence["final_reads_marked"] and not _VIOLATIONS_IN_ANY_READ.issuperset(ids):
+        why += f"; {NO_FINAL_READ_NOTE}"
     elements = {
         id: [
             v.elements[0] if key is None else [key, v.elements[0]]

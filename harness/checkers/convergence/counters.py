@@ -15,13 +15,19 @@ from math import gcd
 from operator import attrgetter
 from typing import Final
 
-from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
+from harness.checkers.convergence.key_history import (
+    Call,
+    KeyHistory,
+    KeyResult,
+    Violation,
+    unsupported,
+)
 from harness.history.sentences import format_count
 
-MAX_BITS: Final = 1 << 27  # the size limit of the bitset of all sums: 16 MiB
+MAX_BITSET_BITS: Final = 1 << 27  # the size limit of the bitset of all sums: 16 MiB
 MAX_SHIFTED_BITS: Final = 1 << 33  # limits the work to build the bitset of all sums
 # If the bitset of all sums is too large, this limits the sums listed for each half of the amounts.
-MAX_SUMS: Final = 1 << 17
+MAX_ENUMERATED_SUMS: Final = 1 << 17
 
 
 class SubsetSums:
@@ -50,10 +56,10 @@ class SubsetSums:
         if not self.least < total < self.most or total % self._unit:
             return False
         if total not in self._known:
-            self._known[total] = self._search((total - self.least) // self._unit)
+            self._known[total] = self._search_sum((total - self.least) // self._unit)
         return self._known[total]
 
-    def _search(self, target: int) -> bool | None:
+    def _search_sum(self, target: int) -> bool | None:
         if self._bitset is not None:
             return bool(self._bitset >> target & 1)
         # Meet in the middle: look for a sum from each half that together make the target.
@@ -66,7 +72,7 @@ class SubsetSums:
     def _bitset(self) -> int | None:
         """A bitset in which bit n is set if n is a subset sum; None if it is too expensive."""
         width = sum(self._parts)
-        if width > MAX_BITS or width * len(self._parts) > MAX_SHIFTED_BITS:
+        if width > MAX_BITSET_BITS or width * len(self._parts) > MAX_SHIFTED_BITS:
             return None
         bits = 1
         for part in self._parts:
@@ -96,7 +102,7 @@ def _enumerate_sums(parts: Sequence[int]) -> tuple[set[int], bool]:
     sums, work = {0}, 0
     for part in parts:
         work += len(sums)
-        if work > MAX_SUMS:
+        if work > MAX_ENUMERATED_SUMS:
             return sums, False
         sums |= {each + part for each in sums}
     return sums, True
@@ -115,13 +121,13 @@ def amount(call: Call) -> int:
     raise unsupported(call.pair, "the values of a counter must be integers")
 
 
-def check_counter(counter: Object, initial: int) -> Result:
+def check_counter(counter: KeyHistory, initial: int) -> KeyResult:
     """Check one counter. Raises ValueError for a value that is not an integer."""
     adds = [add for add in counter.adds if not add.failed]
     # A read that is not marked as final and overlaps the adds may be stale. It is ignored, because
     # a sum does not show which adds it lacks.
     final = [read for read in counter.final if counter.marked or read.start > counter.last_add]
-    result = _check_final_reads(counter, adds, final, initial) if final else Result()
+    result = _check_final_reads(counter, adds, final, initial) if final else KeyResult()
     if not final and any(add.ok for add in adds):
         result.undecided = (
             "the counter was not read after the last add, so its final value is unknown"
@@ -149,14 +155,14 @@ def _out_of_range(adds: list[Call], reads: list[Call], initial: int) -> Iterator
 
 
 def _check_final_reads(
-    counter: Object, adds: list[Call], final: list[Call], initial: int
-) -> Result:
+    counter: KeyHistory, adds: list[Call], final: list[Call], initial: int
+) -> KeyResult:
     """Check that each final read is a possible sum of the adds, and that the reads agree."""
     start, end = final[0].start, max(read.end for read in final)
     required = [amount(add) for add in adds if add.end < start]
     optional = [amount(add) for add in adds if add.start < end and add.end > start]
     base, sums = initial + sum(required), SubsetSums(optional)
-    result = Result()
+    result = KeyResult()
     result.counts["confirmed"] = len(required)
     explained = [sums.has(amount(read) - base) for read in final]
     for read, is_explained in zip(final, explained, strict=True):

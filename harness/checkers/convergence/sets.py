@@ -7,7 +7,13 @@ from collections.abc import Hashable, Iterator
 from itertools import pairwise
 from operator import attrgetter
 
-from harness.checkers.convergence.objects import Call, Object, Result, Violation, unsupported
+from harness.checkers.convergence.key_history import (
+    Call,
+    KeyHistory,
+    KeyResult,
+    Violation,
+    unsupported,
+)
 from harness.history.columns import freeze
 from harness.history.sentences import format_count
 
@@ -22,7 +28,7 @@ def members(read: Call) -> tuple[Hashable, ...]:
     return elements
 
 
-def check_set(set_: Object) -> Result:
+def check_set(set_: KeyHistory) -> KeyResult:
     """Check one set. Raises ValueError for a read that did not return a list."""
     return _SetCheck(set_).run()
 
@@ -30,32 +36,34 @@ def check_set(set_: Object) -> Result:
 class _SetCheck:
     """Checks the adds and reads of one eventually consistent set."""
 
-    def __init__(self, set_: Object) -> None:
+    def __init__(self, set_: KeyHistory) -> None:
         self._set = set_
-        self._result = Result()
-        self._attempts: dict[Hashable, list[Call]] = {}
+        self._result = KeyResult()
+        self._adds_by_element: dict[Hashable, list[Call]] = {}
         # By element: the first operation to prove that it was added, an acknowledged add or a read.
-        self._proofs: dict[Hashable, Call] = {}
+        self._presence_proofs: dict[Hashable, Call] = {}
         for add in set_.adds:
-            self._attempts.setdefault(freeze(add.value), []).append(add)
+            self._adds_by_element.setdefault(freeze(add.value), []).append(add)
             if add.ok:
                 self._record_presence_proof(freeze(add.value), add)
-        self._final = {read.start: set(members(read)) for read in set_.final}
+        self._final_members = {read.start: set(members(read)) for read in set_.final}
         self._last_final_with = {e: read for read in set_.final for e in members(read)}
 
-    def run(self) -> Result:
+    def run(self) -> KeyResult:
         result = self._result
         impossible = list(self._impossible_elements())
         result.violations = [*self._missing_elements(), *impossible]
         result.violations = result.violations or list(self._incomparable_final_reads())
-        in_all = set.intersection(*self._final.values()) if self._final else set()
-        result.counts["confirmed"] = len(in_all & self._proofs.keys())
-        result.undecided = self._unknown_reason([e for e in self._proofs if e not in in_all])
+        in_all = set.intersection(*self._final_members.values()) if self._final_members else set()
+        result.counts["confirmed"] = len(in_all & self._presence_proofs.keys())
+        result.undecided = self._unknown_reason(
+            [e for e in self._presence_proofs if e not in in_all]
+        )
         return result
 
     def _record_presence_proof(self, element: Hashable, proof: Call) -> None:
-        if element not in self._proofs or proof.end < self._proofs[element].end:
-            self._proofs[element] = proof
+        if element not in self._presence_proofs or proof.end < self._presence_proofs[element].end:
+            self._presence_proofs[element] = proof
 
     def _impossible_elements(self) -> Iterator[Violation]:
         """Yield a violation for each duplicated element, and each element without a possible add.
@@ -77,7 +85,7 @@ class _SetCheck:
                         yield Violation("element-duplicated", read, None, [element], (), fields)
             for element in sorted(distinct - seen, key=repr):
                 seen.add(element)
-                adds = [a for a in self._attempts.get(element, ()) if a.start < read.end]
+                adds = [a for a in self._adds_by_element.get(element, ()) if a.start < read.end]
                 if not adds:
                     yield Violation("element-never-added", read, None, [element])
                 elif all(add.failed for add in adds):
@@ -87,25 +95,27 @@ class _SetCheck:
 
     def _missing_elements(self) -> Iterator[Violation]:
         """Yield a violation for each element that a final read lacks, and count stale reads."""
-        pending = sorted(self._proofs, key=lambda e: self._proofs[e].end, reverse=True)
+        pending = sorted(
+            self._presence_proofs, key=lambda e: self._presence_proofs[e].end, reverse=True
+        )
         required: set[Hashable] = set()
         for read in self._set.reads:
-            while pending and self._proofs[pending[-1]].end < read.start:
+            while pending and self._presence_proofs[pending[-1]].end < read.start:
                 required.add(pending.pop())
-            if read.start not in self._final:
+            if read.start not in self._final_members:
                 self._result.counts["stale_reads"] += not required <= set(members(read))
                 continue
-            missing = required - self._final[read.start]
+            missing = required - self._final_members[read.start]
             required -= missing
-            for element in sorted(missing, key=lambda e: (self._proofs[e].end, repr(e))):
-                yield self._missing(element, read)
+            for element in sorted(missing, key=lambda e: (self._presence_proofs[e].end, repr(e))):
+                yield self._missing_element_violation(element, read)
 
-    def _missing(self, element: Hashable, read: Call) -> Violation:
-        proof, other = self._proofs[element], self._last_final_with.get(element)
+    def _missing_element_violation(self, element: Hashable, read: Call) -> Violation:
+        proof, other = self._presence_proofs[element], self._last_final_with.get(element)
         if other is not None:  # the element exists, but not on every replica
             return Violation("final-read-lacks-element", read, proof, [element], [other],
                              {"other": other})  # fmt: skip
-        acknowledged = (a for a in self._attempts[element] if a.end < read.start)
+        acknowledged = (a for a in self._adds_by_element[element] if a.end < read.start)
         if add := next(acknowledged, None):
             return Violation("element-lost", read, add, [element])
         return Violation("observed-element-lost", read, proof, [element])
@@ -115,9 +125,9 @@ class _SetCheck:
 
         An add that takes effect late can explain only that one final read is a subset of another.
         """
-        by_size = sorted(self._set.final, key=lambda read: len(self._final[read.start]))
+        by_size = sorted(self._set.final, key=lambda read: len(self._final_members[read.start]))
         for first, wrong in pairwise(by_size):
-            smaller, larger = self._final[first.start], self._final[wrong.start]
+            smaller, larger = self._final_members[first.start], self._final_members[wrong.start]
             if not smaller <= larger:
                 elements = [min(smaller - larger, key=repr), min(larger - smaller, key=repr)]
                 yield Violation("final-sets-differ", wrong, first, elements)
@@ -129,7 +139,7 @@ class _SetCheck:
         Args:
             unconfirmed: The elements that were added, and that some final read lacks.
         """
-        if not self._final:
+        if not self._final_members:
             return (
                 "the history has no final read to confirm that the added elements are in the set"
                 if unconfirmed
@@ -146,7 +156,7 @@ class _SetCheck:
                 "final read began "
                 "after the add was acknowledged or observed"
             )
-        last = self._final[self._set.final[-1].start]
+        last = self._final_members[self._set.final[-1].start]
         if any(set(members(read)) != last for read in self._set.concurrent_with_last()):
             return (
                 "the last reads overlap in time and returned different elements, so convergence "

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.findings import Findings
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.linearizability.checker import check_columns, if_observed
+from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.verdict import Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import NEMESIS, History, Op, Pair
@@ -18,12 +18,12 @@ from harness.history.sentences import format_count
 from harness.models.bank import Bank
 from harness.violations import TYPES
 
-NUMBER = "number"  # field of a transfer: its unique number within its bank
-TRANSFERS = "transfers"  # field of a read: the numbers of the applied transfers
+NUMBER_FIELD = "number"  # field of a transfer: its unique number within its bank
+TRANSFERS_FIELD = "transfers"  # field of a read: the numbers of the applied transfers
 
 
-ORDER = TYPES["transfers-reordered"]
-BALANCES = TYPES["wrong-balance"]
+TRANSFERS_REORDERED = TYPES["transfers-reordered"]
+WRONG_BALANCE = TYPES["wrong-balance"]
 
 
 class ListedTransfers:
@@ -66,14 +66,18 @@ class _TransferList:
         self._findings = findings
         self._pairs = pairs
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"
-                       and TRANSFERS in p.value[1]]  # fmt: skip
-        self._by_number = {p.invoke.value[1][NUMBER]: p for p in pairs if p.invoke.f != "read"}
-        self._longest = max(self._reads, key=lambda p: len(p.value[1][TRANSFERS]), default=None)
+                       and TRANSFERS_FIELD in p.value[1]]  # fmt: skip
+        self._by_number = {
+            p.invoke.value[1][NUMBER_FIELD]: p for p in pairs if p.invoke.f != "read"
+        }
+        self._longest = max(
+            self._reads, key=lambda p: len(p.value[1][TRANSFERS_FIELD]), default=None
+        )
 
     def check(self, initial: Mapping[int, int] | None) -> None:
         if self._longest is None:
             return
-        numbers = self._longest.value[1][TRANSFERS]
+        numbers = self._longest.value[1][TRANSFERS_FIELD]
         if any(number not in self._by_number for number in numbers):
             return
         isolation = Levels([_as_list_append(p) for p in self._pairs]).check_level(
@@ -81,64 +85,77 @@ class _TransferList:
         )
         if isolation.valid is False:
             involved = [p for p in self._pairs if p.invoke.index in isolation.operations]
-            rows = [(p, _describe(p)) for p in involved]
-            self._findings.report(ORDER, rows, key=self._bank, cycle=isolation.why)
+            rows = [(p, _describe_operation(p)) for p in involved]
+            self._findings.report(TRANSFERS_REORDERED, rows, key=self._bank, cycle=isolation.why)
         elif initial is not None:
             self._check_balances([self._by_number[number] for number in numbers], initial)
 
     def _check_balances(self, transfers: Sequence[Pair], initial: Mapping[int, int]) -> None:
         """Replay the transfers in their listed order, and compare every returned balance."""
         balances = {str(account): balance for account, balance in initial.items()}
-        after = [dict(balances)]
+        balances_after = [dict(balances)]
         for p in transfers:
             request = p.invoke.value[1]
             accounts = str(request["from"]), str(request["to"])
             balances[accounts[0]] -= request["amount"]
             balances[accounts[1]] += request["amount"]
-            after.append(dict(balances))
+            balances_after.append(dict(balances))
             returned = p.value[1].get("balances") if p.type == "ok" else None
             if returned is not None:
-                self._compare(p, dict(zip(accounts, returned, strict=True)), balances)
+                self._compare_balances(p, dict(zip(accounts, returned, strict=True)), balances)
         for read in self._reads:
-            seen = {name: n for name, n in read.value[1].items() if name != TRANSFERS}
-            self._compare(read, seen, after[len(read.value[1][TRANSFERS])])
+            seen = {name: n for name, n in read.value[1].items() if name != TRANSFERS_FIELD}
+            self._compare_balances(read, seen, balances_after[len(read.value[1][TRANSFERS_FIELD])])
 
-    def _compare(self, pair: Pair, seen: Mapping[str, int], expected: Mapping[str, int]) -> None:
+    def _compare_balances(
+        self, pair: Pair, seen: Mapping[str, int], expected: Mapping[str, int]
+    ) -> None:
         for account, balance in seen.items():
             if balance != expected[account]:
                 self._findings.report(
-                    BALANCES, [(pair, _describe(pair))], key=self._bank, wrong=pair, value=balance,
-                    account=account, expected=expected[account],
-                )  # fmt: skip
+                    WRONG_BALANCE,
+                    [(pair, _describe_operation(pair))],
+                    key=self._bank,
+                    wrong=pair,
+                    value=balance,
+                    account=account,
+                    expected=expected[account],
+                )
 
 
 def _as_list_append(pair: Pair) -> Pair:
     """Return a transfer or a read as a list-append transaction on the list of transfers."""
 
-    def steps(op: Op) -> Op:
+    def as_transaction(op: Op) -> Op:
         _, value = op.value
         if op.f == "read":
-            return replace(op, value=[["r", TRANSFERS, value and value.get(TRANSFERS)]])
+            return replace(op, value=[["r", TRANSFERS_FIELD, value and value.get(TRANSFERS_FIELD)]])
         moved = value["amount"] > 0
-        return replace(op, value=[["append", TRANSFERS, value[NUMBER]]] if moved else [])
+        return replace(
+            op, value=[["append", TRANSFERS_FIELD, value[NUMBER_FIELD]]] if moved else []
+        )
 
-    return Pair(steps(pair.invoke), None if pair.done is None else steps(pair.done))
+    return Pair(
+        as_transaction(pair.invoke), None if pair.done is None else as_transaction(pair.done)
+    )
 
 
-def _describe(pair: Pair) -> str:
+def _describe_operation(pair: Pair) -> str:
     if pair.invoke.f != "read":
-        return f"transfer {pair.invoke.value[1][NUMBER]}"
-    return f"read {format_count(len(pair.value[1][TRANSFERS]), 'transfer')}"
+        return f"transfer {pair.invoke.value[1][NUMBER_FIELD]}"
+    return f"read {format_count(len(pair.value[1][TRANSFERS_FIELD]), 'transfer')}"
 
 
 def _as_set_op(op: Op) -> Op:
     """Return a transfer as a set `add` of its number, and a read as a read of that set."""
     bank, value = op.value
     if op.f == "read":
-        return replace(op, value=[bank, None if value is None else value[TRANSFERS]])
+        return replace(op, value=[bank, None if value is None else value[TRANSFERS_FIELD]])
     # A transfer that completed with an amount of 0 moved nothing, so it counts as a failed add.
     moved = op.type != "ok" or value["amount"] > 0
-    return replace(op, f="add", value=[bank, value[NUMBER]], type=op.type if moved else "fail")
+    return replace(
+        op, f="add", value=[bank, value[NUMBER_FIELD]], type=op.type if moved else "fail"
+    )
 
 
 class LinearizableBank:
@@ -158,17 +175,17 @@ class LinearizableBank:
         for p in recorded.primary_pairs if start is not None else ():
             if p.invoke.f == "read" and p.type == "ok" and p.invoke.index >= (start or 0):
                 bank, seen = p.value
-                took_effect[bank] = set(seen.get(TRANSFERS, ()))
+                took_effect[bank] = set(seen.get(TRANSFERS_FIELD, ()))
         pairs = []
         for p in recorded.primary_pairs:
             bank, request = p.invoke.value
             indeterminate = p.type == "info" and p.invoke.f != "read" and bank in took_effect
-            if not indeterminate or request[NUMBER] in took_effect[bank]:
+            if not indeterminate or request[NUMBER_FIELD] in took_effect[bank]:
                 done = None if p.done is None else _as_model_op(p.done)
                 pairs.append(Pair(_as_model_op(p.invoke), done))
         columns = columns_of(pairs, independent=True)
         verdict = check_columns(columns, self._model, lambda: recorded.by_index)
-        return if_observed(verdict, columns, self._model)
+        return unknown_unless_write_observed(verdict, columns, self._model)
 
 
 def _as_model_op(op: Op) -> Op:
@@ -176,5 +193,7 @@ def _as_model_op(op: Op) -> Op:
     bank, value = op.value
     if value is None:
         return op
-    fields = {name: each for name, each in value.items() if name not in (NUMBER, TRANSFERS)}
+    fields = {
+        name: each for name, each in value.items() if name not in (NUMBER_FIELD, TRANSFERS_FIELD)
+    }
     return replace(op, value=[bank, fields])

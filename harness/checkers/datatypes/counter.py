@@ -13,11 +13,11 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-LOW = TYPES["increments-lost"]
-STALE = TYPES["counter-stale-read"]
-HIGH = TYPES["counter-too-high"]
-SAME = TYPES["counter-duplicate-sum"]
-BACK = TYPES["counter-decreased"]
+INCREMENTS_LOST = TYPES["increments-lost"]
+STALE_READ = TYPES["counter-stale-read"]
+COUNTER_TOO_HIGH = TYPES["counter-too-high"]
+DUPLICATE_SUM = TYPES["counter-duplicate-sum"]
+COUNTER_DECREASED = TYPES["counter-decreased"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,18 +72,24 @@ class _BelowLowerBound(NamedTuple):
         """
         wrong = self.seen.pair
         assert wrong.done is not None
-        type = STALE if last_sufficient > wrong.done.index else LOW
+        type = STALE_READ if last_sufficient > wrong.done.index else INCREMENTS_LOST
         elsewhere = [add for node, add in self.last_adds.items() if node != wrong.done.node]
         if self.higher is not None or not elsewhere:
-            _report(findings, type, key, self.seen, self.higher, least=self.lower_bound)
+            _report_violation(findings, type, key, self.seen, self.higher, least=self.lower_bound)
             return
         # The sum does not show which increments it lacks. The likeliest are the increments that
         # another node acknowledged, so the counterexample shows the last of them.
         add = max(elsewhere, key=lambda p: p.invoke.index)
         findings.report(
-            type, [(add, f"add {_amount(add)}"), self.seen.row()], key=key, first=add, wrong=wrong,
-            sum=self.seen.value, seen=self.seen.describe(), least=self.lower_bound,
-        )  # fmt: skip
+            type,
+            [(add, f"add {_add_amount(add)}"), self.seen.row()],
+            key=key,
+            first=add,
+            wrong=wrong,
+            sum=self.seen.value,
+            seen=self.seen.describe(),
+            least=self.lower_bound,
+        )
 
 
 class CounterAccounting:
@@ -115,8 +121,10 @@ class CounterAccounting:
             known = [p for p in adds if p.type == "ok"]
             acknowledged += len(known)
             if adds:
-                sums[key] = _total(known), _total(adds)
-            seen += _check_key(key, pairs, findings, reads_count=not self._of_acknowledged)
+                sums[key] = _total_amount(known), _total_amount(adds)
+            seen += _check_counter(
+                key, pairs, findings, reads_are_binding=not self._of_acknowledged
+            )
         unread = [k for k in sums if k not in (final or {})]
         evidence: dict[str, Any] = {
             "counters": len(sums),
@@ -162,15 +170,17 @@ class CounterAccounting:
         )
 
 
-def _amount(add: Pair) -> int:
+def _add_amount(add: Pair) -> int:
     return int(add.invoke.value[1])
 
 
-def _total(adds: list[Pair]) -> int:
-    return sum(map(_amount, adds))
+def _total_amount(adds: list[Pair]) -> int:
+    return sum(map(_add_amount, adds))
 
 
-def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_count: bool) -> int:
+def _check_counter(
+    key: Hashable, pairs: list[Pair], findings: Findings, *, reads_are_binding: bool
+) -> int:
     """Report the incorrect values of one counter, and return how many values were checked.
 
     With `reads_are_binding`, a value must not be lower than the result of an earlier read.
@@ -193,17 +203,17 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
     add_results: dict[int, _Observation] = {}
     too_low: list[_BelowLowerBound] = []
     last_sufficient = -1  # the latest invocation whose sum reached its lower bound
-    for _, what, p in sorted(events, key=lambda event: event[0]):
-        adds = p.invoke.f == "add"
-        if what == "call":
+    for _, event_type, p in sorted(events, key=lambda event: event[0]):
+        is_add = p.invoke.f == "add"
+        if event_type == "call":
             at_call[p.invoke.index] = low, highest, last_adds
-            high += _amount(p) if adds else 0
+            high += _add_amount(p) if is_add else 0
             continue
-        lower_bound, before, added = at_call.pop(p.invoke.index)
+        lower_bound, highest_before, earlier_adds = at_call.pop(p.invoke.index)
         assert p.done is not None
         value = p.done.value[1]
-        own = _amount(p) if adds else 0
-        if adds:
+        own = _add_amount(p) if is_add else 0
+        if is_add:
             low += own
             last_adds = {**last_adds, p.done.node: p}
             value = value[1] if isinstance(value, list) else None
@@ -212,19 +222,23 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
         count += 1
         seen = _Observation(p, value, own)
         if value < lower_bound + own:
-            higher = before if before is not None and value < before.value + own else None
-            too_low.append(_BelowLowerBound(seen, lower_bound + own, higher, added))
+            higher = (
+                highest_before
+                if highest_before is not None and value < highest_before.value + own
+                else None
+            )
+            too_low.append(_BelowLowerBound(seen, lower_bound + own, higher, earlier_adds))
         else:
             last_sufficient = max(last_sufficient, p.invoke.index)
             if value > high:
-                _report(findings, HIGH, key, seen, most=high)
-            elif adds and value in add_results:
-                _report(findings, SAME, key, seen, add_results[value])
-            elif before is not None and value < before.value + own:
-                _report(findings, BACK, key, seen, before)
-        if adds:
+                _report_violation(findings, COUNTER_TOO_HIGH, key, seen, most=high)
+            elif is_add and value in add_results:
+                _report_violation(findings, DUPLICATE_SUM, key, seen, add_results[value])
+            elif highest_before is not None and value < highest_before.value + own:
+                _report_violation(findings, COUNTER_DECREASED, key, seen, highest_before)
+        if is_add:
             add_results.setdefault(value, seen)
-        if (adds or reads_count) and (highest is None or value > highest.value):
+        if (is_add or reads_are_binding) and (highest is None or value > highest.value):
             highest = seen
     # Only the rest of the history shows whether a low value was stale or increments were lost.
     for each in too_low:
@@ -232,7 +246,7 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
     return count
 
 
-def _report(
+def _report_violation(
     findings: Findings,
     type: ViolationType,
     key: Hashable,

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers.linearizability.checker import check_columns, if_observed
+from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.columns import columns_of
 from harness.history.events import ClocksSeen
@@ -26,10 +26,13 @@ RELATIVE_TTL_NOTE: Final = (
     "before Redis 7.0, replicas receive a relative TTL instead of the expiry time, so a lagging "
     "replica keeps the key longer, even after its promotion"
 )
-DEFAULT_ERROR_MS: Final = 10  # clock error assumed for a history without a run record
+DEFAULT_CLOCK_ERROR_MS: Final = 10  # clock error assumed for a history without a run record
 INDEX_SCALE: Final = 1 << 22  # multiplies history indices, to leave gaps for expiries
 EXPIRE: Final = "expire"
-CLOCK_DETAILS: Final = ("ppm", "clock_ms")  # only the details of a clock fault have these fields
+CLOCK_FAULT_FIELDS: Final = (
+    "ppm",
+    "clock_ms",
+)  # only the details of a clock fault have these fields
 UNBOUNDED_ERROR_NS: Final = 1 << 60
 END_OF_TIME: Final = 1 << 62
 
@@ -47,14 +50,14 @@ class ClockErrors:
 
     def __init__(self, recorded: Recorded) -> None:
         record = recorded.record
-        declared = DEFAULT_ERROR_MS if record is None else record.target.clock_error_ms
+        declared = DEFAULT_CLOCK_ERROR_MS if record is None else record.target.clock_error_ms
         self.usual = 2 * declared * 1_000_000
-        watched = _measured_clock_spread(recorded)
-        if watched is not None:
-            self.usual = min(self.usual, watched + 2 * DEFAULT_ERROR_MS * 1_000_000)
+        measured_spread = _measured_clock_spread(recorded)
+        if measured_spread is not None:
+            self.usual = min(self.usual, measured_spread + 2 * DEFAULT_CLOCK_ERROR_MS * 1_000_000)
         self._faults: list[tuple[int, int, int]] = []  # (start, end, error), all in ns
         for began, healed in recorded.events.faults():
-            if not began.happened or began.what.did.keys().isdisjoint(CLOCK_DETAILS):
+            if not began.happened or began.what.did.keys().isdisjoint(CLOCK_FAULT_FIELDS):
                 continue
             if healed is None or "ahead_ms" not in healed.what.effect:
                 self._faults.append((began.time, recorded.ended_at, UNBOUNDED_ERROR_NS))
@@ -91,18 +94,18 @@ class WithoutClockTolerance:
             replace(op, value={**op.value, "did": {}}) if _is_clock_fault(op) else op
             for op in recorded.history
         )
-        trusting = Recorded(history, recorded.record, fenced=recorded.fenced)
-        return replace(self._checker.check(trusting), judged=False)
+        without_clock_faults = Recorded(history, recorded.record, fenced=recorded.fenced)
+        return replace(self._checker.check(without_clock_faults), judged=False)
 
 
 def has_clock_faults(recorded: Recorded) -> bool:
     faults = recorded.events.faults()
-    return any(not began.what.did.keys().isdisjoint(CLOCK_DETAILS) for began, _ in faults)
+    return any(not began.what.did.keys().isdisjoint(CLOCK_FAULT_FIELDS) for began, _ in faults)
 
 
 def _is_clock_fault(op: Op) -> bool:
     details = op.value.get("did") if op.process == NEMESIS and isinstance(op.value, dict) else None
-    return isinstance(details, dict) and not details.keys().isdisjoint(CLOCK_DETAILS)
+    return isinstance(details, dict) and not details.keys().isdisjoint(CLOCK_FAULT_FIELDS)
 
 
 def _measured_clock_spread(recorded: Recorded) -> int | None:
@@ -212,7 +215,7 @@ def check_expiring(
     with_expiries.sort(key=lambda p: p.invoke.index)
     columns = columns_of(with_expiries, independent=True)
     verdict = check_columns(columns, model, lambda: shown)
-    return if_observed(verdict, columns, model, besides=EXPIRE)
+    return unknown_unless_write_observed(verdict, columns, model, besides=EXPIRE)
 
 
 class _ExpiryIndexer:

@@ -14,13 +14,15 @@ from harness.history.sentences import format_count
 from harness.models.lease import Lease
 from harness.violations import TYPES, ViolationType
 
-NOT_GREATER = TYPES["token-not-increasing"]
-TWICE = TYPES["token-granted-twice"]
-FORGOTTEN = TYPES["grant-forgotten"]
-HELD = TYPES["lock-held-twice"]
+TOKEN_NOT_INCREASING = TYPES["token-not-increasing"]
+TOKEN_GRANTED_TWICE = TYPES["token-granted-twice"]
+GRANT_FORGOTTEN = TYPES["grant-forgotten"]
+LOCK_HELD_TWICE = TYPES["lock-held-twice"]
 
 
-NO_SUCCESSOR: Final = "no lock was acquired more than once, so there were no grants to compare"
+NO_GRANTS_TO_COMPARE: Final = (
+    "no lock was acquired more than once, so there were no grants to compare"
+)
 
 
 class Grant(NamedTuple):
@@ -55,7 +57,7 @@ def grants_of(recorded: Recorded) -> dict[Hashable, list[Grant]]:
     return grants
 
 
-def _report(
+def _report_conflicting_grants(
     findings: Findings,
     type: ViolationType,
     lock: Hashable,
@@ -81,13 +83,13 @@ class FencingTokens:
                  if p.invoke.f == "read" and p.type == "ok"}  # fmt: skip
         findings = Findings(recorded)
         grants = grants_of(recorded)
-        for lock, of_lock in grants.items():
-            self._check_order(lock, of_lock, findings)
-            highest = max(of_lock, key=lambda g: g.token)
+        for lock, lock_grants in grants.items():
+            self._check_token_order(lock, lock_grants, findings)
+            highest = max(lock_grants, key=lambda g: g.token)
             if final is not None and lock in final and final[lock] < highest.token:
                 rows = [highest.row(), (reads[lock], f"read the last token, {final[lock]}")]
                 findings.report(
-                    FORGOTTEN, rows, key=lock, first=highest.pair, wrong=reads[lock],
+                    GRANT_FORGOTTEN, rows, key=lock, first=highest.pair, wrong=reads[lock],
                     last=final[lock],
                 )  # fmt: skip
         count = sum(map(len, grants.values()))
@@ -103,8 +105,8 @@ class FencingTokens:
                 ),
                 evidence=evidence,
             )
-        if not any(len(of_lock) > 1 for of_lock in grants.values()):
-            why = NO_SUCCESSOR
+        if not any(len(lock_grants) > 1 for lock_grants in grants.values()):
+            why = NO_GRANTS_TO_COMPARE
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if any(lock not in final for lock in grants):
             return Verdict(
@@ -119,7 +121,7 @@ class FencingTokens:
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
-    def _check_order(lock: Hashable, grants: list[Grant], findings: Findings) -> None:
+    def _check_token_order(lock: Hashable, grants: list[Grant], findings: Findings) -> None:
         by_ret = sorted(grants, key=lambda g: g.ret)
         before: Grant | None = None  # the highest grant that returned before this call
         i = 0
@@ -130,9 +132,11 @@ class FencingTokens:
                     before = by_ret[i]
                 i += 1
             if before is not None and before.token >= grant.token:
-                _report(findings, NOT_GREATER, lock, before, grant)
+                _report_conflicting_grants(findings, TOKEN_NOT_INCREASING, lock, before, grant)
             elif grant.token in tokens:
-                _report(findings, TWICE, lock, tokens[grant.token], grant)
+                _report_conflicting_grants(
+                    findings, TOKEN_GRANTED_TWICE, lock, tokens[grant.token], grant
+                )
             tokens.setdefault(grant.token, grant)
 
 
@@ -156,19 +160,19 @@ class MutualExclusion:
                 released.setdefault((lock, owner), p)
         compared = 0
         grants = grants_of(recorded)
-        for lock, of_lock in grants.items():
-            ends = [deadline_of(g.pair, self._lease_ms, clocks).earliest for g in of_lock]
+        for lock, lock_grants in grants.items():
+            ends = [deadline_of(g.pair, self._lease_ms, clocks).earliest for g in lock_grants]
 
             def still_held(i: int, other: Grant) -> bool:
                 """Return whether the lease of grant `i` certainly held when `other` was granted."""
-                release = released.get((lock, of_lock[i].owner))  # noqa: B023
+                release = released.get((lock, lock_grants[i].owner))  # noqa: B023
                 over = release is not None and release.invoke.index < other.ret
                 done = other.pair.done
                 return not over and done is not None and done.time < ends[i]  # noqa: B023
 
-            for i, first in enumerate(of_lock):
-                for j in range(i + 1, len(of_lock)):
-                    second = of_lock[j]
+            for i, first in enumerate(lock_grants):
+                for j in range(i + 1, len(lock_grants)):
+                    second = lock_grants[j]
                     if second.pair.invoke.time >= ends[i]:
                         break
                     compared += 1
@@ -176,7 +180,9 @@ class MutualExclusion:
                     # if each lease certainly held when the other was granted.
                     concurrent = second.call < first.ret
                     if still_held(i, second) and (not concurrent or still_held(j, first)):
-                        _report(findings, HELD, lock, first, second, lease_ms=self._lease_ms)
+                        _report_conflicting_grants(
+                            findings, LOCK_HELD_TWICE, lock, first, second, lease_ms=self._lease_ms
+                        )
                         break
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count, "compared": compared}
@@ -184,12 +190,12 @@ class MutualExclusion:
             return findings.verdict(evidence, f"in {format_count(count, 'lock grant')}, ")
         certain = any(
             deadline_of(g.pair, self._lease_ms, clocks).earliest > g.pair.invoke.time
-            for of_lock in grants.values()
-            for g in of_lock
+            for lock_grants in grants.values()
+            for g in lock_grants
         )
-        if not any(len(of_lock) > 1 for of_lock in grants.values()) or not certain:
+        if not any(len(lock_grants) > 1 for lock_grants in grants.values()) or not certain:
             why = (
-                NO_SUCCESSOR
+                NO_GRANTS_TO_COMPARE
                 if certain
                 else (
                     "the servers' clocks may have been wrong by more than the duration of the "
@@ -211,10 +217,10 @@ class LinearizableLeases:
         self._lease_ms = lease_ms
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        def lease(p: Pair) -> Iterator[tuple[Any, int]]:
+        def lease_ttls(p: Pair) -> Iterator[tuple[Any, int]]:
             if p.invoke.f == "acquire":
                 owner, token = p.value[1]
                 if token is not None or p.type == "info":
                     yield [owner, token], self._lease_ms
 
-        return check_expiring(recorded, Lease(), lease)
+        return check_expiring(recorded, Lease(), lease_ttls)

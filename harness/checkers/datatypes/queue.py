@@ -29,14 +29,14 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-LOST = TYPES["queue-element-lost"]
-TWICE = TYPES["queue-element-redelivered"]
-DUPLICATED = TYPES["queue-element-duplicated"]
-FAILED = TYPES["failed-push-visible"]
-NEVER = TYPES["element-never-pushed"]
-ORDER = TYPES["queue-reordered"]
-EMPTY = TYPES["queue-falsely-empty"]
-LENGTH = TYPES["queue-wrong-length"]
+ELEMENT_LOST = TYPES["queue-element-lost"]
+ELEMENT_REDELIVERED = TYPES["queue-element-redelivered"]
+ELEMENT_DUPLICATED = TYPES["queue-element-duplicated"]
+FAILED_PUSH_VISIBLE = TYPES["failed-push-visible"]
+ELEMENT_NEVER_PUSHED = TYPES["element-never-pushed"]
+QUEUE_REORDERED = TYPES["queue-reordered"]
+FALSELY_EMPTY = TYPES["queue-falsely-empty"]
+WRONG_LENGTH = TYPES["queue-wrong-length"]
 
 
 @dataclass(slots=True)
@@ -86,7 +86,7 @@ class QueueAccounting:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
-        queues = [_Queue(key, pairs, findings) for key, pairs in by_key.items()]
+        queues = [_QueueHistory(key, pairs, findings) for key, pairs in by_key.items()]
         excused = 0
         for queue in queues:
             queue.check_elements()
@@ -104,7 +104,7 @@ class QueueAccounting:
             "acknowledged": sum(p.type == "ok" for q in queues for p in q.pushes),
             "popped": sum(len(e.pops) for q in queues for e in q.elements.values()),
             "left": sum(map(len, (final or {}).values())),
-            "lost": findings.counts[LOST],
+            "lost": findings.counts[ELEMENT_LOST],
             "excused": excused,
             "pops_unknown": sum(len(q.open_pops) for q in queues),
         }
@@ -144,7 +144,7 @@ class QueueAccounting:
         )  # fmt: skip
 
 
-class _Queue:
+class _QueueHistory:
     """The operations on one queue, and the checks that report their violations.
 
     Attributes:
@@ -157,7 +157,7 @@ class _Queue:
         self.open_pops = sorted(
             p.invoke.index for p in pairs if p.invoke.f == "pop" and p.type == "info"
         )
-        self._empty = [p for p in pairs if p.invoke.f == "pop" and _result(p) is None
+        self._empty_pops = [p for p in pairs if p.invoke.f == "pop" and _completed_value(p) is None
                        and p.type == "ok"]  # fmt: skip
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
         self._findings = findings
@@ -165,25 +165,29 @@ class _Queue:
             p.invoke.value[1]: _Element(p.invoke.value[1], p, [], []) for p in self.pushes
         }
         for p in pairs:
-            if p.invoke.f == "pop" and p.type == "ok" and _result(p) is not None:
-                self._element(_result(p)).pops.append(p)
+            if p.invoke.f == "pop" and p.type == "ok" and _completed_value(p) is not None:
+                self._get_or_add_element(_completed_value(p)).pops.append(p)
         for read in self._reads:
-            for name in dict.fromkeys(_result(read)):
-                self._element(name).reads.append(read)
+            for name in dict.fromkeys(_completed_value(read)):
+                self._get_or_add_element(name).reads.append(read)
 
-    def _element(self, name: Any) -> _Element:
+    def _get_or_add_element(self, name: Any) -> _Element:
         return self.elements.setdefault(name, _Element(name, None, [], []))
 
-    def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
+    def _report_violation(
+        self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any
+    ) -> None:
         self._findings.report(type, involved, key=self.key, **fields)
 
     def check_elements(self) -> None:
         """Report elements that were returned twice, or without a push that can explain them."""
         for read in self._reads:
-            for name, times in Counter(_result(read)).items():
+            for name, times in Counter(_completed_value(read)).items():
                 if times > 1:
                     row = read, "read the remaining elements"
-                    self._report(DUPLICATED, row, value=name, wrong=read, times=times)
+                    self._report_violation(
+                        ELEMENT_DUPLICATED, row, value=name, wrong=read, times=times
+                    )
         for e in self.elements.values():
             if not e.returned:
                 continue
@@ -195,12 +199,16 @@ class _Queue:
             first = min((*e.pops, *e.reads), key=lambda p: p.done.index if p.done else OPEN)
             shown = rows if uses else [*rows, (first, f"read {e.name}")]
             if e.push is None or first.done is None or e.push.invoke.index > first.done.index:
-                self._report(NEVER, *shown, value=e.name, wrong=first)
+                self._report_violation(ELEMENT_NEVER_PUSHED, *shown, value=e.name, wrong=first)
             elif e.push.type == "fail":
-                self._report(FAILED, *shown, value=e.name, first=e.push, wrong=first)
+                self._report_violation(
+                    FAILED_PUSH_VISIBLE, *shown, value=e.name, first=e.push, wrong=first
+                )
             if len(e.pops) > 1 or left:
                 other = e.pops[1] if len(e.pops) > 1 else left[0][0]
-                self._report(TWICE, *rows, value=e.name, first=e.pops[0], wrong=other)
+                self._report_violation(
+                    ELEMENT_REDELIVERED, *rows, value=e.name, first=e.pops[0], wrong=other
+                )
 
     def check_order(self) -> None:
         """Report elements that left the queue, or were listed, before an element pushed earlier."""
@@ -226,7 +234,7 @@ class _Queue:
         for read in self._reads:
             # Among the elements nearer to the front of this read, the last to be pushed.
             before: _Element | None = None
-            for name in _result(read):
+            for name in _completed_value(read):
                 e = self.elements[name]
                 if e.push is None:
                     continue
@@ -252,8 +260,8 @@ class _Queue:
             rows.append((read, f"read {e.name} before {earlier.name}"))
         elif not earlier.pops:
             rows += [(p, f"read {earlier.name}, still in the queue") for p in earlier.reads[-1:]]
-        self._report(
-            ORDER, *rows, value=e.name, first=earlier.push, wrong=read or e.pops[0],
+        self._report_violation(
+            QUEUE_REORDERED, *rows, value=e.name, first=earlier.push, wrong=read or e.pops[0],
             earlier=earlier.name, push=e.push,
         )  # fmt: skip
 
@@ -265,7 +273,7 @@ class _Queue:
         entered = sorted((e for e in self.elements.values() if e.entered_by != OPEN),
                          key=lambda e: e.entered_by)  # fmt: skip
         starts = [e.entered_by for e in entered]
-        for pop in self._empty:
+        for pop in self._empty_pops:
             assert pop.done is not None
             inside = [
                 e
@@ -276,8 +284,8 @@ class _Queue:
             open_pop_count = bisect_left(self.open_pops, pop.done.index)
             if stayed or len(inside) > open_pop_count:
                 e = (stayed or inside)[0]
-                self._report(
-                    EMPTY,
+                self._report_violation(
+                    FALSELY_EMPTY,
                     *_push_rows(e),
                     (pop, "pop nothing"),
                     *((p, f"pop {e.name}") for p in e.pops[:1]),
@@ -308,8 +316,8 @@ class _Queue:
             min_length = max(0, bisect_left(entered, call) - taken) + 1
             max_length = bisect_left(called, ret) - bisect_left(left_ret, call)
             if not min_length <= length <= max_length:
-                self._report(
-                    LENGTH, (p, f"push {value[0]}, length {length}"), value=value[0], wrong=p,
+                self._report_violation(
+                    WRONG_LENGTH, (p, f"push {value[0]}, length {length}"), value=value[0], wrong=p,
                     length=length, least=min_length, most=max_length,
                 )  # fmt: skip
 
@@ -326,17 +334,17 @@ class _Queue:
             return len(missing)
         for e in missing:
             assert e.push is not None
-            self._report(
-                LOST,
+            self._report_violation(
+                ELEMENT_LOST,
                 *_push_rows(e),
-                *((p, f"read {format_count(len(_result(p)), 'element')}, without {e.name}")
+                *((p, f"read {format_count(len(_completed_value(p)), 'element')}, without {e.name}")
                   for p in self._reads[-1:]),
                 value=e.name, first=e.push, lost=[e.push], open_pops=open_pop_count,
             )  # fmt: skip
         return 0
 
 
-def _result(p: Pair) -> Any:
+def _completed_value(p: Pair) -> Any:
     return p.done.value[1] if p.done is not None else None
 
 

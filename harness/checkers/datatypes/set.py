@@ -17,18 +17,31 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-LOST = TYPES["element-lost"]
-UNREAD = TYPES["observed-element-lost"]
-STALE = TYPES["element-stale-read"]
-GONE = TYPES["observed-element-stale-read"]
-TWICE = TYPES["element-duplicated"]
-MEMBER = TYPES["element-already-member"]
-FAILED = TYPES["failed-add-visible"]
-NEVER = TYPES["element-never-added"]
-KINDS = frozenset({LOST, UNREAD, STALE, GONE, TWICE, MEMBER, FAILED, NEVER})
+ELEMENT_LOST = TYPES["element-lost"]
+OBSERVED_ELEMENT_LOST = TYPES["observed-element-lost"]
+STALE_READ = TYPES["element-stale-read"]
+OBSERVED_ELEMENT_STALE_READ = TYPES["observed-element-stale-read"]
+ELEMENT_DUPLICATED = TYPES["element-duplicated"]
+ALREADY_MEMBER = TYPES["element-already-member"]
+FAILED_ADD_VISIBLE = TYPES["failed-add-visible"]
+ELEMENT_NEVER_ADDED = TYPES["element-never-added"]
+VIOLATION_TYPES = frozenset(
+    {
+        ELEMENT_LOST,
+        OBSERVED_ELEMENT_LOST,
+        STALE_READ,
+        OBSERVED_ELEMENT_STALE_READ,
+        ELEMENT_DUPLICATED,
+        ALREADY_MEMBER,
+        FAILED_ADD_VISIBLE,
+        ELEMENT_NEVER_ADDED,
+    }
+)
 # Violation types for elements that were read, but whose add was not acknowledged.
-READ_ONLY = frozenset({UNREAD, GONE})
-MISSING = frozenset({LOST, UNREAD})  # Violation types for elements that the final read lacks.
+UNACKNOWLEDGED_ELEMENT_TYPES = frozenset({OBSERVED_ELEMENT_LOST, OBSERVED_ELEMENT_STALE_READ})
+LOST_ELEMENT_TYPES = frozenset(
+    {ELEMENT_LOST, OBSERVED_ELEMENT_LOST}
+)  # Violation types for elements that the final read lacks.
 
 
 class SetAccounting:
@@ -51,12 +64,12 @@ class SetAccounting:
         self, noun: str = "", *, without: Collection[str] = (), judged: bool = True
     ) -> None:
         self._noun = noun
-        self._without = without
+        self._ignored_kinds = without
         self._judged = judged
 
     def check(self, recorded: Recorded, /) -> Verdict:
         final = recorded.final_values
-        findings = Findings(recorded, self._without)
+        findings = Findings(recorded, self._ignored_kinds)
         adds: dict[Hashable, dict[Any, Pair]] = {}
         reads: dict[Hashable, list[Pair]] = {}
         lookups: list[Pair] = []
@@ -69,26 +82,28 @@ class SetAccounting:
                 acknowledged += p.type == "ok"
                 if p.done is not None and p.type == "ok" and p.done.value[1:] == [[element, False]]:
                     rows = [(p, f"add {element}")]
-                    findings.report(MEMBER, rows, key=key, value=element, wrong=p, label=self._noun)
+                    findings.report(
+                        ALREADY_MEMBER, rows, key=key, value=element, wrong=p, label=self._noun
+                    )
             elif p.invoke.f == "read" and p.type == "ok":
                 reads.setdefault(p.invoke.value[0], []).append(p)
             elif p.invoke.f == "contains" and p.done is not None and p.type == "ok":
                 lookups.append(p)
         for p in lookups:
-            _check_absent(p, adds, final, findings, self._noun)
+            _check_contains(p, adds, final, findings, self._noun)
         for key in dict.fromkeys([*adds, *reads]):
-            of_key = _SetHistory(key, adds.get(key, {}), reads.get(key, []), findings, self._noun)
-            of_key.check_members()
-            of_key.check_absences(None if final is None else final.get(key))
-        unread = (
-            []
-            if final is None
-            else [
-                key
-                for key, of_key in adds.items()
-                if key not in final and any(p.type != "fail" for p in of_key.values())
-            ]
-        )
+            key_history = _SetHistory(
+                key, adds.get(key, {}), reads.get(key, []), findings, self._noun
+            )
+            key_history.check_members()
+            key_history.check_absences(None if final is None else final.get(key))
+        unread = [
+            key
+            for key, key_adds in adds.items()
+            if final is not None
+            and key not in final
+            and any(p.type != "fail" for p in key_adds.values())
+        ]
         evidence: dict[str, Any] = {
             "attempts": attempts,
             "acknowledged": acknowledged,
@@ -97,7 +112,7 @@ class SetAccounting:
                 for key in adds
                 for element in (final or {}).get(key, ())
             ),
-            "lost": findings.counts[LOST],
+            "lost": findings.counts[ELEMENT_LOST],
             "unread_keys": len(unread),
         }
         if findings:
@@ -123,12 +138,12 @@ class SetAccounting:
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
 
     def _why_valid(self, acknowledged: int, reads: str) -> str:
-        if LOST not in self._without:
+        if ELEMENT_LOST not in self._ignored_kinds:
             return (
                 f"all {acknowledged:,} acknowledged elements are present exactly once, and none "
                 f"was missing from a later read ({reads} checked)"
             )
-        if UNREAD not in self._without:
+        if OBSERVED_ELEMENT_LOST not in self._ignored_kinds:
             return f"in {reads}, no unacknowledged element was read and later lost"
         return f"{reads} returned no duplicate element and no element that was never added"
 
@@ -136,7 +151,7 @@ class SetAccounting:
         return Verdict(valid=UNKNOWN, judged=self._judged, why=why, evidence=evidence)
 
 
-def _check_absent(
+def _check_contains(
     p: Pair,
     adds: dict[Hashable, dict[Any, Pair]],
     final: dict[Hashable, Any] | None,
@@ -155,7 +170,7 @@ def _check_absent(
     lost = final is not None and key in final and element not in final[key]
     if add.done.index < p.invoke.index and not lost:
         rows = [(add, f"{noun or 'add '}{element}"), (p, f"{noun}{element} is absent")]
-        findings.report(STALE, rows, key=key, value=element, first=add, wrong=p, label=noun)
+        findings.report(STALE_READ, rows, key=key, value=element, first=add, wrong=p, label=noun)
 
 
 class _SetHistory:
@@ -185,17 +200,21 @@ class _SetHistory:
             if len(unique) != len(members):
                 for element, times in Counter(members).items():
                     if times > 1 and element not in self._reported:
-                        self._report(TWICE, element, read, times=times)
+                        self._report_unexpected_element(
+                            ELEMENT_DUPLICATED, element, read, times=times
+                        )
             for element in unique if not unique <= self._reported else ():
                 add = self._adds.get(element)
                 if element in self._reported:
                     continue
                 if add is None or add.invoke.index > read.done.index:
-                    self._report(NEVER, element, read)
+                    self._report_unexpected_element(ELEMENT_NEVER_ADDED, element, read)
                 elif add.type == "fail":
-                    self._report(FAILED, element, read)
+                    self._report_unexpected_element(FAILED_ADD_VISIBLE, element, read)
 
-    def _report(self, type: ViolationType, element: Any, read: Pair, **fields: Any) -> None:
+    def _report_unexpected_element(
+        self, type: ViolationType, element: Any, read: Pair, **fields: Any
+    ) -> None:
         self._reported.add(element)
         rows = [*self._add_rows(element), (read, self._describe_read(read, "with", element))]
         self._findings.report(
@@ -205,7 +224,7 @@ class _SetHistory:
 
     def check_absences(self, final: list[Any] | None) -> None:
         """Report the elements that are missing from a read, each once."""
-        left = None if final is None else set(final)
+        final_members = None if final is None else set(final)
         for read, missing, seen_by in self._incomplete_reads():
             assert read.done is not None
             for element in missing:
@@ -216,8 +235,12 @@ class _SetHistory:
                 if seen is not None and not _precedes(seen, read):
                     seen = self._last_read_with(element, read)
                 known = add is not None and add.type == "ok"
-                lost = left is not None and element not in left
-                kind = (LOST if known else UNREAD) if lost else (STALE if known else GONE)
+                lost = final_members is not None and element not in final_members
+                kind = (
+                    (ELEMENT_LOST if known else OBSERVED_ELEMENT_LOST)
+                    if lost
+                    else (STALE_READ if known else OBSERVED_ELEMENT_STALE_READ)
+                )
                 self._findings.report(
                     kind,
                     [

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from harness.checkers.isolation.checker import NO_COMMIT, Levels
+from harness.checkers.isolation.checker import NO_COMMIT_REASON, Levels
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
 
-STRONGEST = "strict-serializable"
+STRONGEST_LEVEL = "strict-serializable"
 
 
 class StrongestLevel:
@@ -19,16 +19,16 @@ class StrongestLevel:
     def check(self, recorded: Recorded, /) -> Verdict:
         levels = Levels(recorded.primary_pairs, grouped=True)
         if not levels.committed:
-            return Verdict(valid=UNKNOWN, judged=False, why=NO_COMMIT)
-        limits = levels.limits()
+            return Verdict(valid=UNKNOWN, judged=False, why=NO_COMMIT_REASON)
+        limits = levels.find_level_bounds()
         evidence = {**limits._asdict(), "anomalies": levels.anomalies}
-        if limits.holds == [STRONGEST]:
+        if limits.holds == [STRONGEST_LEVEL]:
             return Verdict(
                 valid=True,
                 judged=False,
-                why=f"the transactions satisfy {STRONGEST}",
+                why=f"the transactions satisfy {STRONGEST_LEVEL}",
                 evidence=evidence,
             )
-        why = levels.check_and_name(STRONGEST).why
-        told = limits.describe(STRONGEST)
-        return Verdict(valid=False, judged=False, why=f"{told}; {why}", evidence=evidence)
+        why = levels.check_and_name(STRONGEST_LEVEL).why
+        description = limits.describe(STRONGEST_LEVEL)
+        return Verdict(valid=False, judged=False, why=f"{description}; {why}", evidence=evidence)

@@ -143,7 +143,9 @@ class _Confirmations:
         self._workload = workload
         traced = Ledger.by_effects(recorded.primary_pairs, workload)
         possible = (write for write in traced.writes if write.pair.type != "fail")
-        self._same_write = {effect: write.effects for write in possible for effect in write.effects}
+        self._effects_of_same_write = {
+            effect: write.effects for write in possible for effect in write.effects
+        }
         self._predecessor: dict[Effect, Effect] = {}  # the preceding element in the same list
         self._confirmed_at: dict[Effect, int] = {}
         acks = [(w.op.index, effect) for w in traced.acknowledged for effect in w.effects]
@@ -190,7 +192,7 @@ class _Confirmations:
             if each in self._confirmed_at:
                 continue
             self._confirmed_at[each] = index
-            waiting += self._same_write.get(each, [])
+            waiting += self._effects_of_same_write.get(each, [])
             if each in self._predecessor:
                 waiting.append(self._predecessor[each])
 
@@ -206,7 +208,8 @@ class _Confirmations:
         return {
             effect
             for effect in self._workload.shown(done)
-            if effect in self._same_write and self._confirmed_at.get(effect, OPEN) > done.index
+            if effect in self._effects_of_same_write
+            and self._confirmed_at.get(effect, OPEN) > done.index
         }
 
     def all_confirmed_by(self, done: Op) -> bool:

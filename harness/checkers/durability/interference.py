@@ -16,7 +16,7 @@ from harness.history.events import Evicted
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
-MAX_NAMED = 3  # commands or connections in a message; the evidence has more
+MAX_LISTED_NAMES = 3  # commands or connections in a message; the evidence has more
 
 
 class UnrecordedTraffic:
@@ -26,7 +26,7 @@ class UnrecordedTraffic:
         why, evidence = "no other program bypassed the recording proxy", {}
         for event in recorded.events.of(UnrecordedTrafficSeen):
             evidence = to_builtins(event.what)
-            if reason := _unrecorded_writes(event.what):
+            if reason := _describe_unrecorded_writes(event.what):
                 return Verdict(valid=UNKNOWN, judged=False, why=reason, evidence=evidence)
             if event.what.readers:
                 why = (
@@ -49,7 +49,8 @@ def excuse_interference(
         for event in recorded.events.of(Evicted)
     )
     unrecorded = (
-        _unrecorded_writes(event.what) for event in recorded.events.of(UnrecordedTrafficSeen)
+        _describe_unrecorded_writes(event.what)
+        for event in recorded.events.of(UnrecordedTrafficSeen)
     )
     reason = evictions or next(filter(None, unrecorded), "")
     excuse = f"{reason}, which may explain this anomaly, so it does not count as a violation"
@@ -61,7 +62,7 @@ def excuse_interference(
     }
 
 
-def _unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
+def _describe_unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
     """Describe what other programs wrote or may have written; empty if they wrote nothing."""
     for node, counts in seen.written.items():
         commands = sorted(counts, key=lambda name: -counts[name])
@@ -79,6 +80,6 @@ def _unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
 
 
 def _truncated_list(texts: list[str]) -> str:
-    return ", ".join(texts[:MAX_NAMED]) + (
-        f" and {len(texts) - MAX_NAMED} more" if texts[MAX_NAMED:] else ""
+    return ", ".join(texts[:MAX_LISTED_NAMES]) + (
+        f" and {len(texts) - MAX_LISTED_NAMES} more" if texts[MAX_LISTED_NAMES:] else ""
     )

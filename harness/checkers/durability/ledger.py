@@ -19,7 +19,7 @@ from harness.history.operations import Op, Pair
 # effects for equality and use their keys, so a workload or its binding may choose any action names.
 Effect = tuple[str, ...]
 
-_TIME: Final = attrgetter("time")
+_TIME_SORT_KEY: Final = attrgetter("time")
 
 
 class TraceableWorkload(Protocol):
@@ -82,17 +82,17 @@ class Ledger:
     @cached_property
     def acknowledged(self) -> list[Write]:
         """The acknowledged writes, by the time of acknowledgement."""
-        return sorted((w for w in self.writes if w.pair.type == "ok"), key=_TIME)
+        return sorted((w for w in self.writes if w.pair.type == "ok"), key=_TIME_SORT_KEY)
 
     @cached_property
     def unacknowledged(self) -> list[Write]:
         """The failed and indeterminate writes, by the time of invocation."""
-        return sorted((w for w in self.writes if w.pair.type != "ok"), key=_TIME)
+        return sorted((w for w in self.writes if w.pair.type != "ok"), key=_TIME_SORT_KEY)
 
     def acknowledged_by(self, node: str | None, start: int, end: int = OPEN) -> Iterator[Write]:
         """Yield the writes that a node acknowledged from `start` until before `end`, in ns."""
         writes = self._by_node.get(node, [])
-        first, last = (bisect_left(writes, time, key=_TIME) for time in (start, end))
+        first, last = (bisect_left(writes, time, key=_TIME_SORT_KEY) for time in (start, end))
         return (writes[i] for i in range(first, last))
 
     @cached_property

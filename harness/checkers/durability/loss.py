@@ -76,9 +76,11 @@ class LossInSeconds:
             why = f"none of {format_count(len(writes), 'acknowledged write')} is lost"
             return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why)
         findings = Findings(recorded)
-        terms = _Terms(recorded, ledger, ledger.where(lambda write: write.effects[0] in retained))
+        terms = _PrimaryTerms(
+            recorded, ledger, ledger.where(lambda write: write.effects[0] in retained)
+        )
         losses = [
-            _report(
+            _report_term_loss(
                 in_term, successor, findings, resumed=terms.restarted_without_failover(in_term[-1])
             )
             for in_term, successor in terms.group_lost_writes(lost)
@@ -133,7 +135,7 @@ class LossInSeconds:
         return retained, keys
 
 
-class _Terms:
+class _PrimaryTerms:
     """Attributes lost writes to the terms of primaries.
 
     `retained` is the part of `ledger` that the final reads contain.
@@ -160,8 +162,8 @@ class _Terms:
         """Yield the lost writes of each term, by time, with the first write of the successor."""
         groups: dict[tuple[object, ...], tuple[list[Write], Write | None]] = {}
         for write in lost:
-            shard, term = self._term(write)
-            successor = self._successor(write, shard, term)
+            shard, term = self._term_of_write(write)
+            successor = self._find_successor_write(write, shard, term)
             first = None if successor is None else successor.op.index
             same_node = (
                 self.restarted_without_failover(write)
@@ -179,11 +181,11 @@ class _Terms:
 
     def restarted_without_failover(self, write: Write) -> bool:
         """Return whether the node of a write was restarted after it, and never replaced."""
-        shard, term = self._term(write)
+        shard, term = self._term_of_write(write)
         restarted = self._restarts.get(write.node, [0])[-1] > write.time
         return restarted and not self._terms.get(shard, [])[term + 1 :]
 
-    def _term(self, write: Write) -> tuple[str, int]:
+    def _term_of_write(self, write: Write) -> tuple[str, int]:
         """Return the shard and number of the latest term of the node that acknowledged a write."""
         latest = [
             (since, shard, i)
@@ -193,7 +195,7 @@ class _Terms:
         ]
         return max(latest)[1:] if latest else ("", -1)
 
-    def _successor(self, lost: Write, shard: str, term: int) -> Write | None:
+    def _find_successor_write(self, lost: Write, shard: str, term: int) -> Write | None:
         """Return the next retained write of the same term, else the next primary's first write."""
         later = self._terms.get(shard, [])[term + 1 :]
         for write in self._retained.acknowledged_by(lost.node, lost.time + 1):
@@ -207,7 +209,7 @@ class _Terms:
         return None
 
 
-def _report(
+def _report_term_loss(
     lost: Sequence[Write], successor: Write | None, findings: Findings, *, resumed: bool
 ) -> Loss:
     """Report the lost writes of one term, and return their summary.

@@ -19,8 +19,8 @@ Effect = Literal["missing", "came-back"] | Change
 
 MAX_GROUPS_IN_LINE: Final = 4
 MAX_PATTERN_CHARS: Final = 48
-_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
-_VERBS: Final = {  # (singular, plural)
+_TTL_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
+_EFFECT_PHRASES: Final = {  # (singular, plural)
     "missing": ("is missing", "are missing"),
     "reverted": ("reverted", "reverted"),
     "came-back": ("came back", "came back"),
@@ -57,7 +57,7 @@ class KeyGroup(msgspec.Struct, kw_only=True):
         """The longest TTL as a text; empty if it is not known."""
         if self.ttl_s is None:
             return "none" if self.effect else ""
-        unit, seconds = next((each for each in _UNITS if self.ttl_s >= 2 * each[1]), ("s", 1))
+        unit, seconds = next((each for each in _TTL_UNITS if self.ttl_s >= 2 * each[1]), ("s", 1))
         return f"{round(self.ttl_s / seconds)} {unit}"
 
     def __str__(self) -> str:
@@ -65,7 +65,7 @@ class KeyGroup(msgspec.Struct, kw_only=True):
         if len(name) > MAX_PATTERN_CHARS or not name.isprintable():
             name = self.name[:MAX_PATTERN_CHARS].encode("unicode_escape").decode()
             name += "…" * (len(self.name) > MAX_PATTERN_CHARS)
-        deleted, verb = "deleted " * (self.effect == "came-back"), _VERBS[self.effect]
+        deleted, verb = "deleted " * (self.effect == "came-back"), _EFFECT_PHRASES[self.effect]
         if self.count == 1:
             return f"the {deleted}key {name} {verb[0]}"
         return f"{self.count:,} {deleted}{name} keys {verb[1]}"

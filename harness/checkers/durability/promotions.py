@@ -81,11 +81,15 @@ def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
     restarts = []
     for since, node, _ in sorted(_term_starts(recorded)):
         before = [change for change in seen if change[0] <= since]
-        shard = next((its_shard for _, its_shard, name in reversed(before) if name == node), None)
-        now = next((change for change in reversed(before) if change[1] == shard), None)
+        shard = next((node_shard for _, node_shard, name in reversed(before) if name == node), None)
+        current = next((change for change in reversed(before) if change[1] == shard), None)
         # The node began a term although it had long been its shard's primary, so it restarted.
-        if now is not None and now[2] == node and since - now[0] > PROMOTION_DETECTION_DELAY_NS:
-            restarts.append((since, now[1], node))
+        if (
+            current is not None
+            and current[2] == node
+            and since - current[0] > PROMOTION_DETECTION_DELAY_NS
+        ):
+            restarts.append((since, current[1], node))
     return sorted([*seen, *restarts], key=lambda change: change[0])
 
 

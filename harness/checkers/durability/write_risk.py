@@ -60,8 +60,8 @@ def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
         recorded: The history.
         reads: The kinds of operation that cannot write.
     """
-    of_failovers = [window for each in failovers(recorded, reads) for window in each.windows]
-    return [*of_failovers, *_data_reload_windows(recorded)]
+    failover_windows = [window for each in failovers(recorded, reads) for window in each.windows]
+    return [*failover_windows, *_data_reload_windows(recorded)]
 
 
 def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
@@ -78,12 +78,12 @@ def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
     found = []
     for shard, terms in shards.items():
         for i, ((_, old), (since, new)) in enumerate(pairwise(terms)):
-            again = next((at for at, node in terms[i + 2 :] if node == old), end)
+            primary_again_at = next((at for at, node in terms[i + 2 :] if node == old), end)
             stopped = _served_until(ledger, old, since)
             start = min(lag.behind_since(new, old, since), stopped) - RISK_MARGIN_NS
             windows = [
                 RiskWindow(node, max(start, first), until, since)
-                for node, first, until in _missed_terms(terms[: i + 1], new, again)
+                for node, first, until in _missed_terms(terms[: i + 1], new, primary_again_at)
             ]
             found.append(Failover(shard, old, new, since, windows))
     return sorted(found, key=lambda failover: failover.time)
@@ -156,7 +156,7 @@ class ReplicaLag:
         record = recorded.record
         volatile = record is not None and record.volatile is not None
         harms = record.asked.harms if volatile and record and record.asked else {}
-        self._erasing = {kind for kind, harmed in harms.items() if "memory" in harmed}
+        self._data_erasing_faults = {kind for kind, harmed in harms.items() if "memory" in harmed}
 
     def behind_since(self, replica: str, primary: str, promoted_at: int) -> int:
         """Return the time in ns since which a promoted replica had been behind its primary.
@@ -179,7 +179,7 @@ class ReplicaLag:
     def _was_erased(self, replica: str, caught_up_at: int, promoted_at: int) -> bool:
         """Return whether a replica without persistence was killed after it last caught up."""
         return any(
-            began.what.fault in self._erasing
+            began.what.fault in self._data_erasing_faults
             and caught_up_at <= began.time < promoted_at
             and replica in (began.what.did.get("nodes") or [began.what.did.get("node")])
             for began, _ in self._faults

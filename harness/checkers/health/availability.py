@@ -15,14 +15,16 @@ from harness.history.sentences import format_count
 from harness.topology import slot_of
 
 MIN_OUTAGE_NS = 500_000_000
-IDLE_NS = 10**9  # a pause this long between write attempts ends an outage
-LOW_AVAILABILITY = 0.5  # a run that was available for a smaller share of its time gets a warning
+OUTAGE_ENDING_IDLE_NS = 10**9  # a pause this long between write attempts ends an outage
+LOW_AVAILABILITY_SHARE = (
+    0.5  # a run that was available for a smaller share of its time gets a warning
+)
 MAX_STORED_OUTAGES = 1000  # outage windows in a verdict's evidence
 TRUNCATION_MARK = "…"  # ends a truncated list of slot owners, possibly in the middle of an entry
 DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
 # If the harness itself stalls for more than this share of the recovery time limit, a late recovery
 # gives an unknown verdict.
-STALLED_SHARE: Final = 0.1
+MAX_STALLED_SHARE: Final = 0.1
 
 
 class Availability:
@@ -62,8 +64,8 @@ class Availability:
             keys = [] if owner is None else self._keys_of(pair.invoke)
             return owner(keys[0]) if owner is not None and keys else ""
 
-        attempts = list(self._attempts(recorded))
-        measured = _measure(recorded, attempts, shard_of)
+        attempts = list(self._primary_attempts(recorded))
+        measured = _measure_availability(recorded, attempts, shard_of)
         if self._max_outage_s is None and self._steady:
             return measured
         writes: dict[str, list[Pair]] = {}  # by shard; the key is "" if the shard is unknown
@@ -102,7 +104,7 @@ class Availability:
         why = f"{why}; {measured.why}"
         return Verdict(valid=valid, why=why, evidence={**measured.evidence, **outages})
 
-    def _attempts(self, recorded: Recorded) -> Iterator[Pair]:
+    def _primary_attempts(self, recorded: Recorded) -> Iterator[Pair]:
         """Yield the operations meant for the primary; any that a replica served count as failed."""
         for pair in recorded.pairs:
             if pair.invoke.node is not None:
@@ -119,13 +121,17 @@ class Availability:
 
         Neither implies the other. A healthy shard hides a failed one from the overall figure. And
         a workload that moves from key to key sees only a part of a long outage in each shard."""
-        everything = [p for of_shard in writes.values() for p in of_shard]
-        overall = _longest_failure(everything, end, end + 1 if self._steady else IDLE_NS) / 1e9
+        everything = [p for shard_pairs in writes.values() for p in shard_pairs]
+        overall = (
+            _longest_outage_ns(everything, end, end + 1 if self._steady else OUTAGE_ENDING_IDLE_NS)
+            / 1e9
+        )
         if len(writes) <= 1:
             return overall, dict.fromkeys(writes, overall)
         # Even steady clients may have nothing to write in one of several shards.
         return overall, {
-            s: _longest_failure(of_shard, end, IDLE_NS) / 1e9 for s, of_shard in writes.items()
+            s: _longest_outage_ns(shard_pairs, end, OUTAGE_ENDING_IDLE_NS) / 1e9
+            for s, shard_pairs in writes.items()
         }
 
 
@@ -155,7 +161,7 @@ def _shard_lookup(recorded: Recorded) -> Callable[[str], str] | None:
     return owner if ranges else None
 
 
-def _longest_failure(writes: Sequence[Pair], end: int, idle_ns: int) -> int:
+def _longest_outage_ns(writes: Sequence[Pair], end: int, idle_ns: int) -> int:
     """Return the longest time from a first attempt to the next success or the run's end.
 
     Failed attempts with no success between them form one outage, however far apart they are. If no
@@ -199,8 +205,10 @@ def _longest_gap_across_fault(writes: Mapping[str, Sequence[Pair]], faults: Sequ
     could fail. Returns 0 if there is no such gap.
     """
     longest = 0
-    for of_shard in writes.values():
-        successes = sorted(p.done.time for p in of_shard if p.type == "ok" and p.done is not None)
+    for shard_pairs in writes.values():
+        successes = sorted(
+            p.done.time for p in shard_pairs if p.type == "ok" and p.done is not None
+        )
         for began in faults:
             after = bisect_right(successes, began)
             if 0 < after < len(successes):
@@ -208,7 +216,9 @@ def _longest_gap_across_fault(writes: Mapping[str, Sequence[Pair]], faults: Sequ
     return longest
 
 
-def _measure(recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair], str]) -> Verdict:
+def _measure_availability(
+    recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair], str]
+) -> Verdict:
     """Return the availability measurement for the operations meant for the primary.
 
     `shard_of` returns the shard of an operation, or "" if there is only one.
@@ -247,8 +257,8 @@ def _measure(recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair
     for p in pairs:
         shards.setdefault(shard_of(p), []).append(p)
     by_shard = {
-        shard: round(_available_share(_outage_windows(of_shard, begin, end), begin, end), 4)
-        for shard, of_shard in sorted(shards.items())
+        shard: round(_available_share(_outage_windows(shard_pairs, begin, end), begin, end), 4)
+        for shard, shard_pairs in sorted(shards.items())
         if shard
     }
     return Verdict(
@@ -273,15 +283,15 @@ def _outage_windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[i
     times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
     points = [begin, *(t for t in times if begin < t < end), end]
     gaps = [(a, b) for a, b in pairwise(points) if b - a >= MIN_OUTAGE_NS]
-    tried = [b for _, b in gaps]  # the first attempt in each gap
-    ends = list(tried)
+    first_attempts = [b for _, b in gaps]  # the first attempt in each gap
+    ends = list(first_attempts)
     for p in pairs if gaps else ():
         done = end if p.done is None else p.done.time
         for i in range(bisect_right(ends, p.invoke.time), len(gaps)):
             if gaps[i][0] >= done:
                 break
-            tried[i] = min(tried[i], max(gaps[i][0], p.invoke.time))
-    return [(a, b) for a, b in zip(tried, ends, strict=True) if b - a >= MIN_OUTAGE_NS]
+            first_attempts[i] = min(first_attempts[i], max(gaps[i][0], p.invoke.time))
+    return [(a, b) for a, b in zip(first_attempts, ends, strict=True) if b - a >= MIN_OUTAGE_NS]
 
 
 def _available_share(windows: Sequence[tuple[int, int]], begin: int, end: int) -> float:
@@ -300,7 +310,7 @@ def low_availability_warning(verdict: Verdict, *, faults: bool = False) -> str |
     shares: dict[str, float] = verdict.evidence.get("by_shard", {})
     worst = min(shares, key=shares.__getitem__, default="")
     share = min(shares.get(worst, 1.0), verdict.evidence.get("available", 1.0))
-    if share >= LOW_AVAILABILITY:
+    if share >= LOW_AVAILABILITY_SHARE:
         return None
     advice = "increase --interval or choose other faults" if faults else "see the server logs"
     return (
@@ -333,7 +343,7 @@ class Recovers:
                 state = "every node was ready"
             why = f"{state} {seen.ms / 1000:.3f} s after the faults were healed"
             return Verdict(valid=True, why=why, evidence=evidence)
-        if seen.stalled_ms > limit_s * 1000 * STALLED_SHARE:
+        if seen.stalled_ms > limit_s * 1000 * MAX_STALLED_SHARE:
             why = (
                 "the machine was too busy to measure recovery: the harness stalled for "
                 f"{seen.stalled_ms / 1000:.1f} s"

@@ -32,7 +32,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
 from harness.violations import TYPES
 
-VIOLATIONS: Final[Mapping[CrashKind, str]] = {
+VIOLATION_ID_BY_CRASH_KIND: Final[Mapping[CrashKind, str]] = {
     "assertion": "assertion-failed",
     "signal": "fatal-signal",
     "data": "data-refused",
@@ -49,25 +49,28 @@ _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
 # "Replica was unable to write command to disk", at any time until its next successful save.
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
-DAMAGE = TYPES["unexplained-corruption"]
-UNNOTICED = TYPES["undetected-corruption"]
-BROKEN = TYPES["invariant-broken"]
+UNEXPLAINED_CORRUPTION = TYPES["unexplained-corruption"]
+UNDETECTED_CORRUPTION = TYPES["undetected-corruption"]
+INVARIANT_BROKEN = TYPES["invariant-broken"]
 
 
 class Crashes:
     """Checks that no process crashes, unless an injected fault permits it."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        findings, unproven = Findings(recorded), list(_undescribed_exits(recorded))
+        findings, unproven = Findings(recorded), list(_unspecified_exits(recorded))
         for crash in crashes_of(recorded):
             if why := crash_excuse(crash, recorded):
                 shown = crash.quote or crash.cause
                 unproven.append(f"{crash.process} crashed ({shown}), but {why}")
                 continue
             findings.report(
-                TYPES[VIOLATIONS[crash.kind]], nodes=[crash.process], cause=crash.cause,
-                time=crash.until if crash.fatal else None, quote=crash.quote,
-            )  # fmt: skip
+                TYPES[VIOLATION_ID_BY_CRASH_KIND[crash.kind]],
+                nodes=[crash.process],
+                cause=crash.cause,
+                time=crash.until if crash.fatal else None,
+                quote=crash.quote,
+            )
         if findings:
             return findings.verdict({"unproven": unproven} if unproven else {})
         if unproven:
@@ -223,7 +226,7 @@ def _disk_fault_victims(fault: FaultBegan) -> list[str]:
     )
 
 
-def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
+def _unspecified_exits(recorded: Recorded) -> Iterator[str]:
     """Describe exits under disk faults for which the target specifies no behaviour."""
     asked = None if recorded.record is None else recorded.record.asked
     for _, ended in recorded.events.faults():
@@ -252,7 +255,7 @@ class UnexplainedDamage:
         for began, healed in recorded.events.faults():
             if healed is not None and healed.what.effect.get("noticed") is False:
                 process, file = began.what.did["process"], began.what.did["file"]
-                findings.report(UNNOTICED, nodes=[process], time=healed.time, file=file)
+                findings.report(UNDETECTED_CORRUPTION, nodes=[process], time=healed.time, file=file)
         if findings:
             return findings.verdict({})
         alarms = [event for event in recorded.events.of(Alarm) if event.what.damage]
@@ -274,7 +277,9 @@ class UnexplainedDamage:
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         for event in alarms:
             alarm = event.what
-            findings.report(DAMAGE, nodes=[alarm.process], time=event.time, alarm=alarm.what)
+            findings.report(
+                UNEXPLAINED_CORRUPTION, nodes=[alarm.process], time=event.time, alarm=alarm.what
+            )
         return findings.verdict({})
 
 
@@ -285,7 +290,9 @@ class Invariants:
         findings = Findings(recorded)
         for event in recorded.events.of(InvariantBroken):
             broken = event.what
-            findings.report(BROKEN, nodes=[broken.process], time=event.time, invariant=broken.what)
+            findings.report(
+                INVARIANT_BROKEN, nodes=[broken.process], time=event.time, invariant=broken.what
+            )
         if findings:
             return findings.verdict({})
         return Verdict(

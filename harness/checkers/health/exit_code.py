@@ -42,12 +42,12 @@ def _describe_exit(ended: ApplicationEnded) -> str:
     if ended.code is None:
         return f"the application was still running after {after} and was stopped"
     if ended.runs == 1 and not ended.stopped:
-        return f"the application ended with {_describe_code(ended.code)} after {after}"
+        return f"the application ended with {_describe_exit_code(ended.code)} after {after}"
     times = f"{ended.failed} of {ended.runs} runs of the application failed in {after}"
-    return f"{times}, the first with {_describe_code(ended.code)}" if ended.failed else times
+    return f"{times}, the first with {_describe_exit_code(ended.code)}" if ended.failed else times
 
 
-def _describe_code(code: int) -> str:
+def _describe_exit_code(code: int) -> str:
     if code >= 0:
         return f"exit code {code}"
     try:

@@ -127,19 +127,19 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
         if done is not None:
             by_type[done.type][invoke.f][done.time // width].append(done.time - invoke.time)
     found = {
-        (type, f, bucket): took
+        (type, f, bucket): durations
         for type, by_f in by_type.items()
         for f, by_bucket in by_f.items()
-        for bucket, took in by_bucket.items()
+        for bucket, durations in by_bucket.items()
     }
     latency: defaultdict[str, dict[int, tuple[float, float]]] = defaultdict(dict)
     rate: defaultdict[str, Counter[int]] = defaultdict(Counter)
-    for (type, f, bucket), took in sorted(found.items()):
-        rate[type][bucket] += len(took)
+    for (type, f, bucket), durations in sorted(found.items()):
+        rate[type][bucket] += len(durations)
         if type == "ok":
-            took.sort()
-            ranks = len(took) // 2, int(0.95 * len(took))
-            median, p95 = (round(took[rank] / 1e6, 3) for rank in ranks)
+            durations.sort()
+            ranks = len(durations) // 2, int(0.95 * len(durations))
+            median, p95 = (round(durations[rank] / 1e6, 3) for rank in ranks)
             latency[f][bucket] = median, p95
     return {
         "width_s": width / 1e9,

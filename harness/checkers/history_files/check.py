@@ -26,16 +26,16 @@ from harness.checkers.history_files.named_models import (
     first_misfit,
 )
 from harness.checkers.isolation import LEVELS
-from harness.checkers.isolation.checker import STRICT, Levels
-from harness.checkers.isolation.observed import (
+from harness.checkers.isolation.analysis import (
     RepeatedValue,
     Transaction,
     value_text,
 )
-from harness.checkers.isolation.repeats import RepeatedLevels, make_unique
-from harness.checkers.isolation.table import Table
-from harness.checkers.linearizability.checker import NOT_EXTRACTED, check_columns
-from harness.checkers.linearizability.outcome import Budget, budget_of
+from harness.checkers.isolation.checker import STRICT, Levels
+from harness.checkers.isolation.repeated_values import RepeatedLevels, make_unique
+from harness.checkers.isolation.table_model import Table
+from harness.checkers.linearizability.checker import NO_COUNTEREXAMPLE_REASON, check_columns
+from harness.checkers.linearizability.outcome import Budget, default_budget
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
@@ -58,9 +58,9 @@ __all__ = [
 ]
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
-UNBOUNDED: Final = 1 << 60  # effectively no limit on the search
+UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # effectively no limit on the search
 # Only this many operations are searched for reads of initial values, to choose a hint.
-HINT_OPERATIONS: Final = 5_000
+MAX_OPERATIONS_FOR_HINT: Final = 5_000
 
 
 @dataclass(frozen=True)
@@ -84,7 +84,7 @@ class FileCheckResult:
 
 def check_file(path: Path, how: HistoryFileOptions) -> FileCheckResult:
     """Check a history file, or the history in a run's folder. Raises `UsageError`."""
-    return check_subject(HistoryUnderCheck(path, how), _verdict)
+    return check_subject(HistoryUnderCheck(path, how), _check_selected_model)
 
 
 def check_subject(
@@ -145,11 +145,11 @@ def _check_once(
     how, file = subject.how, subject.file
     recorded, count, unused = subject.recorded, None, []
     try:
-        unused = _unused_keys(subject)
+        unused = _warn_about_unused_keys(subject)
         verdict = check(subject)
         subject.require_written_values()
         count = subject.operations(verdict)
-        verdict = _without_observations(subject, verdict) or verdict
+        verdict = _unknown_if_nothing_observed(subject, verdict) or verdict
     except (BudgetExceeded, MemoryError) as e:
         spent = (
             f"the checker exceeded its {e} budget"
@@ -178,7 +178,7 @@ def _check_once(
     return FileCheckResult(recorded, verdict, [*subject.warnings, *unused], count, subject)
 
 
-def _without_observations(subject: HistoryUnderCheck, verdict: Verdict) -> Verdict | None:
+def _unknown_if_nothing_observed(subject: HistoryUnderCheck, verdict: Verdict) -> Verdict | None:
     """Return an unknown verdict if no read observed a value, or None to keep the verdict.
 
     A single read of nil still proves a lost write. But if several reads are all empty, their values
@@ -201,7 +201,7 @@ def _without_observations(subject: HistoryUnderCheck, verdict: Verdict) -> Verdi
     return Verdict(valid=UNKNOWN, why=why)
 
 
-def _verdict(subject: HistoryUnderCheck) -> Verdict:
+def _check_selected_model(subject: HistoryUnderCheck) -> Verdict:
     model = subject.how.model
     with enforce_limits(subject.how.seconds, subject.bytes) as meter:
         verdict = check_model(subject, model, meter)
@@ -209,7 +209,7 @@ def _verdict(subject: HistoryUnderCheck) -> Verdict:
     return verdict
 
 
-def _unused_keys(subject: HistoryUnderCheck) -> list[str]:
+def _warn_about_unused_keys(subject: HistoryUnderCheck) -> list[str]:
     """Return warnings about keys that have an initial value but no operation.
 
     Raises `UsageError` if the history has no keys.
@@ -240,7 +240,7 @@ def initial_hint(subject: HistoryUnderCheck, model: str, verdict: Verdict) -> st
         return ""
     first: Sequence[Transaction] = ()
     with suppress(*MODEL_ERRORS):  # the operations of most sequential models are not transactions
-        first = subject.transactions(HINT_OPERATIONS)
+        first = subject.transactions(MAX_OPERATIONS_FOR_HINT)
     return initial_values.initial_value_hint(subject.initial, verdict.evidence, first)
 
 
@@ -265,12 +265,12 @@ def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict
     if not is_weak(model):
         return _check_linearizable(subject, model, meter)
     try:
-        return _check_weak(subject, model)
+        return _check_weak_model(subject, model)
     except RepeatedValue as e:
-        return _with_repeats(subject, model, meter, str(e))
+        return _check_with_repeated_values(subject, model, meter, str(e))
 
 
-def _check_weak(subject: HistoryUnderCheck, model: str, repeated: str = "") -> Verdict:
+def _check_weak_model(subject: HistoryUnderCheck, model: str, repeated: str = "") -> Verdict:
     """Check an isolation level or a consistency model.
 
     Names such as `causal` mean a level for transactions, and a model for single operations.
@@ -326,12 +326,14 @@ def levels_of(subject: HistoryUnderCheck, repeated: str = "") -> Levels:
     return Levels(pairs, subject.initial, grouped=grouped, timed=timed, core=core)
 
 
-def _with_repeats(subject: HistoryUnderCheck, model: str, meter: Meter, why: str) -> Verdict:
+def _check_with_repeated_values(
+    subject: HistoryUnderCheck, model: str, meter: Meter, why: str
+) -> Verdict:
     """Check a history in which values repeat. `why` describes a repeated value."""
     stronger = _try_linearizability(subject, meter) if subject.form.timed else None
     if stronger is not None and stronger.valid is True:
         return replace(stronger, why=f"{stronger.why}, so they satisfy {model}")
-    found = _check_weak(subject, model, why)
+    found = _check_weak_model(subject, model, why)
     if found.valid == UNKNOWN and model == STRICT and stronger and stronger.valid is False:
         return stronger  # strict serializability is linearizability
     return found
@@ -360,7 +362,7 @@ def _check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) ->
         model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS]
     )
     verdict = _run_search(subject, instance, meter, model)
-    if verdict.why.endswith(NOT_EXTRACTED) and (
+    if verdict.why.endswith(NO_COUNTEREXAMPLE_REASON) and (
         found := first_unsupported_operation(subject, model)
     ):
         # A value of the wrong type is more likely a recording error than a violation.
@@ -376,16 +378,16 @@ def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: st
             values.
     """
     columns, pairs = subject.columns()
-    budget = _budget(subject.how, len(columns), meter)
+    budget = _search_budget(subject.how, len(columns), meter)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
     models = [named_models.model(name, subject.initial, key=key) for key in keys]
     return check_columns(columns, model, pairs, budget, models=models)
 
 
-def _budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:
-    budget = replace(budget_of(operations), meter=meter)
+def _search_budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:
+    budget = replace(default_budget(operations), meter=meter)
     if how.seconds is not None:  # a time limit replaces the limit on configurations
-        budget = replace(budget, configurations=UNBOUNDED)
+        budget = replace(budget, configurations=UNBOUNDED_CONFIGURATIONS)
     if how.memory_mb is not None:
         budget = replace(budget, bytes=how.memory_mb << 20)
     return budget

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.isolation.observed import Transaction
+from harness.checkers.isolation.analysis import Transaction
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.columns import freeze

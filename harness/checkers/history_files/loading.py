@@ -13,9 +13,9 @@ from typing import Any, Final
 from harness import formats
 from harness.checkers import consistency
 from harness.checkers.consistency import operations
-from harness.checkers.history_files import evidence, synonyms
+from harness.checkers.history_files import sufficient_data, synonyms
 from harness.checkers.isolation import LEVELS
-from harness.checkers.isolation.observed import ROW_STEPS, STEPS, Transaction, transaction
+from harness.checkers.isolation.analysis import ROW_STEPS, STEPS, Transaction, parse_transaction
 from harness.checkers.verdict import Verdict
 from harness.errors import UsageError
 from harness.formats import Format, column_cache, layout
@@ -23,7 +23,7 @@ from harness.formats.completions import WRITE_OPERATIONS
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Layout
 from harness.formats.lazy_history import LazyEventHistory, LazyHistory, scan
 from harness.formats.native_jsonl import is_in_run
-from harness.formats.text import head
+from harness.formats.text import read_head
 from harness.history.columns import Columns, freeze
 from harness.history.compressed import read_decompressed
 from harness.history.operations import History, Op, Pair
@@ -68,7 +68,7 @@ class HistoryFileOptions:
 
 
 # Matches a value [group, steps] in JSON or EDN. Grouping must be known before the file is parsed.
-_GROUPED: Final = re.compile(
+_GROUPED_VALUE_PATTERN: Final = re.compile(
     r"""(?:"value"\s*:|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":]"""
     r"""(?:r|w|append|delete|select)["\s]"""
 )
@@ -86,16 +86,16 @@ class HistoryUnderCheck:
     def __init__(self, path: Path, how: HistoryFileOptions) -> None:
         self.file = path / "history.jsonl" if path.is_dir() else path
         self._files = [self.file, *how.merge]
-        self._formats = [formats.detect(file, how.format_name) for file in self._files]
-        grouped = how.independent is None and _GROUPED.search(head(self.file))
+        self._formats = [formats.detect_format(file, how.format_name) for file in self._files]
+        grouped = how.independent is None and _GROUPED_VALUE_PATTERN.search(read_head(self.file))
         self.how = dataclasses.replace(how, independent=True) if grouped else how
         self.ours = is_in_run(self.file)
         # The layout is empty until the file has been scanned, parsed, or found in the cache.
         self.known_layout = Layout()
         self._was_read = self._was_translated = False
-        self.recorded = Recorded(self._history)
+        self.recorded = Recorded(self._parse_history)
 
-    def _history(self) -> History:
+    def _parse_history(self) -> History:
         """Read the files with the full parser, and rename synonyms to the model's operations."""
         how = self.how
         reading = layout.ReaderOptions(how.nil_is_a_value, bool(how.independent), how.options)
@@ -103,8 +103,8 @@ class HistoryUnderCheck:
         self._was_read = True
         keyed = self.known_layout.keyed or reading.independent
         values = (op.value for op in history if op.f == "set" and op.value is not None)
-        has_lists = any(type(evidence.without_key(v, keyed=keyed)) is list for v in values)
-        new_names = self._translations({op.f for op in history}, has_lists=has_lists)
+        has_lists = any(type(sufficient_data.without_key(v, keyed=keyed)) is list for v in values)
+        new_names = self._operation_renames({op.f for op in history}, has_lists=has_lists)
         if new_names:
             synonyms.translate(history, new_names, keyed=keyed)
             self._was_translated = True
@@ -112,7 +112,7 @@ class HistoryUnderCheck:
             self.known_layout.notes.append(f"{self.file}: interpreting the operation {renamed}")
         return history
 
-    def _translations(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
+    def _operation_renames(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
         model = self.how.model
         if model in LEVELS or model in consistency.MODELS or model == "cas-register":
             model = "register"
@@ -170,7 +170,7 @@ class HistoryUnderCheck:
             return None  # the scanner may give up after it has consumed the pipe
         drops_nil = not dialect.own and not how.nil_is_a_value
         found = scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
-        if found is None or self._translations(found.names, has_lists=False):
+        if found is None or self._operation_renames(found.names, has_lists=False):
             return None
         try:
             scanned_layout = Layout() if self.ours else found.layout(self.file)
@@ -211,7 +211,7 @@ class HistoryUnderCheck:
         """Whether a later check with any sequential model can rely on cached columns alone."""
         if self.how.merge or self._was_translated or not self.can_be_read_again:
             return False
-        if self.warnings or self._has_own_model:
+        if self.warnings or self._has_user_model:
             # With a user's model, the file has not been checked for written values and
             # observations.
             return False
@@ -223,7 +223,7 @@ class HistoryUnderCheck:
         if self.how.merge or not self.can_be_read_again:
             return None
         found = column_cache.load(self.file, self._cache_key)
-        if found is None or self._translations(found[0].names, has_lists=False):
+        if found is None or self._operation_renames(found[0].names, has_lists=False):
             return None
         columns, self.known_layout = found
         return columns
@@ -231,17 +231,17 @@ class HistoryUnderCheck:
     # --- sufficient data for a verdict
 
     @property
-    def _has_own_model(self) -> bool:
+    def _has_user_model(self) -> bool:
         """Whether the model is user-defined, so that its operations may mean anything."""
         return ":" in self.how.model
 
     def require_written_values(self) -> None:
         """Raise `UsageError` if the history has writes, but none of them has a value."""
-        if self.ours or self._has_own_model or self._is_only_cached:
+        if self.ours or self._has_user_model or self._is_only_cached:
             return
         if not any(f.lower() in WRITE_OPERATIONS or f.startswith("txn") for f in self.names):
             return
-        write = evidence.write_without_value(self.pairs, keyed=self._is_known_keyed)
+        write = sufficient_data.write_without_value(self.pairs, keyed=self._is_known_keyed)
         if write is not None:
             raise UsageError(
                 f"{self.file}: no {write.invoke.f} operation has a value; rename the field that "
@@ -251,11 +251,11 @@ class HistoryUnderCheck:
     @property
     def has_observation(self) -> bool:
         """Whether some completed operation could have revealed a violation."""
-        if self._has_own_model or self._is_only_cached:
+        if self._has_user_model or self._is_only_cached:
             return True
         nil_counts = self.ours or self.how.nil_is_a_value
         keyed = self.ours or self._is_known_keyed
-        return evidence.has_observation(self.pairs, keyed=keyed, nil_counts=nil_counts)
+        return sufficient_data.has_observation(self.pairs, keyed=keyed, nil_counts=nil_counts)
 
     @property
     def _is_known_keyed(self) -> bool:
@@ -288,7 +288,9 @@ class HistoryUnderCheck:
         """Return the first operations as transactions. Raises ValueError for malformed steps."""
         if self.has_single_steps:
             return operations.transactions(self.pairs[:limit], keyed=self.keyed)
-        return [transaction(p, grouped=bool(self.how.independent)) for p in self.pairs[:limit]]
+        return [
+            parse_transaction(p, grouped=bool(self.how.independent)) for p in self.pairs[:limit]
+        ]
 
     @cached_property
     def has_transactions(self) -> bool:
@@ -298,7 +300,8 @@ class HistoryUnderCheck:
             named = any(f.startswith("txn") for f in self.names)
             return named or self.scanned.has_transactions(grouped=grouped)
         return any(
-            p.invoke.f.startswith("txn") or _is_steps(p.value, grouped) for p in self.recorded.pairs
+            p.invoke.f.startswith("txn") or _is_step_list(p.value, grouped)
+            for p in self.recorded.pairs
         )
 
     @cached_property
@@ -320,7 +323,7 @@ class HistoryUnderCheck:
     def has_single_steps(self) -> bool:
         """Whether each operation is one step of a transaction, or a compare-and-set."""
         return not self.has_transactions and all(
-            f in PLAIN or f.startswith("cas") for f in self.names
+            f in SINGLE_STEP_OPERATIONS or f.startswith("cas") for f in self.names
         )
 
     @cached_property
@@ -339,8 +342,12 @@ class HistoryUnderCheck:
         explicit, keyed_format = self.how.independent, self.form.keyed
         # The value of a `cas` or `txn` may be a pair even without a key. If other operations have
         # pairs too, the first element is probably a key.
-        bare = any(not f.startswith(("cas", "txn")) for f in self.names)
-        if explicit is None and self._may_be_keyed and (self.ours or bare or keyed_format):
+        has_single_value_ops = any(not f.startswith(("cas", "txn")) for f in self.names)
+        if (
+            explicit is None
+            and self._may_be_keyed
+            and (self.ours or has_single_value_ops or keyed_format)
+        ):
             if not self.ours and not keyed_format:
                 raise UsageError(
                     f"{self.file}: every value is a pair, which is ambiguous; pass --independent "
@@ -354,13 +361,13 @@ class HistoryUnderCheck:
         if self.scanned is not None:
             return bool(self.scanned) and self.scanned.is_keyed
         pairs = self.recorded.pairs
-        return bool(pairs) and all(is_pair(_with_pair_of_cas(p.invoke)) for p in pairs)
+        return bool(pairs) and all(is_pair(_with_nested_cas_value(p.invoke)) for p in pairs)
 
 
-PLAIN: Final = frozenset({"read", "write", "append"})
+SINGLE_STEP_OPERATIONS: Final = frozenset({"read", "write", "append"})
 
 
-def _is_steps(value: Any, grouped: bool) -> bool:
+def _is_step_list(value: Any, grouped: bool) -> bool:
     steps = value[1] if grouped and is_pair(value) else value
     return (
         isinstance(steps, list)
@@ -372,7 +379,7 @@ def _is_steps(value: Any, grouped: bool) -> bool:
     )
 
 
-def _with_pair_of_cas(op: Op) -> Any:
+def _with_nested_cas_value(op: Op) -> Any:
     """Return the value of an operation, with [key, old, new] as [key, [old, new]]."""
     is_flat = op.f == "cas" and isinstance(op.value, list) and len(op.value) == 3
     return [op.value[0], op.value[1:]] if is_flat else op.value

@@ -28,21 +28,21 @@ from harness.checkers.history_files.check import (
 )
 from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
 from harness.checkers.isolation import LEVELS, levels
+from harness.checkers.isolation.analysis import RepeatedValue
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.observed import RepeatedValue
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError
 from harness.models.transactions import Transactions
 from harness.registry import load, names
 from harness.verdicts import VERDICT_NAMES
 
-ALL: Final = "all"
+ALL_MODELS: Final = "all"
 DEFAULT_BUDGET_S: Final = 30.0  # the default time budget per file
 STRICT: Final = "strict-serializable"
 MAX_SAMPLED_OPERATIONS: Final = 1_000  # operations tried to find out whether a model applies
 # The fields that the overall verdict copies from the strongest model's evidence.
 COUNTEREXAMPLE_FIELDS: Final = ("witnesses", "contradicted_by", "violation")
-BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
+VERDICTS_BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
 Verdicts = dict[str, Verdict]
 
 
@@ -74,20 +74,20 @@ class _ModelMatcher:
         subject = self._subject
         with enforce_limits(self._deadline - time.monotonic(), subject.bytes):
             pairs = subject.recorded.pairs
-            of_transactions = subject.has_transactions
-            _ = of_transactions or subject.keyed  # raises an error if the keys are ambiguous
+            has_transactions = subject.has_transactions
+            _ = has_transactions or subject.keyed  # raises an error if the keys are ambiguous
         if not any(p.type == "ok" for p in pairs):
             return Verdict(
                 valid=UNKNOWN,
                 why="no operation completed successfully, so there is nothing to check",
             )
-        if of_transactions:
+        if has_transactions:
             found = self._check_isolation_levels()
             holds = _strongest_valid_models(found, levels.implied_levels)
         else:
-            models = self._check_sequential_models() or self._real_time()
+            models = self._check_sequential_models() or self._check_strict_serializability()
             holds = [name for name, result in models.items() if result.valid is True]
-            found = self._with_convergent(models) | self._check_consistency_models(
+            found = self._add_convergent_verdicts(models) | self._check_consistency_models(
                 explained=bool(holds)
             )
             holds = holds or _strongest_valid_models(found, implied_models)
@@ -97,7 +97,7 @@ class _ModelMatcher:
                 f"{subject.file}: no model supports this combination of operations: "
                 f"{used}{_closest_model_hint(subject)}"
             )
-        verdict = _summary(found, holds, len(pairs))
+        verdict = _combine_verdicts(found, holds, len(pairs))
         verdict.why += initial_hint(subject, *next(iter(found.items())))
         return verdict
 
@@ -106,7 +106,7 @@ class _ModelMatcher:
         subject, found = self._subject, Verdicts()
         applicable = [
             name
-            for name in _candidate_names(subject)
+            for name in _candidate_model_names(subject)
             if not first_unsupported_operation(subject, name, MAX_SAMPLED_OPERATIONS)
         ]
         for i, name in enumerate(applicable):
@@ -114,9 +114,9 @@ class _ModelMatcher:
                 found[name] = self._check_with_time_share(len(applicable) - i + 1, name)
             except (UsageError, *MODEL_ERRORS):  # caused by an operation beyond the sample
                 continue
-        return _best_first(found)
+        return _sort_best_first(found)
 
-    def _with_convergent(self, sequential: Verdicts) -> Verdicts:
+    def _add_convergent_verdicts(self, sequential: Verdicts) -> Verdicts:
         """Return the sequential models' verdicts plus those of the eventually consistent models.
 
         Each eventually consistent model is implied by one sequential model.
@@ -135,9 +135,9 @@ class _ModelMatcher:
             # A violation of the weaker model also decides the sequential model that implies it.
             elif stronger is not None and stronger.valid == UNKNOWN and weak[name].valid is False:
                 strong[model.linearizable] = weak[name]
-        return _best_first(strong) | weak
+        return _sort_best_first(strong) | weak
 
-    def _real_time(self) -> Verdicts:
+    def _check_strict_serializability(self) -> Verdicts:
         """Check strict serializability, for operations that no sequential model supports.
 
         The weaker models alone would accept a stale read.
@@ -194,7 +194,7 @@ class _ModelMatcher:
                 )
             checker = levels_of(subject, why)
 
-        def of_level(level: str) -> Verdict:
+        def check_one_level(level: str) -> Verdict:
             each = checker.check_level(level)
             if each.valid == UNKNOWN and level == STRICT and strict is not None:
                 return strict
@@ -203,7 +203,9 @@ class _ModelMatcher:
             shown |= each.diagnosis.as_json() if each.valid is False else {}
             return Verdict(valid=each.valid, why=why, evidence=shown)
 
-        return self._check_strongest_first(known, levels.implied_levels, of_level, explained=False)
+        return self._check_strongest_first(
+            known, levels.implied_levels, check_one_level, explained=False
+        )
 
     def _check_strongest_first(
         self,
@@ -239,7 +241,7 @@ class _ModelMatcher:
             return _unknown_verdict(f"the checker exceeded its {e} budget")
 
 
-def _candidate_names(subject: HistoryUnderCheck) -> list[str]:
+def _candidate_model_names(subject: HistoryUnderCheck) -> list[str]:
     """Return the names of the sequential models to try.
 
     Each class appears once. A model that extends a simpler one is skipped unless the history uses
@@ -263,7 +265,7 @@ def _closest_model_hint(subject: HistoryUnderCheck) -> str:
     """
     candidates = [
         n
-        for n in _candidate_names(subject)
+        for n in _candidate_model_names(subject)
         if has_operations(named_models.model(n, None), subject.names)
     ]
     refused = [
@@ -277,8 +279,8 @@ def _closest_model_hint(subject: HistoryUnderCheck) -> str:
     return f"; the closest model is {name}, which rejects {found.why}"
 
 
-def _best_first(found: Verdicts) -> Verdicts:
-    return dict(sorted(found.items(), key=lambda item: BEST_FIRST.index(item[1].valid)))
+def _sort_best_first(found: Verdicts) -> Verdicts:
+    return dict(sorted(found.items(), key=lambda item: VERDICTS_BEST_FIRST.index(item[1].valid)))
 
 
 def _unknown_verdict(why: str) -> Verdict:
@@ -291,7 +293,7 @@ def _strongest_valid_models(found: Verdicts, implied: Callable[[str], Sequence[s
     return [n for n in held if not any(n in implied(other) for other in held if other != n)]
 
 
-def _summary(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
+def _combine_verdicts(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
     """Combine the verdicts. The overall result is that of the first, strongest model."""
     first = next(iter(found.values()))
     evidence = {

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.isolation.observed import value_text
+from harness.checkers.isolation.analysis import value_text
 from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Pair
@@ -36,27 +36,29 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
         others: Further names to list in the error about an unknown name.
         key: The independent key that the model is for, if `initial` is a `PerKey`.
     """
-    kind = load("harness.models", name, others)
+    model_class = load("harness.models", name, others)
     arguments = {}
     if initial is not None and not takes_initial(name):
         option = "--initial-per-key" if isinstance(initial, PerKey) else "--initial"
         raise UsageError(f"{option}: model {name} does not accept an initial value")
     if isinstance(initial, PerKey):
-        if not issubclass(kind, Transactions):
+        if not issubclass(model_class, Transactions):
             initial = initial.default if key is None else initial_of(initial, key)
         elif key is not None:
             initial = initial.of_group(key)
     if initial is not None:
         arguments["initial"] = initial
-    instance: Model = (_with_error_context(kind, name) if ":" in name else kind)(**arguments)
+    instance: Model = (_with_error_context(model_class, name) if ":" in name else model_class)(
+        **arguments
+    )
     return instance
 
 
-def _with_error_context(kind: type, name: str) -> type:
+def _with_error_context(model_class: type, name: str) -> type:
     """Subclass a user's model so that errors in its methods name the failing call."""
 
-    def guarded(method: str, call: Callable[..., Any]) -> Callable[..., Any]:
-        def guard(self: Any, *args: Any) -> Any:
+    def wrap_method(method: str, call: Callable[..., Any]) -> Callable[..., Any]:
+        def wrapper(self: Any, *args: Any) -> Any:
             try:
                 return call(self, *args)
             except Exception as e:
@@ -64,14 +66,14 @@ def _with_error_context(kind: type, name: str) -> type:
                 why = locate_user_error(e) or describe_exception(e)
                 raise UsageError(f"{name}: {method}({arguments_text}) failed: {why}") from e
 
-        return guard
+        return wrapper
 
     methods = {
-        method: guarded(method, getattr(kind, method))
-        for method in dir(kind)
-        if not method.startswith("_") and inspect.isfunction(getattr(kind, method))
+        method: wrap_method(method, getattr(model_class, method))
+        for method in dir(model_class)
+        if not method.startswith("_") and inspect.isfunction(getattr(model_class, method))
     }
-    return type(kind.__name__, (kind,), methods)
+    return type(model_class.__name__, (model_class,), methods)
 
 
 # Checkers assume well-formed operations, because validating every operation would slow down large
@@ -140,17 +142,17 @@ def first_misfit(
                 if after is not INCONSISTENT:
                     states[key] = after
         except MODEL_ERRORS as e:
-            return _misfit(pair, value, e)
+            return _describe_unsupported(pair, value, e)
         if sort_key is not None and incomparable is None:
             try:
                 if (element := sort_key(f, value)) is not None:
                     insort(sorted_keys[key], element)
             except TypeError as e:
-                incomparable = _misfit(pair, value, e)
+                incomparable = _describe_unsupported(pair, value, e)
     return incomparable
 
 
-def _misfit(pair: Pair, value: Any, error: Exception) -> UnsupportedOperation:
+def _describe_unsupported(pair: Pair, value: Any, error: Exception) -> UnsupportedOperation:
     why = (
         f"its value has no field {error}, which this model requires"
         if isinstance(error, KeyError)

@@ -13,18 +13,18 @@ from harness.formats.completions import is_transaction
 from harness.history import NEMESIS, History
 
 DELETES: Final = frozenset({"del", "delete"})  # these operations are translated to a write of nil
-_REGISTER: Final = {
+_REGISTER_SYNONYMS: Final = {
     **dict.fromkeys(("read", "get", "r"), "read"),
     **dict.fromkeys(("write", "set", "put", "w", *DELETES), "write"),
     "cas": "cas",
     "append": "append",
 }
-_TEXT: Final = {
+_TEXT_SYNONYMS: Final = {
     name: {"read": "get", "write": "put"}.get(to, to)
-    for name, to in _REGISTER.items()
+    for name, to in _REGISTER_SYNONYMS.items()
     if to != "cas"
 }
-_OF_TEXT: Final = frozenset({"put", "get", "append"})
+_TEXT_OPERATIONS: Final = frozenset({"put", "get", "append"})
 
 
 def translations(names: Collection[str], model: str, *, has_lists: bool) -> Mapping[str, str]:
@@ -38,11 +38,11 @@ def translations(names: Collection[str], model: str, *, has_lists: bool) -> Mapp
     """
     if model == "all":
         lower = {name.lower() for name in names}
-        if not lower <= _REGISTER.keys() or has_lists:
+        if not lower <= _REGISTER_SYNONYMS.keys() or has_lists:
             return {}
-        is_text = "get" in lower and (lower <= _OF_TEXT or "append" in lower)
+        is_text = "get" in lower and (lower <= _TEXT_OPERATIONS or "append" in lower)
         model = "text" if is_text else "register"
-    known = {"register": _REGISTER, "text": _TEXT}.get(model, {})
+    known = {"register": _REGISTER_SYNONYMS, "text": _TEXT_SYNONYMS}.get(model, {})
     return {name: to for name in names if (to := known.get(name.lower(), name)) != name}
 
 

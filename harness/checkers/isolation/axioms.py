@@ -24,11 +24,11 @@ from collections.abc import Hashable, Iterator, Sequence
 from graphlib import TopologicalSorter
 from typing import Final, NamedTuple
 
+from harness.checkers.isolation.analysis import INITIAL, AnalyzedHistory, Read
 from harness.checkers.isolation.graph import IMPLIED, RW, Edge, Graph
 from harness.checkers.isolation.levels import LEVELS
-from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory, Read
 
-UNREAD: Final = 1 << 60  # sorts unread list versions after all observed versions
+UNREAD_POSITION: Final = 1 << 60  # sorts unread list versions after all observed versions
 
 
 class VisibleVersion(NamedTuple):
@@ -52,12 +52,12 @@ class AxiomChecker:
         # By (writer, key): the position of the writer's last version in the key's version order.
         self._positions: dict[tuple[int, Hashable], int] = {}
         self._writes: list[dict[Hashable, None]] = [{} for _ in observed.transactions]
-        for key, of_key in observed.versions.items():
-            for writer in of_key.writers():
+        for key, key_versions in observed.versions.items():
+            for writer in key_versions.writers():
                 self._writes[writer][key] = None
-            self._positions |= {(writer, key): i for i, writer in enumerate(of_key.chain)}
-            if of_key.is_list:
-                self._positions |= {(writer, key): UNREAD for writer in of_key.rest}
+            self._positions |= {(writer, key): i for i, writer in enumerate(key_versions.chain)}
+            if key_versions.is_list:
+                self._positions |= {(writer, key): UNREAD_POSITION for writer in key_versions.rest}
         self._reads: dict[int, list[Read]] = {}
         for read in observed.reads:
             self._reads.setdefault(read.reader, []).append(read)
@@ -65,9 +65,9 @@ class AxiomChecker:
     def contradiction(self, level: str) -> Sequence[Edge] | None:
         """Return a cycle that shows that a level does not hold, or None."""
         visible = {
-            "monotonic-atomic-view": self._read_before,
-            "strong-session-read-committed": self._read_before,
-            "read-atomic": self._read_or_written_by_process,
+            "monotonic-atomic-view": self._visible_under_monotonic_atomic_view,
+            "strong-session-read-committed": self._visible_under_monotonic_atomic_view,
+            "read-atomic": self._visible_under_read_atomic,
             "causal": self._causally_preceding_writes,
         }[level]
         kinds = LEVELS[level].kinds | IMPLIED
@@ -78,7 +78,7 @@ class AxiomChecker:
         for read, writer in visible():
             if writer in (read.writer, read.reader, INITIAL):
                 continue
-            if self._is_later(writer, read):
+            if self._wrote_later_version(writer, read):
                 path = graph.path(writer, read.reader, kinds)
                 return [*path, Edge(read.reader, writer, RW)]
             # Reads reveal the version order of a list, so only registers get implied edges.
@@ -87,23 +87,23 @@ class AxiomChecker:
                 self.why.setdefault((writer, read.writer), read)
         return graph.cycle(kinds)
 
-    def _is_later(self, writer: int, read: Read) -> bool:
+    def _wrote_later_version(self, writer: int, read: Read) -> bool:
         """Return whether a writer's version is known to be later than the one that was read."""
         if read.writer == INITIAL:
             return True
-        of_key = self._observed.versions[read.key]
-        known = of_key.place.get(read.value, UNREAD)
+        key_versions = self._observed.versions[read.key]
+        known = key_versions.place.get(read.value, UNREAD_POSITION)
         return self._positions.get((writer, read.key), -1) > known
 
     # --- the writes that are visible to each read, by isolation level
 
-    def _read_before(self) -> Iterator[VisibleVersion]:
-        yield from self._read_from(later_only=True)
-        yield from self._in_lists(later_only=True)
+    def _visible_under_monotonic_atomic_view(self) -> Iterator[VisibleVersion]:
+        yield from self._visible_through_reads(later_only=True)
+        yield from self._visible_through_list_reads(later_only=True)
 
-    def _read_or_written_by_process(self) -> Iterator[VisibleVersion]:
-        yield from self._read_from(later_only=False)
-        yield from self._in_lists(later_only=False)
+    def _visible_under_read_atomic(self) -> Iterator[VisibleVersion]:
+        yield from self._visible_through_reads(later_only=False)
+        yield from self._visible_through_list_reads(later_only=False)
         last: dict[tuple[Hashable, Hashable], int] = {}  # the last writer, by process and key
         for i, t in enumerate(self._observed.transactions):
             for read in self._reads.get(i, ()):
@@ -112,7 +112,7 @@ class AxiomChecker:
             if t.ended is not None:
                 last.update(dict.fromkeys(((t.process, key) for key in self._writes[i]), i))
 
-    def _read_from(self, *, later_only: bool) -> Iterator[VisibleVersion]:
+    def _visible_through_reads(self, *, later_only: bool) -> Iterator[VisibleVersion]:
         """Yield the writes that are visible to a reader because it read from their transaction.
 
         Args:
@@ -131,7 +131,7 @@ class AxiomChecker:
                     if first[writer] < i or not later_only:
                         yield VisibleVersion(read, writer)
 
-    def _in_lists(self, *, later_only: bool) -> Iterator[VisibleVersion]:
+    def _visible_through_list_reads(self, *, later_only: bool) -> Iterator[VisibleVersion]:
         """Yield the writes that are visible because their transaction appended to a read list.
 
         Args:
@@ -141,9 +141,9 @@ class AxiomChecker:
         readers: dict[Hashable, list[tuple[int, int, int]]] = {}
         for reader, reads in self._reads.items():
             for i, read in enumerate(reads if len(reads) > 1 else ()):
-                of_key = self._observed.versions.get(read.key)
-                if of_key is not None and of_key.is_list and read.writer != INITIAL:
-                    position = of_key.place.get(read.value)
+                key_versions = self._observed.versions.get(read.key)
+                if key_versions is not None and key_versions.is_list and read.writer != INITIAL:
+                    position = key_versions.place.get(read.value)
                     if position is not None:
                         readers.setdefault(read.key, []).append((position, reader, i))
         for key, positions in readers.items():
@@ -172,7 +172,7 @@ class AxiomChecker:
 
     def _causally_preceding_writes(self) -> Iterator[VisibleVersion]:
         """Yield the writes that causally precede each read, using vector clocks."""
-        numbers: dict[Hashable, int] = {}  # the index of each process in a vector clock
+        process_numbers: dict[Hashable, int] = {}  # the index of each process in a vector clock
         # For each transaction: (process number, position among that process's transactions).
         session_positions: list[tuple[int, int]] = []
         counts: list[int] = []
@@ -180,7 +180,7 @@ class AxiomChecker:
             # A transaction of unknown outcome may commit after later transactions of its process,
             # so it gets a process of its own.
             process = t.process if t.ended is not None else ("unknown", i)
-            number = numbers.setdefault(process, len(numbers))
+            number = process_numbers.setdefault(process, len(process_numbers))
             if number == len(counts):
                 counts.append(0)
             session_positions.append((number, counts[number]))
@@ -191,14 +191,14 @@ class AxiomChecker:
                 writers.setdefault(key, {}).setdefault(session_positions[i][0], []).append(i)
         for node, clock in self._vector_clocks(session_positions, len(counts)):
             for read in self._reads.get(node, ()):
-                for process, of_process in writers.get(read.key, {}).items():
+                for process, process_writers in writers.get(read.key, {}).items():
                     before = bisect_left(
-                        of_process, clock[process], key=lambda i: session_positions[i][1]
+                        process_writers, clock[process], key=lambda i: session_positions[i][1]
                     )
                     # Only the last visible writer of each process is yielded: session order already
                     # puts that process's earlier writers before it.
                     if before:
-                        yield VisibleVersion(read, of_process[before - 1])
+                        yield VisibleVersion(read, process_writers[before - 1])
 
     def _vector_clocks(
         self, session_positions: Sequence[tuple[int, int]], processes: int
@@ -208,27 +208,27 @@ class AxiomChecker:
         before: dict[object, list[object]] = {}
         last: dict[Hashable, int] = {}
         for i, t in enumerate(self._observed.transactions):
-            needs = before[i] = []
+            predecessors = before[i] = []
             if t.process in last and i != INITIAL:
-                needs.append(last[t.process])
+                predecessors.append(last[t.process])
             if t.ended is not None:
                 last[t.process] = i
             for read in self._reads.get(i, ()):
                 if read.writer == INITIAL:
                     continue
-                of_key = versions[read.key]
-                if of_key.is_list and read.value in of_key.place:
-                    needs.append((read.key, of_key.place[read.value]))
+                key_versions = versions[read.key]
+                if key_versions.is_list and read.value in key_versions.place:
+                    predecessors.append((read.key, key_versions.place[read.value]))
                 else:
-                    needs.append(read.writer)
+                    predecessors.append(read.writer)
         # Each list version gets a node (key, position) that merges the clocks of all its writers,
         # so that a read of a list needs only one predecessor.
-        for key, of_key in versions.items():
-            for at, writer in enumerate(of_key.chain if of_key.is_list else ()):
+        for key, key_versions in versions.items():
+            for at, writer in enumerate(key_versions.chain if key_versions.is_list else ()):
                 before[key, at] = [writer, (key, at - 1)] if at else [writer]
         dependents = dict.fromkeys(before, 0)  # by node: successors that still need its clock
-        for needs in before.values():
-            for node in needs:
+        for predecessors in before.values():
+            for node in predecessors:
                 dependents[node] += 1
         clocks: dict[object, list[int]] = {}
         for node in TopologicalSorter(before).static_order():

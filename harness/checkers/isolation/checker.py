@@ -15,21 +15,21 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
 from harness.checkers import witness
+from harness.checkers.isolation.analysis import (
+    AnalyzedHistory,
+    Transaction,
+    analyze_transactions,
+    parse_transaction,
+    with_initial_values_as_nil,
+)
 from harness.checkers.isolation.excerpt_checker import (
     ExcerptChecker,
     LevelResult,
     as_evidence,
-    unexplained,
+    unexplained_reads_result,
 )
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
 from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
-from harness.checkers.isolation.observed import (
-    AnalyzedHistory,
-    Transaction,
-    analyze_transactions,
-    transaction,
-    with_nil,
-)
 from harness.checkers.isolation.rows import Rows
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
@@ -52,23 +52,23 @@ def minimize(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -
 
     Every remaining part is needed, unless hundreds remain and the work limit is reached.
     """
-    size, left = len(parts), BASE_MINIMIZE_WORK + MINIMIZE_WORK_PER_PART * len(parts)
+    size, work_left = len(parts), BASE_MINIMIZE_WORK + MINIMIZE_WORK_PER_PART * len(parts)
     while size := size // 2:
         for at in range(len(parts) - size, -1, -size):
             fewer = [*parts[:at], *parts[at + size :]]
-            left -= len(fewer)
-            if left < 0:
+            work_left -= len(fewer)
+            if work_left < 0:
                 return parts
             if fewer and suffice(fewer):
                 parts = fewer
     return parts
 
 
-NO_COMMIT: Final = "no transaction was committed"
+NO_COMMIT_REASON: Final = "no transaction was committed"
 MAX_WORK: Final = 200_000_000  # limit of the native search for a version order: a few seconds
-BRIEF_WORK: Final = 2_000_000  # limit for isolation levels that the user did not request
+BRIEF_SEARCH_WORK: Final = 2_000_000  # limit for isolation levels that the user did not request
 STRICT: Final = "strict-serializable"
-REALTIME_WORK: Final = 20_000_000  # limit for searches that real-time order constrains
+REALTIME_SEARCH_WORK: Final = 20_000_000  # limit for searches that real-time order constrains
 # Strong isolation levels to try first, because they imply weaker levels and are quicker to decide.
 # Reads of missing keys allow many version orders, but few of these orders respect real time or
 # session order.
@@ -80,7 +80,7 @@ STALE_READ_LEVELS: Final = (
     "strong-session-snapshot-isolation",
     "causal",
 )
-AMBIGUOUS_DELETES: Final = (
+AMBIGUOUS_DELETES_REASON: Final = (
     "not decided: reads of missing keys could have observed any of several deletes"
 )
 MAX_REPORTED_ANOMALIES: Final = 10  # non-cyclic anomalies in the evidence
@@ -185,11 +185,11 @@ class Levels:
         Raises:
             ValueError: A step is malformed, or a value is written twice.
         """
-        self._all = all
+        self._input_transactions = all
         self._initial, self._grouped, self._timed = initial, grouped, timed
         self._decoded: dict[int, Transaction] = {}
         if core is None and isinstance(initial, PerKey):
-            core = self._core_of(self._with_nil_initial_values())
+            core = self._native_checker_for(self._with_nil_initial_values())
         self._core = core or _core.Transactions(all, grouped, timed, initial, freeze)
         if self._core.malformed:
             # The native checker reports only which transactions are malformed. The Python analysis
@@ -213,7 +213,7 @@ class Levels:
             "reads": self.reads,
         }
         if not self.committed:
-            return Verdict(valid=UNKNOWN, why=NO_COMMIT, evidence=evidence)
+            return Verdict(valid=UNKNOWN, why=NO_COMMIT_REASON, evidence=evidence)
         result = self.check_and_name(level)
         valid, why = result.valid, result.why
         if result.operations:
@@ -233,7 +233,11 @@ class Levels:
             evidence["anomalies"] = list(anomalies.values())
         if valid is True:
             why = f"{self.transactions} transactions satisfy {level}"
-        limits = self._known_level_bounds(level) if valid is True else self.limits({level: valid})
+        limits = (
+            self._known_level_bounds(level)
+            if valid is True
+            else self.find_level_bounds({level: valid})
+        )
         evidence |= limits._asdict()
         if limits.holds != [level]:
             why += f"; {limits.describe(level)}"
@@ -245,56 +249,58 @@ class Levels:
             [each for each in self._serial_levels if level in implied_levels(each)] or [level]
         )
 
-    def limits(self, known: Mapping[str, Valid] = {}) -> LevelBounds:
+    def find_level_bounds(self, known: Mapping[str, Valid] = {}) -> LevelBounds:
         """Find the strongest levels that hold and the weakest that are violated.
 
         Args:
             known: The verdicts that are already available, by level.
         """
-        found: list[str] = []
-        broken = [name for name, valid in known.items() if valid is False]
+        holding: list[str] = []
+        violated = [name for name, valid in known.items() if valid is False]
         # Start with the strongest level: if a level holds, the levels that it implies are skipped.
         for name, level in reversed(list(LEVELS.items())):
             weaker = implied_levels(name)
             if level.timed and not self._timed:
                 continue
-            if any(name in implied_levels(each) for each in found) or {*broken} & {*weaker}:
+            if any(name in implied_levels(each) for each in holding) or {*violated} & {*weaker}:
                 continue
             valid = known.get(name) or self.holds(
-                name, REALTIME_WORK if name == STRICT else BRIEF_WORK
+                name, REALTIME_SEARCH_WORK if name == STRICT else BRIEF_SEARCH_WORK
             )
             if valid is True:
-                found.append(name)
+                holding.append(name)
             elif valid is False:
-                broken.append(name)
+                violated.append(name)
         return LevelBounds(
-            found, [name for name in broken if {*broken} & {*implied_levels(name)} == {name}]
+            holding, [name for name in violated if {*violated} & {*implied_levels(name)} == {name}]
         )
 
     def holds(self, level: str, work: int = MAX_WORK) -> Valid:
         """Return whether a level holds, searching with the given work limit."""
-        return self._contradiction(level, work).valid
+        return self._cached_contradiction(level, work).valid
 
     def check_and_name(self, level: str) -> LevelResult:
         """Like `check_level`, but prefix the reason with the names of the level and the anomaly."""
         result = self.check_level(level)
         if result.valid is not False:
             return result
-        called = f" ({result.display_name})" if result.name else ""
-        return result._replace(why=f"not {level}{called}: {result.why}")
+        anomaly_label = f" ({result.display_name})" if result.name else ""
+        return result._replace(why=f"not {level}{anomaly_label}: {result.why}")
 
     def check_level(self, level: str) -> LevelResult:
         """Check a level, and explain the violation if there is one."""
-        found = self._contradiction(level)
+        found = self._cached_contradiction(level)
         if found.valid is not False:
             return LevelResult(found.valid, found.undecided)
         if level not in self._results:
-            few = self._small_violation(level, [*found.transactions])
+            violating = self._shrink_violation(level, [*found.transactions])
             items = LEVELS[level].items and self.holds("monotonic-atomic-view") is True
-            excerpt = self._excerpt(few, items=items)
+            excerpt = self._excerpt_checker(violating, items=items)
             result = excerpt.check_level(level)
             shown = [t.began for t in excerpt.observed.transactions[1:]]
-            if result.valid is not False and (missed := self._explain_missing_keys(level, few)):
+            if result.valid is not False and (
+                missed := self._explain_missing_keys(level, violating)
+            ):
                 result = missed
             elif result.valid is True:
                 why = (
@@ -313,7 +319,7 @@ class Levels:
         shown = {t for involved in self._core.anomalies().values() for t in involved}
         if not shown:
             return []
-        found = {a.name: a for a in reversed(self._excerpt(shown).observed.anomalies)}
+        found = {a.name: a for a in reversed(self._excerpt_checker(shown).observed.anomalies)}
         return [{"name": name, **as_evidence(a)} for name, a in found.items()][
             :MAX_REPORTED_ANOMALIES
         ]
@@ -321,12 +327,14 @@ class Levels:
     @cached_property
     def _serial_levels(self) -> Sequence[str]:
         """The strongest levels that a serial execution of the transactions proves."""
-        is_whole, keeps_time, keeps_keys = self._core.serial()
-        if self._core.anomalies() or not is_whole:
+        is_complete, respects_realtime, respects_key_realtime = self._core.serial()
+        if self._core.anomalies() or not is_complete:
             return ()
-        if keeps_time:
+        if respects_realtime:
             return (STRICT,)
-        return ("strong-session-serializable", "strong-partition-serializable")[: 1 + keeps_keys]
+        return ("strong-session-serializable", "strong-partition-serializable")[
+            : 1 + respects_key_realtime
+        ]
 
     @cached_property
     def _nearly_serial_levels(self) -> Sequence[str]:
@@ -343,20 +351,20 @@ class Levels:
         ]
 
     @cached_property
-    def _suspects(self) -> tuple[Sequence[int], _core.Transactions] | None:
+    def _suspect_excerpt(self) -> tuple[Sequence[int], _core.Transactions] | None:
         """A few transactions with an anomaly, as (their indices, their excerpt), or None."""
         found = [] if self._serial_levels else self._core.suspects()
         return (found, self._core.excerpt(found)) if found else None
 
-    def _contradiction(self, level: str, work: int = MAX_WORK) -> Contradiction:
+    def _cached_contradiction(self, level: str, work: int = MAX_WORK) -> Contradiction:
         """Return the result for a level. An undecided result is retried if `work` is higher."""
         known = self._contradictions.get(level)
         if known is None or (known.undecided and work > self._work[level]):
-            self._contradictions[level] = self._search(level, work)
+            self._contradictions[level] = self._search_for_violation(level, work)
             self._work[level] = work
         return self._contradictions[level]
 
-    def _search(self, level: str, work: int) -> Contradiction:
+    def _search_for_violation(self, level: str, work: int) -> Contradiction:
         """Search for a violation of a level, or for a proof that a stronger level holds.
 
         The search for a stronger level is often faster, because session order or real time
@@ -365,33 +373,35 @@ class Levels:
         if any(level in implied_levels(each) for each in self._serial_levels):
             return Contradiction()
         # Without a forbidden non-cyclic anomaly, only a cycle could violate the level.
-        is_cyclic = not forbidden_anomalies(level) & self._core.anomalies().keys()
-        if is_cyclic and any(level in implied_levels(each) for each in self._nearly_serial_levels):
+        only_cycles_matter = not forbidden_anomalies(level) & self._core.anomalies().keys()
+        if only_cycles_matter and any(
+            level in implied_levels(each) for each in self._nearly_serial_levels
+        ):
             return Contradiction()
-        if self._suspects and _is_violated(self._suspects[1], level):
-            return Contradiction(self._minimize(level, self._suspects[0]))
-        brief = min(work, BRIEF_WORK)
-        if self._core.is_open and self._is_implied(level, brief):
+        if self._suspect_excerpt and _is_violated(self._suspect_excerpt[1], level):
+            return Contradiction(self._minimize_violation(level, self._suspect_excerpt[0]))
+        brief = min(work, BRIEF_SEARCH_WORK)
+        if self._core.is_open and self._is_implied_by_stronger_level(level, brief):
             return Contradiction()
         if LEVELS[level].weak:  # checking an axiom needs no search, so `work` is irrelevant
-            return _contradiction(self._core, level, work)
-        guide, found = f"strong-session-{level}", Contradiction()
+            return _run_native_checker(self._core, level, work)
+        session_level, found = f"strong-session-{level}", Contradiction()
         for limit in sorted({brief, work}):
-            if guide in LEVELS and self.holds(guide, limit) is True:
+            if session_level in LEVELS and self.holds(session_level, limit) is True:
                 return Contradiction()
-            found = _contradiction(self._core, level, limit)
+            found = _run_native_checker(self._core, level, limit)
             if not found.undecided:
                 return found
             if limit == brief and (
-                in_time := self._mostly_in_time(level, min(work, REALTIME_WORK))
+                in_time := self._try_mostly_realtime_order(level, min(work, REALTIME_SEARCH_WORK))
             ):
                 return in_time
         return found
 
-    def _is_implied(self, level: str, work: int) -> bool:
+    def _is_implied_by_stronger_level(self, level: str, work: int) -> bool:
         """Return whether a stronger level that is quicker to decide is found to hold."""
         return any(
-            self.holds(each, REALTIME_WORK if each == STRICT else work) is True
+            self.holds(each, REALTIME_SEARCH_WORK if each == STRICT else work) is True
             for each in GUIDING_LEVELS
             if each != level
             and level in implied_levels(each)
@@ -401,7 +411,7 @@ class Levels:
             and not (LEVELS[each].snapshots and LEVELS[level].weak)
         )
 
-    def _mostly_in_time(self, level: str, work: int) -> Contradiction | None:
+    def _try_mostly_realtime_order(self, level: str, work: int) -> Contradiction | None:
         """Search for an execution in real-time order, exempting transactions that contradict it.
 
         Such an execution proves the level, and a failed search may reveal a violation. Returns None
@@ -417,7 +427,9 @@ class Levels:
         )
         # Retry with real-time order only between transactions that use the same key.
         if exists is None and level in implied_levels("serializable"):
-            exists, _ = self._core.mostly_in_time(DATA | KEYTIME, False, min(work, BRIEF_WORK))
+            exists, _ = self._core.mostly_in_time(
+                DATA | KEYTIME, False, min(work, BRIEF_SEARCH_WORK)
+            )
         if exists:
             return Contradiction()
         is_violated = found and _is_violated(self._core.excerpt(found), level)
@@ -426,9 +438,9 @@ class Levels:
     def _explain_reads(self, level: str, observed: AnalyzedHistory) -> LevelResult:
         """Report a minimal set of reads that no order of the transactions explains."""
         transactions = [replace(t, recorded=()) for t in observed.transactions[1:]]
-        known = self._core_of(transactions).anomalies().keys()
+        original_anomalies = self._native_checker_for(transactions).anomalies().keys()
 
-        def only(positions: Sequence[tuple[int, int]]) -> list[Transaction]:
+        def with_only_steps(positions: Sequence[tuple[int, int]]) -> list[Transaction]:
             steps: list[list[Any]] = [[] for _ in transactions]
             for i, j in sorted(positions):
                 steps[i].append(transactions[i].steps[j])
@@ -436,38 +448,44 @@ class Levels:
                 replace(t, steps=tuple(own)) for t, own in zip(transactions, steps, strict=True)
             ]
 
-        def contradict(positions: Sequence[tuple[int, int]]) -> bool:
-            core = self._core_of(only(positions))
+        def still_violates(positions: Sequence[tuple[int, int]]) -> bool:
+            core = self._native_checker_for(with_only_steps(positions))
             # Dropping steps must not create a new anomaly, such as a read of an unwritten value.
-            return core.anomalies().keys() <= known and _is_violated(core, level)
+            return core.anomalies().keys() <= original_anomalies and _is_violated(core, level)
 
         # `minimize` drops from the end, so put reads last: a write must stay while it is read.
         positions = [(i, j) for i, t in enumerate(transactions) for j in range(len(t.steps))]
         positions.sort(key=lambda position: transactions[position[0]].steps[position[1]][0] == "r")
-        return unexplained(observed, only(minimize(positions, contradict)))
+        return unexplained_reads_result(
+            observed, with_only_steps(minimize(positions, still_violates))
+        )
 
     def _explain_missing_keys(self, level: str, wanted: Sequence[int]) -> LevelResult | None:
         """Report reads of missing keys that no order explains; see `rows`."""
 
         def contradicts(transactions: Sequence[Transaction]) -> bool:
-            core = self._core_of(transactions)
+            core = self._native_checker_for(transactions)
             return not core.malformed and _is_violated(core, level)
 
-        return self._rows({*wanted}, self._core.sources([*wanted])).unexplained(contradicts)
+        return self._decode_subset({*wanted}, self._core.sources([*wanted])).explain_missing_keys(
+            contradicts
+        )
 
     def _with_nil_initial_values(self) -> list[Transaction]:
         """Return the transactions with nil in place of each key's initial value.
 
         The native checker supports only one initial value for all keys.
         """
-        found = self._rows(range(len(self._all)), ()).transactions
+        found = self._decode_subset(range(len(self._input_transactions)), ()).transactions
         lists = {key for t in found for kind, key, _ in t.steps if kind == "append"}
-        return [replace(t, recorded=()) for t in with_nil(found, self._initial, lists)]
+        return [
+            replace(t, recorded=()) for t in with_initial_values_as_nil(found, self._initial, lists)
+        ]
 
-    def _core_of(self, transactions: Sequence[Transaction]) -> _core.Transactions:
+    def _native_checker_for(self, transactions: Sequence[Transaction]) -> _core.Transactions:
         return _core.Transactions(transactions, False, self._timed, None, freeze)
 
-    def _small_violation(self, level: str, found: list[int]) -> Sequence[int]:
+    def _shrink_violation(self, level: str, found: list[int]) -> Sequence[int]:
         """Shrink the violation `found`, and add the readers that reveal its lists' orders."""
         if len(found) > 2:
             definition = LEVELS[level]
@@ -475,14 +493,14 @@ class Levels:
             shown = self._core.with_readers(pair)
             if pair and _is_violated(self._core.excerpt(shown), level):
                 return shown
-            return self._minimize(level, self._core.with_readers(found))
+            return self._minimize_violation(level, self._core.with_readers(found))
         return self._core.with_readers(found)
 
-    def _minimize(self, level: str, wanted: Sequence[int]) -> Sequence[int]:
+    def _minimize_violation(self, level: str, wanted: Sequence[int]) -> Sequence[int]:
         """Return a minimal subset of the transactions that still violates the level."""
         return minimize(wanted, lambda fewer: _is_violated(self._core.excerpt([*fewer]), level))
 
-    def _excerpt(self, wanted: Collection[int], *, items: bool = False) -> ExcerptChecker:
+    def _excerpt_checker(self, wanted: Collection[int], *, items: bool = False) -> ExcerptChecker:
         """Return a checker for the `wanted` transactions, together with the writes that they read.
 
         Args:
@@ -499,17 +517,17 @@ class Levels:
 
         Raises ValueError if a step is malformed or a value is written twice.
         """
-        all = self._rows(wanted, sources).with_unambiguous_reads(items=items)
+        all = self._decode_subset(wanted, sources).with_unambiguous_reads(items=items)
         done = [t for t in all if not t.aborted]
         return analyze_transactions(done, [t for t in all if t.aborted], self._initial)
 
-    def _rows(self, wanted: Collection[int], sources: Collection[int]) -> Rows:
+    def _decode_subset(self, wanted: Collection[int], sources: Collection[int]) -> Rows:
         """Decode the `wanted` transactions, and only the writes of the transactions `sources`."""
         found: list[Transaction] = []
         for i in sorted({*wanted, *sources}):
-            txn = self._decoded.get(i) or self._all[i]
+            txn = self._decoded.get(i) or self._input_transactions[i]
             if isinstance(txn, Pair):
-                txn = self._decoded[i] = transaction(txn, grouped=self._grouped)
+                txn = self._decoded[i] = parse_transaction(txn, grouped=self._grouped)
             elif txn.recorded:
                 txn = replace(txn, steps=txn.recorded, recorded=())
             if i not in wanted:
@@ -521,25 +539,25 @@ class Levels:
 
 def _is_violated(core: _core.Transactions, level: str) -> bool:
     """Return whether a brief search finds a violation of a level."""
-    return bool(_contradiction(core, level, BRIEF_WORK).transactions)
+    return bool(_run_native_checker(core, level, BRIEF_SEARCH_WORK).transactions)
 
 
-def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradiction:
+def _run_native_checker(core: _core.Transactions, level: str, work: int) -> Contradiction:
     """Run the native checker on one level."""
     # A level that allows phantoms is checked without the rows that selects missed. It implies
     # monotonic atomic view, which must still hold for the complete history.
     if LEVELS[level].items and (items := core.items()) is not None:
-        found = _contradiction(core, "monotonic-atomic-view", work)
-        return _contradiction(items, level, work) if found.valid is True else found
-    not_allowed = forbidden_anomalies(level)
+        found = _run_native_checker(core, "monotonic-atomic-view", work)
+        return _run_native_checker(items, level, work) if found.valid is True else found
+    forbidden = forbidden_anomalies(level)
     for name, transactions in core.anomalies().items():
-        if name in not_allowed:
+        if name in forbidden:
             return Contradiction(transactions)
     definition = LEVELS[level]
     if definition.weak:
         violating = core.contradiction(level)
         return (
-            Contradiction(undecided=AMBIGUOUS_DELETES)
+            Contradiction(undecided=AMBIGUOUS_DELETES_REASON)
             if violating is None
             else Contradiction(violating)
         )
@@ -551,6 +569,6 @@ def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradic
         f"of {pairs} pairs of transactions unresolved")  # fmt: skip
     if not transactions and definition.kinds & KEYTIME and core.is_open:
         # A read of a missing key has a position in the global order, but none in the key's order.
-        strict = _contradiction(core, STRICT, work)
-        return strict if strict.valid is True else Contradiction(undecided=AMBIGUOUS_DELETES)
+        strict = _run_native_checker(core, STRICT, work)
+        return strict if strict.valid is True else Contradiction(undecided=AMBIGUOUS_DELETES_REASON)
     return Contradiction(transactions)

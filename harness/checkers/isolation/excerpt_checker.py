@@ -13,24 +13,31 @@ from functools import cached_property, partial
 from typing import Any, Literal, NamedTuple
 
 from harness.checkers import witness
-from harness.checkers.isolation import orders, sentences
-from harness.checkers.isolation.axioms import AxiomChecker
-from harness.checkers.isolation.facts import (
-    MAX_FACT_TRANSACTIONS,
-    Fact,
-    Facts,
-    cycle_name,
-    facts_along_cycle,
-)
-from harness.checkers.isolation.graph import KEYTIME, KINDS, RW, WW, Graph, components
-from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
-from harness.checkers.isolation.observed import (
+from harness.checkers.isolation import explanations, serial_order_heuristic
+from harness.checkers.isolation.analysis import (
     INITIAL,
     AnalyzedHistory,
     Anomaly,
     Transaction,
     plain_value,
 )
+from harness.checkers.isolation.axioms import AxiomChecker
+from harness.checkers.isolation.dependency_facts import (
+    MAX_FACT_TRANSACTIONS,
+    Fact,
+    Facts,
+    cycle_name,
+    facts_along_cycle,
+)
+from harness.checkers.isolation.graph import (
+    KEYTIME,
+    KINDS,
+    RW,
+    WW,
+    Graph,
+    strongly_connected_components,
+)
+from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
 from harness.checkers.verdict import UNKNOWN, Valid
 
 Undecided = Literal["undecided"]
@@ -60,7 +67,7 @@ class LevelResult(NamedTuple):
     @property
     def display_name(self) -> str:
         """The name of the anomaly, plus its common name if at most two transactions cause it."""
-        common = sentences.COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
+        common = explanations.COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
         if self.name == "G2-item" and any(edge.because for edge in self.cycle):
             common = None  # a derived edge involves more than two transactions
         return f"{self.name}, {common}" if common else self.name
@@ -91,17 +98,19 @@ class ExcerptChecker:
         return self._results[name]
 
     def _check_level(self, name: str) -> LevelResult:
-        not_allowed = forbidden_anomalies(name)
+        forbidden = forbidden_anomalies(name)
         for anomaly in self.observed.anomalies:
-            if anomaly.name in not_allowed:
+            if anomaly.name in forbidden:
                 evidence = as_evidence(anomaly)
                 return LevelResult(
                     False, evidence["why"], anomaly.name, evidence["operations"], anomaly=evidence
                 )
         all_nodes = range(1, len(self.observed.transactions))
-        if len(all_nodes) <= MAX_FACT_TRANSACTIONS and (facts := self._facts(name, all_nodes)):
+        if len(all_nodes) <= MAX_FACT_TRANSACTIONS and (
+            facts := self._find_fact_cycle(name, all_nodes)
+        ):
             return self._cycle_result(facts, name)
-        found = self._contradiction(name)
+        found = self._find_violating_transactions(name)
         if found == "undecided":
             return LevelResult(
                 UNKNOWN,
@@ -110,9 +119,9 @@ class ExcerptChecker:
             )
         if found is None:
             return LevelResult(True)
-        if facts := self._facts(name, self._with_context(found)) or facts_along_cycle(
-            self.observed, found, LEVELS[name]
-        ):
+        if facts := self._find_fact_cycle(
+            name, self._with_related_transactions(found)
+        ) or facts_along_cycle(self.observed, found, LEVELS[name]):
             return self._cycle_result(facts, name)
         return LevelResult(
             False,
@@ -120,7 +129,7 @@ class ExcerptChecker:
             operations=self._invocation_indices(found),
         )
 
-    def _with_context(self, found: Sequence[int]) -> Sequence[int]:
+    def _with_related_transactions(self, found: Sequence[int]) -> Sequence[int]:
         """Extend the transactions `found` with all readers and the writers of the keys they read.
 
         The result has at most MAX_FACT_TRANSACTIONS transactions.
@@ -132,35 +141,39 @@ class ExcerptChecker:
             :MAX_FACT_TRANSACTIONS
         ]
 
-    def _facts(self, level: str, nodes: Iterable[int]) -> Sequence[Fact]:
+    def _find_fact_cycle(self, level: str, nodes: Iterable[int]) -> Sequence[Fact]:
         return Facts(self.observed, nodes).contradiction(LEVELS[level])
 
     def _cycle_result(self, facts: Sequence[Fact], level: str) -> LevelResult:
-        edges = [self._edge(fact) for fact in facts]
-        every = [each for fact in facts for each in fact.all()]
-        shown = {t for fact in every for t in (fact.before, fact.after)}
+        edges = [self._edge_from_fact(fact) for fact in facts]
+        facts_and_premises = [each for fact in facts for each in fact.all()]
+        shown = {t for fact in facts_and_premises for t in (fact.before, fact.after)}
         # The order of two appends is visible only in the read that revealed it, so show that read.
-        shown |= {self.observed.versions[fact.key].reader for fact in every if fact.kind == WW}
+        shown |= {
+            self.observed.versions[fact.key].reader
+            for fact in facts_and_premises
+            if fact.kind == WW
+        }
         operations = self._invocation_indices(shown)
         name, why = (
             cycle_name(facts, snapshots=LEVELS[level].snapshots),
-            sentences.cycle(self.observed, facts),
+            explanations.explain_cycle(self.observed, facts),
         )
         anomaly = {"why": why, "operations": operations}
         return LevelResult(False, why, name, operations, edges, anomaly)
 
-    def _edge(self, fact: Fact) -> witness.Edge:
+    def _edge_from_fact(self, fact: Fact) -> witness.Edge:
         transactions = self.observed.transactions
         return witness.Edge(
             before=transactions[fact.before].name,
             after=transactions[fact.after].name,
-            why=sentences.explain_edge(self.observed, fact),
+            why=explanations.explain_edge(self.observed, fact),
             kind=KINDS[fact.kind],
             operations=(transactions[fact.before].began, transactions[fact.after].began),
             key=fact.key,
             value=plain_value(fact.value),
             later=plain_value(fact.later),
-            because=[self._edge(each) for each in fact.because],
+            because=[self._edge_from_fact(each) for each in fact.because],
         )
 
     def _invocation_indices(self, transactions: Iterable[int]) -> Sequence[int]:
@@ -169,39 +182,44 @@ class ExcerptChecker:
     # --- version orders that reads do not reveal
 
     @cached_property
-    def _graph(self) -> Graph:
+    def _dependency_graph(self) -> Graph:
         graph = Graph(len(self.observed.transactions))
-        graph.order_by_data(self.observed)
-        graph.order_processes(self.observed)
+        graph.add_data_edges(self.observed)
+        graph.add_process_edges(self.observed)
         if self._timed:
-            graph.order_by_time(self.observed)
+            graph.add_realtime_edges(self.observed)
         return graph
 
     @cached_property
-    def _graph_of_keys(self) -> Graph:
-        graph = self._graph.copy()
+    def _graph_with_key_realtime(self) -> Graph:
+        graph = self._dependency_graph.copy()
         if self._timed:
-            graph.order_keys_by_time(self.observed)
+            graph.add_key_realtime_edges(self.observed)
         return graph
 
-    def _contradiction(self, name: str) -> Sequence[int] | Undecided | None:
+    def _find_violating_transactions(self, name: str) -> Sequence[int] | Undecided | None:
         """Return transactions that violate a level, `"undecided"`, or None if the level holds."""
         level = LEVELS[name]
-        graph = self._graph_of_keys if level.kinds & KEYTIME else self._graph
+        graph = self._graph_with_key_realtime if level.kinds & KEYTIME else self._dependency_graph
         if level.weak:
-            return self._weak_contradiction(name)
-        cyclic = [t for part in components(graph.successors, level.kinds) for t in part]
+            return self._find_axiom_violation(name)
+        cyclic = [
+            t for part in strongly_connected_components(graph.successors, level.kinds) for t in part
+        ]
         if cyclic:
             find = partial(graph.snapshot_cycle, inside=cyclic) if level.snapshots else graph.cycle
             if (edges := find(level.kinds)) is not None:
                 return [edge.before for edge in edges]
         versions = self.observed.versions.values()
-        known = not level.kinds & RW or all(
-            of_key.is_list or not of_key.rest for of_key in versions
+        is_order_known = not level.kinds & RW or all(
+            key_versions.is_list or not key_versions.rest for key_versions in versions
         )
-        if not cyclic and (known or orders.finds_serial_order(self.observed, graph, level.kinds)):
+        if not cyclic and (
+            is_order_known
+            or serial_order_heuristic.finds_serial_order(self.observed, graph, level.kinds)
+        ):
             return None
-        inside = range(1, graph.transactions) if not known else cyclic
+        inside = range(1, graph.transactions) if not is_order_known else cyclic
         searched = [t for t in inside if t < graph.transactions]
         from harness.checkers.isolation.search import (
             VersionOrderSearch,  # NetworkX takes 0.2 s to import.
@@ -212,25 +230,27 @@ class ExcerptChecker:
         ).find()
         if found == "undecided":  # a weaker level may still be violated
             weaker = [each for each in implied_levels(name) if LEVELS[each].weak]
-            return next(filter(None, map(self._weak_contradiction, weaker)), found)
+            return next(filter(None, map(self._find_axiom_violation, weaker)), found)
         return None if found is None else [edge.before for edge in found]
 
-    def _weak_contradiction(self, name: str) -> Sequence[int] | None:
-        edges = AxiomChecker(self.observed, self._graph).contradiction(name)
+    def _find_axiom_violation(self, name: str) -> Sequence[int] | None:
+        edges = AxiomChecker(self.observed, self._dependency_graph).contradiction(name)
         return None if edges is None else [edge.before for edge in edges]
 
 
 def as_evidence(anomaly: Anomaly) -> dict[str, Any]:
     """Return an anomaly as a dictionary for the verdict's evidence, without its name."""
     return {
-        "why": sentences.anomaly(anomaly),
+        "why": explanations.explain_anomaly(anomaly),
         "operations": sorted({t.began for t in anomaly.transactions} - {-1}),
         "key": anomaly.key,
         "values": [plain_value(value) for value in anomaly.values],
     }
 
 
-def unexplained(observed: AnalyzedHistory, transactions: Sequence[Transaction]) -> LevelResult:
+def unexplained_reads_result(
+    observed: AnalyzedHistory, transactions: Sequence[Transaction]
+) -> LevelResult:
     """Return the result for a violation in which no order of the transactions explains the reads.
 
     Args:
@@ -244,7 +264,7 @@ def unexplained(observed: AnalyzedHistory, transactions: Sequence[Transaction]) 
                 reads.append((t, key, observed.recorded(value, key, of_list=of_list)))
     return LevelResult(
         False,
-        sentences.describe_unexplained_reads(reads),
+        explanations.describe_unexplained_reads(reads),
         operations=[t.began for t in transactions if t.steps],
         reads=[{"operation": t.began, "key": key, "value": value} for t, key, value in reads],
     )

@@ -24,7 +24,7 @@ from copy import copy
 from itertools import pairwise, product
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.isolation.observed import INITIAL, AnalyzedHistory
+from harness.checkers.isolation.analysis import INITIAL, AnalyzedHistory
 
 # Edge kinds are bits, so that a set of kinds is a bit mask.
 WW: Final = 1
@@ -64,7 +64,7 @@ class Graph:
         self.transactions = transactions
         self.successors: Successors = [{} for _ in range(transactions)]
 
-    def order_by_data(self, observed: AnalyzedHistory) -> None:
+    def add_data_edges(self, observed: AnalyzedHistory) -> None:
         """Add the ww, wr and rw edges."""
         overwriters: dict[tuple[int, Hashable], list[int]] = {}
         for writer, key, overwriter in observed.overwrote:
@@ -110,15 +110,15 @@ class Graph:
         """Add an edge from every transaction in `some` to every transaction in `others`."""
         explicit = some
         if len(some) > 1 and len(others) > 1:
-            known, point = set(others), self.add_auxiliary_node()
+            targets, auxiliary = set(others), self.add_auxiliary_node()
             for after in others:
-                self.add(point, after, kind)
+                self.add(auxiliary, after, kind)
             for before in some:
-                if before not in known:
-                    self.add(before, point, kind)
+                if before not in targets:
+                    self.add(before, auxiliary, kind)
             # A transaction in both sets would reach itself through the auxiliary node, which would
             # be a false cycle. Such transactions get explicit edges instead.
-            explicit = [t for t in some if t in known][:MAX_OVERWRITERS]
+            explicit = [t for t in some if t in targets][:MAX_OVERWRITERS]
         for before in explicit:
             for after in others:
                 self.add(before, after, kind)
@@ -131,7 +131,7 @@ class Graph:
 
     def cycle(self, kinds: int) -> Sequence[Edge] | None:
         """Return a short cycle whose edges are in the bit mask `kinds`, or None."""
-        for part in components(self.successors, kinds):
+        for part in strongly_connected_components(self.successors, kinds):
             starts = min(MAX_CYCLE_STARTS, 1 + MAX_VISITED_NODES // len(part))
             nodes = [t for t in sorted(part) if t < self.transactions][:starts]
             return min((self.path(t, t, kinds) for t in nodes), key=len)
@@ -178,19 +178,19 @@ class Graph:
         """
         found: Successors = [{} for _ in range(2 * len(self.successors))]
         for node in inside:
-            at_point = node >= self.transactions
-            if not at_point:
+            from_auxiliary = node >= self.transactions
+            if not from_auxiliary:
                 found[2 * node][2 * node + 1] = DATA
             for after, kinds in self.successors[node].items():
-                point = after >= self.transactions
+                auxiliary = after >= self.transactions
                 if kinds & RW:
-                    found[2 * node][2 * after + (not point)] = RW
+                    found[2 * node][2 * after + (not auxiliary)] = RW
                 if kinds & ~RW:
-                    edges = found[2 * node + (not at_point)]
+                    edges = found[2 * node + (not from_auxiliary)]
                     edges[2 * after] = edges.get(2 * after, 0) | kinds & ~RW
         return found
 
-    def order_processes(self, observed: AnalyzedHistory) -> None:
+    def add_process_edges(self, observed: AnalyzedHistory) -> None:
         """Add an edge from each transaction to the next transaction of the same process.
 
         A transaction of unknown outcome may commit late, so it gets no outgoing edge.
@@ -202,12 +202,12 @@ class Graph:
             if t.ended is not None:
                 last[t.process] = i
 
-    def order_by_time(self, observed: AnalyzedHistory) -> None:
+    def add_realtime_edges(self, observed: AnalyzedHistory) -> None:
         """Add real-time edges: each transaction precedes those that began after it ended."""
         every = range(1, len(observed.transactions))
-        self._order_in_time(observed, every, every, REALTIME)
+        self._add_realtime_edges_between(observed, every, every, REALTIME)
 
-    def order_keys_by_time(self, observed: AnalyzedHistory) -> None:
+    def add_key_realtime_edges(self, observed: AnalyzedHistory) -> None:
         """Add real-time edges between transactions that use the same key.
 
         Two transactions that both only read the same version of the key get no edge.
@@ -218,15 +218,17 @@ class Graph:
             read.setdefault(key, {}).setdefault(reader, value)
         for key, versions in observed.versions.items():
             writers = versions.writers()
-            only = {t: version for t, version in read.get(key, {}).items() if t not in writers}
-            self._order_in_time(observed, writers, [*writers, *only], KEYTIME)
-            self._order_in_time(observed, only, writers, KEYTIME)
-            ends = {t: ended for t in only if (ended := transactions[t].ended) is not None}
-            for a, b in product(ends, only):
-                if only[a] != only[b] and ends[a] < transactions[b].began:
+            pure_readers = {
+                t: version for t, version in read.get(key, {}).items() if t not in writers
+            }
+            self._add_realtime_edges_between(observed, writers, [*writers, *pure_readers], KEYTIME)
+            self._add_realtime_edges_between(observed, pure_readers, writers, KEYTIME)
+            ends = {t: ended for t in pure_readers if (ended := transactions[t].ended) is not None}
+            for a, b in product(ends, pure_readers):
+                if pure_readers[a] != pure_readers[b] and ends[a] < transactions[b].began:
                     self.add(a, b, KEYTIME)
 
-    def _order_in_time(
+    def _add_realtime_edges_between(
         self, observed: AnalyzedHistory, some: Iterable[int], others: Iterable[int], kind: int
     ) -> None:
         """Add an edge from A in `some` to B in `others` wherever A ended before B began.
@@ -236,19 +238,19 @@ class Graph:
         transactions = observed.transactions
         events = [(transactions[i].began, False, i) for i in others]
         events += [(ended, True, i) for i in some if (ended := transactions[i].ended) is not None]
-        point, used = self.add_auxiliary_node(), False
+        auxiliary, used = self.add_auxiliary_node(), False
         for _, ends, i in sorted(events):
             if not ends:
-                self.add(point, i, kind)
+                self.add(auxiliary, i, kind)
                 used = True
                 continue
             if used:  # transactions that have already begun must not follow transaction i
-                before, point, used = point, self.add_auxiliary_node(), False
-                self.add(before, point, kind)
-            self.add(i, point, kind)
+                before, auxiliary, used = auxiliary, self.add_auxiliary_node(), False
+                self.add(before, auxiliary, kind)
+            self.add(i, auxiliary, kind)
 
 
-def components(
+def strongly_connected_components(
     successors: Successors, kinds: int, inside: Iterable[int] | None = None
 ) -> list[list[int]]:
     """Return the strongly connected components with more than one node (Tarjan 1972).
@@ -284,8 +286,8 @@ def components(
             else:
                 work.pop()
                 if work:
-                    above = work[-1][0]
-                    low[above] = min(low[above], low[node])
+                    parent = work[-1][0]
+                    low[parent] = min(low[parent], low[node])
                 if low[node] == index[node]:
                     at = len(stack) - 1
                     while stack[at] != node:

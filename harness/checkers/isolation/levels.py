@@ -49,7 +49,7 @@ class Level(NamedTuple):
         return bool(self.kinds & (REALTIME | KEYTIME))
 
 
-_ALL: Final = (
+_LEVEL_DEFINITIONS: Final = (
     Level(
         "read-uncommitted", "Two transactions' writes take effect in the same order on all keys "
         "(no dirty writes).",
@@ -142,7 +142,9 @@ _ALL: Final = (
          "strong-snapshot-isolation"),
     ),
 )  # fmt: skip
-LEVELS: Final[Mapping[str, Level]] = {level.name: level for level in _ALL}  # the weakest first
+LEVELS: Final[Mapping[str, Level]] = {
+    level.name: level for level in _LEVEL_DEFINITIONS
+}  # the weakest first
 
 
 def implied_levels(name: str) -> list[str]:

@@ -11,14 +11,16 @@ from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.checkers.isolation import sentences
+from harness.checkers.isolation import explanations
+from harness.checkers.isolation.analysis import Transaction, plain_value
 from harness.checkers.isolation.excerpt_checker import LevelResult
-from harness.checkers.isolation.observed import Transaction, plain_value
 from harness.checkers.isolation.selects import ALL, InclusiveRange, Step
 from harness.history.columns import Marker
 from harness.models.initial import initial_of
 
-Contradicts = Callable[[Sequence[Transaction]], bool]  # true if the transactions violate the level
+ViolationTest = Callable[
+    [Sequence[Transaction]], bool
+]  # true if the transactions violate the level
 
 
 class Rows:
@@ -55,16 +57,16 @@ class Rows:
                         f"registers: see {t.name}"
                     )
         # Keys for which a read of the empty list is a real value, rather than a synonym for nil.
-        self._empty = lists | {
+        self._empty_list_keys = lists | {
             key for t in transactions if not t.aborted for kind, key, value in t.steps
             if kind == "w" and value == ()
         }  # fmt: skip
         self._initial = initial
         # By key: each transaction's last write, which other transactions may have read.
-        self._values: dict[Hashable, list[Any]] = {}
+        self._versions_by_key: dict[Hashable, list[Any]] = {}
         for t in transactions:
             for key, value in () if t.aborted else _writes_by_key(t).items():
-                self._values.setdefault(key, []).append(value)
+                self._versions_by_key.setdefault(key, []).append(value)
 
     def with_unambiguous_reads(self, *, items: bool) -> list[Transaction]:
         """Return the transactions with only the reads whose version is unambiguous.
@@ -74,17 +76,17 @@ class Rows:
         """
         rewritten = []
         for t in self.transactions:
-            steps = tuple(self._steps(t, items=items))
+            steps = tuple(self._plain_steps(t, items=items))
             same = steps == t.steps
             rewritten.append(t if same else replace(t, steps=steps, recorded=t.recorded or t.steps))
         return rewritten
 
-    def unexplained(self, contradicts: Contradicts) -> LevelResult | None:
+    def explain_missing_keys(self, contradicts: ViolationTest) -> LevelResult | None:
         """Explain a violation by the reads that no order of the transactions can produce.
 
         Returns None unless at least one of these reads failed to find a key.
         """
-        reduced = _minimize(self.transactions, contradicts)
+        reduced = _minimize_steps(self.transactions, contradicts)
         missed = [each for t in reduced for each in _keys_missed(t, reduced)]
         found = [(t, *each) for t in reduced for each in _keys_found(t)]
         if not missed:
@@ -95,7 +97,7 @@ class Rows:
         shown += [t.began for t, _, _ in reads]
         return LevelResult(
             False,
-            sentences.describe_missing_keys(missed, found),
+            explanations.describe_missing_keys(missed, found),
             operations=sorted({*shown}),
             reads=[
                 {"operation": t.began, "key": key, "value": plain_value(value)}
@@ -103,41 +105,43 @@ class Rows:
             ],
         )
 
-    def _steps(self, t: Transaction, *, items: bool) -> Iterator[Step]:
+    def _plain_steps(self, t: Transaction, *, items: bool) -> Iterator[Step]:
         """Yield a transaction's steps as plain reads and writes, without the ambiguous reads."""
-        own: dict[Hashable, Any] = {}
+        own_writes: dict[Hashable, Any] = {}
         for kind, key, value in t.steps:
             if kind == "select":
                 rows = dict(value)
                 yield from (("r", k, v) for k, v in rows.items())
-                for each in () if items else self._values:
+                for each in () if items else self._versions_by_key:
                     if key.has_key(each) and each not in rows:
-                        yield from self._missing_row(each, key.values, own)
+                        yield from self._reads_for_missing_row(each, key.values, own_writes)
             elif kind == "r" and self._is_nil(key, value):
-                yield from self._missing_row(key, ALL, own)
+                yield from self._reads_for_missing_row(key, ALL, own_writes)
             elif kind == "w" and value is None:
-                own[key] = None
+                own_writes[key] = None
                 yield kind, key, Marker("nil")  # each delete is a distinct version
             else:
                 if kind == "w":
-                    own[key] = value
+                    own_writes[key] = value
                 yield kind, key, value
 
     def _is_nil(self, key: Hashable, seen: Any) -> bool:
-        is_empty = seen == () and key not in self._empty
+        is_empty = seen == () and key not in self._empty_list_keys
         return seen is None or (is_empty and initial_of(self._initial, key) is None)
 
-    def _missing_row(
-        self, key: Hashable, where: InclusiveRange, own: dict[Hashable, Any]
+    def _reads_for_missing_row(
+        self, key: Hashable, where: InclusiveRange, own_writes: dict[Hashable, Any]
     ) -> Iterator[Step]:
         """Yield a read of the initial state, if no other version explains the missing row."""
-        known = [own[key]] if key in own else self._values.get(key, ())
+        known = [own_writes[key]] if key in own_writes else self._versions_by_key.get(key, ())
         # A delete, or a value outside the selected range, would also explain the missing row.
         if all(map(where.has, known)):
             yield "r", key, None
 
 
-def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> list[Transaction]:
+def _minimize_steps(
+    transactions: Sequence[Transaction], contradicts: ViolationTest
+) -> list[Transaction]:
     """Drop the reads that the violation does not need, and then the unread writes."""
     reduced = [replace(t, recorded=()) for t in transactions]
 
@@ -148,7 +152,7 @@ def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> 
         return reduced
     for kinds in (("r", "select"), ("w",)):
         seen = {(key, value) for t in reduced for key, value in _keys_found(t)}
-        left = [
+        candidates = [
             (i, j)
             for i, t in enumerate(reduced)
             for j, (kind, key, value) in enumerate(t.steps)
@@ -156,13 +160,13 @@ def _minimize(transactions: Sequence[Transaction], contradicts: Contradicts) -> 
         ]
         # Delta debugging: try to drop batches of steps, and halve the batch size after each pass.
         dropped: set[tuple[int, int]] = set()
-        size = len(left)
+        size = len(candidates)
         while size:
-            for at in range(len(left) - size, -1, -size):
-                batch = left[at : at + size]
+            for at in range(len(candidates) - size, -1, -size):
+                batch = candidates[at : at + size]
                 if still_violates(dropped.union(batch)):
                     dropped.update(batch)
-                    del left[at : at + size]
+                    del candidates[at : at + size]
             size //= 2
         reduced = _without_steps(reduced, dropped)
     return reduced
@@ -195,15 +199,15 @@ def _keys_found(t: Transaction) -> Iterator[tuple[Hashable, Any]]:
             yield key, value
 
 
-def _keys_missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sentences.MissedKey]:
+def _keys_missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[explanations.MissedKey]:
     """Yield each key that `t` failed to find, although another transaction wrote a match."""
-    own: set[Hashable] = set()
+    own_writes: set[Hashable] = set()
     for kind, key, value in t.steps if t.known else ():
         if kind == "w":
-            own.add(key)
+            own_writes.add(key)
         if kind not in ("r", "select") or (kind == "r" and value is not None):
             continue
-        accounted_for = {*own, *(dict(value) if kind == "select" else ())}
+        accounted_for = {*own_writes, *(dict(value) if kind == "select" else ())}
         for other in others:
             for each, wrote in _writes_by_key(other).items() if other is not t else ():
                 in_range = key.has_key(each) if kind == "select" else key == each
@@ -215,7 +219,7 @@ def _keys_missed(t: Transaction, others: Sequence[Transaction]) -> Iterator[sent
                     and where.has(wrote)
                 ):
                     accounted_for.add(each)
-                    yield sentences.MissedKey(t, each, other, wrote)
+                    yield explanations.MissedKey(t, each, other, wrote)
 
 
 def _writes_by_key(t: Transaction) -> dict[Hashable, Any]:

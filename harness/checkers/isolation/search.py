@@ -27,6 +27,7 @@ from typing import Final, Literal
 
 import networkx as nx
 
+from harness.checkers.isolation.analysis import AnalyzedHistory
 from harness.checkers.isolation.graph import (
     IMPLIED,
     MAX_CYCLE_STARTS,
@@ -34,10 +35,9 @@ from harness.checkers.isolation.graph import (
     Edge,
     Graph,
 )
-from harness.checkers.isolation.observed import AnalyzedHistory
 
 # how often a search may try both orders of two writers
-MAX_GUESSES: Final = 20
+MAX_BRANCHES: Final = 20
 MAX_WRITER_PAIRS: Final = 20_000  # limit on the pairs of writers of the same key, over all keys
 MAX_TRANSACTIONS: Final = 1_000
 
@@ -70,17 +70,17 @@ class VersionOrderSearch:
             snapshots: Allow cycles with adjacent rw edges, as snapshot isolation does.
         """
         self._nodes = sorted(inside)
-        self._number = {node: i for i, node in enumerate(self._nodes)}
+        self._bit_index = {node: i for i, node in enumerate(self._nodes)}
         self._snapshots = snapshots
-        self._guesses = MAX_GUESSES
-        self._reads = [r for r in observed.reads if r.reader in self._number]
+        self._guesses_left = MAX_BRANCHES
+        self._reads = [r for r in observed.reads if r.reader in self._bit_index]
         self._writers = {
-            key: [w for w in versions.writers() if w in self._number]
+            key: [w for w in versions.writers() if w in self._bit_index]
             for key, versions in observed.versions.items()
         }
         self._graph = graph
         self._kinds = kinds
-        self._overwritten: list[tuple[int, int]] = []  # the known rw edges
+        self._known_rw_edges: list[tuple[int, int]] = []  # the known rw edges
 
     def find(self) -> SearchResult:
         """Return None if a valid order exists, a cycle if none does, or `"undecided"`.
@@ -90,8 +90,8 @@ class VersionOrderSearch:
         pairs = sum(len(writers) ** 2 for writers in self._writers.values())
         if pairs > MAX_WRITER_PAIRS or len(self._nodes) > MAX_TRANSACTIONS:
             return "undecided"
-        self._overwritten = list(self._edges_between(self._graph, RW))
-        return self._find(self._edges_between(self._graph, self._kinds & ~RW))
+        self._known_rw_edges = list(self._edges_between(self._graph, RW))
+        return self._saturate_and_branch(self._edges_between(self._graph, self._kinds & ~RW))
 
     def _edges_between(self, graph: Graph, kinds: int) -> EdgeKinds:
         """Return the edges between the searched transactions, following auxiliary nodes."""
@@ -108,23 +108,23 @@ class VersionOrderSearch:
                     if after >= graph.transactions:
                         seen.add(after)
                         todo.append((after, kind))
-                    elif after in self._number:
+                    elif after in self._bit_index:
                         found.setdefault((start, after), kind & -kind)
         return found
 
-    def _find(self, known: EdgeKinds) -> SearchResult:
+    def _saturate_and_branch(self, known: EdgeKinds) -> SearchResult:
         found: SearchResult = self._saturate(known)
         if found is not None:
             return found
-        undecided = self._unordered_writers(known)
-        if undecided is None or self._completes_acyclically(known):
+        unordered_pair = self._unordered_writers(known)
+        if unordered_pair is None or self._completes_acyclically(known):
             return None
-        if self._guesses <= 0:
+        if self._guesses_left <= 0:
             return "undecided"
-        self._guesses -= 1
-        a, b = undecided
+        self._guesses_left -= 1
+        a, b = unordered_pair
         for edge in ((a, b), (b, a)):
-            found = self._find({**known, edge: IMPLIED})
+            found = self._saturate_and_branch({**known, edge: IMPLIED})
             if found is None or found == "undecided":
                 return found
         return found
@@ -144,43 +144,43 @@ class VersionOrderSearch:
         """Return whether ordering the remaining writers by a topological sort leaves no cycle."""
         graph = nx.DiGraph()
         graph.add_nodes_from(self._nodes)
-        graph.add_edges_from(self._with_rw(known)[0])
+        graph.add_edges_from(self._with_rw_edges(known)[0])
         position = {t: i for i, t in enumerate(nx.lexicographical_topological_sort(graph))}
         guessed = dict(known)
         for writers in self._writers.values():
             for a, b in combinations(sorted(writers, key=position.__getitem__), 2):
                 guessed.setdefault((a, b), IMPLIED)
-        return self._cycle(guessed) is None
+        return self._find_cycle(guessed) is None
 
-    def _with_rw(self, known: EdgeKinds) -> tuple[EdgeKinds, dict[tuple[int, int], int]]:
+    def _with_rw_edges(self, known: EdgeKinds) -> tuple[EdgeKinds, dict[tuple[int, int], int]]:
         """Return the `known` edges plus rw edges from each reader to writers of later versions.
 
         For snapshot isolation, each rw edge starts at the reader's predecessors instead, so that
         two rw edges are never adjacent. The second result maps each such edge to its reader.
         """
         edges = dict(known)
-        through: dict[tuple[int, int], int] = {}
-        before: dict[int, list[int]] = {}
+        reader_of_edge: dict[tuple[int, int], int] = {}
+        predecessors: dict[int, list[int]] = {}
         for a, b in known if self._snapshots else ():
-            before.setdefault(b, []).append(a)
+            predecessors.setdefault(b, []).append(a)
         implied = [
             (read.reader, writer)
             for read in self._reads
             for writer in self._writers.get(read.key, ())
             if writer != read.reader and (read.writer, writer) in known
         ]
-        for reader, writer in (*self._overwritten, *implied):
+        for reader, writer in (*self._known_rw_edges, *implied):
             if not self._snapshots:
                 edges.setdefault((reader, writer), RW)
-            for earlier in before.get(reader, ()):
+            for earlier in predecessors.get(reader, ()):
                 if (earlier, writer) not in edges:
                     edges[earlier, writer] = RW
-                    through[earlier, writer] = reader
-        return edges, through
+                    reader_of_edge[earlier, writer] = reader
+        return edges, reader_of_edge
 
-    def _cycle(self, known: EdgeKinds) -> Sequence[Edge] | None:
+    def _find_cycle(self, known: EdgeKinds) -> Sequence[Edge] | None:
         """Return a short cycle, or None."""
-        edges, through = self._with_rw(known)
+        edges, reader_of_edge = self._with_rw_edges(known)
         graph = nx.DiGraph(list(edges))
         for component in nx.strongly_connected_components(graph):
             node = next(iter(component))
@@ -191,7 +191,7 @@ class VersionOrderSearch:
             nodes = min((nx.shortest_path(inside, b, a) for a, b in starts), key=len)
             found: list[Edge] = []
             for a, b in pairwise([nodes[-1], *nodes]):
-                if (reader := through.get((a, b))) is None:
+                if (reader := reader_of_edge.get((a, b))) is None:
                     found.append(Edge(a, b, edges[a, b]))
                 else:
                     found += [Edge(a, reader, known[a, reader]), Edge(reader, b, RW)]
@@ -201,30 +201,30 @@ class VersionOrderSearch:
     def _saturate(self, known: EdgeKinds) -> Sequence[Edge] | None:
         """Add all forced edges to `known`. Return a cycle if one appears."""
         while True:
-            cycle = self._cycle(known)
+            cycle = self._find_cycle(known)
             if cycle is not None:
                 return cycle
             size = len(known)
-            edges, _ = self._with_rw(known)
-            reached, before = self._reachability(edges)
+            edges, _ = self._with_rw_edges(known)
+            descendants, ancestors = self._reachability(edges)
             for writers in self._writers.values():
                 for a, b in permutations(writers, 2):
-                    if reached[a] >> self._number[b] & 1 and (a, b) not in known:
+                    if descendants[a] >> self._bit_index[b] & 1 and (a, b) not in known:
                         known[a, b] = IMPLIED
-            visible = before
+            visible = ancestors
             # Under snapshot isolation, a reader sees only the transactions that committed before it
             # began. So the last edge of a path to the reader must not be an rw edge.
             if self._snapshots:
                 visible = dict.fromkeys(self._nodes, 0)
                 for a, b in known:
-                    visible[b] |= before[a] | 1 << self._number[a]
+                    visible[b] |= ancestors[a] | 1 << self._bit_index[a]
             for read in self._reads:
                 for writer in self._writers.get(read.key, ()):
                     edge = writer, read.writer
                     if (
-                        visible[read.reader] >> self._number[writer] & 1
+                        visible[read.reader] >> self._bit_index[writer] & 1
                         and writer not in (read.writer, read.reader)
-                        and read.writer in self._number
+                        and read.writer in self._bit_index
                         and edge not in known
                     ):
                         known[edge] = IMPLIED
@@ -239,11 +239,11 @@ class VersionOrderSearch:
         graph.add_nodes_from(self._nodes)
         graph.add_edges_from(edges)
         order = list(nx.topological_sort(graph))
-        reached, before = dict.fromkeys(order, 0), dict.fromkeys(order, 0)
+        descendants, ancestors = dict.fromkeys(order, 0), dict.fromkeys(order, 0)
         for node in reversed(order):
             for later in graph.successors(node):
-                reached[node] |= reached[later] | 1 << self._number[later]
+                descendants[node] |= descendants[later] | 1 << self._bit_index[later]
         for node in order:
             for earlier in graph.predecessors(node):
-                before[node] |= before[earlier] | 1 << self._number[earlier]
-        return reached, before
+                ancestors[node] |= ancestors[earlier] | 1 << self._bit_index[earlier]
+        return descendants, ancestors

@@ -28,12 +28,16 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import (
     Budget,
     Outcome,
-    budget_of,
+    default_budget,
     hardness,
     hardness_text,
     with_indices_mapped,
 )
-from harness.checkers.linearizability.problem import ColumnKeys, Keys, Problem
+from harness.checkers.linearizability.problem import (
+    ColumnarOperationsByKey,
+    OperationsByKey,
+    Problem,
+)
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze
 from harness.history.operations import History, Pair
@@ -60,7 +64,7 @@ __all__ = [
     "decide_by_key",
     "decide_columns",
     "decide_entries",
-    "if_observed",
+    "unknown_unless_write_observed",
 ]
 
 # the limits that can leave a key undecided
@@ -69,7 +73,7 @@ BUDGETS: Final = ("configurations", "memory", "time")
 # Shrinking a key takes longer than deciding it.
 MAX_SHRUNK_KEYS: Final = 8
 MAX_DESCRIBED_KEYS: Final = 3  # undecided keys that the verdict's evidence describes in detail
-NOT_EXTRACTED: Final = "no counterexample could be extracted"
+NO_COUNTEREXAMPLE_REASON: Final = "no counterexample could be extracted"
 
 _log = logging.getLogger(__name__)
 
@@ -111,30 +115,32 @@ def decide_columns(
         zones: False disables the specialized algorithms, and so forces the general search.
         orders: Include a linearization for each valid key that the search decided.
     """
-    keys, operations, outcomes = _decide_all(columns, model, budget, zones, orders)
+    keys, operations, outcomes = _decide_all_keys(columns, model, budget, zones, orders)
     return operations, [
-        with_indices_mapped(o, keys.rows[k].__getitem__) if o.names_operations else o
+        with_indices_mapped(o, keys.rows[k].__getitem__) if o.has_operation_indices else o
         for k, o in enumerate(outcomes)
     ]
 
 
 def _decide_with_model_per_key(
     columns: Columns, models: Sequence[Model], budget: Budget
-) -> tuple[Keys, int, list[Outcome]]:
+) -> tuple[OperationsByKey, int, list[Outcome]]:
     """Like `_decide_all_keys`, but with a separate model for each key."""
     _reject_unsupported(columns, models[0])
-    keys = ColumnKeys(columns)
-    outcomes = [decide(Problem(Keys([keys.of(k)]), m, budget))[0] for k, m in enumerate(models)]
+    keys = ColumnarOperationsByKey(columns)
+    outcomes = [
+        decide(Problem(OperationsByKey([keys.of(k)]), m, budget))[0] for k, m in enumerate(models)
+    ]
     return keys, len(columns), outcomes
 
 
-def _decide_all(
+def _decide_all_keys(
     columns: Columns, model: Model, budget: Budget, zones: bool = True, orders: bool = False
-) -> tuple[Keys, int, list[Outcome]]:
+) -> tuple[OperationsByKey, int, list[Outcome]]:
     """Return (the keys, the number of operations, one outcome per key), see `decide_columns`."""
     _reject_unsupported(columns, model)
     model = simplest_equivalent_model(model, columns.names)
-    keys = ColumnKeys(columns)
+    keys = ColumnarOperationsByKey(columns)
     outcomes = decide(Problem(keys, model, budget, zones, orders))
     return keys, keys.operations if needs_search(model) else len(columns), outcomes
 
@@ -186,10 +192,10 @@ class Linearizable:
         verdict = check_columns(
             columns, self._model, lambda: recorded.by_index, self._budget, of_reads=self._of_reads
         )
-        return if_observed(verdict, columns, self._model)
+        return unknown_unless_write_observed(verdict, columns, self._model)
 
 
-def if_observed(
+def unknown_unless_write_observed(
     verdict: Verdict, columns: Columns, model: Model, *, besides: str | None = None
 ) -> Verdict:
     """Downgrade a valid verdict to unknown if no operation observed the effect of a write.
@@ -265,13 +271,13 @@ def check_columns(
         models: One model per key, if the keys have different initial values.
     """
     model = simplest_equivalent_model(model, columns.names)
-    budget = budget or budget_of(len(columns))
+    budget = budget or default_budget(len(columns))
     names = columns.keys or [None]
     models = [simplest_equivalent_model(each, columns.names) for each in models]
     keys, operations, outcomes = (
         _decide_with_model_per_key(columns, models, budget)
         if models
-        else _decide_all(columns, model, budget)
+        else _decide_all_keys(columns, model, budget)
     )
     invalid = [k for k, o in enumerate(outcomes) if o.valid is False]
     undecided = [k for k, o in enumerate(outcomes) if o.valid is None]
@@ -325,11 +331,11 @@ def _why_no_counterexample(error: BaseException) -> str:
     if isinstance(error, BudgetExceeded):
         return f"the checker exceeded its {error} budget before it could extract a counterexample"
     _log.debug("extracting a counterexample failed", exc_info=error)  # such as a wrong type
-    return NOT_EXTRACTED
+    return NO_COUNTEREXAMPLE_REASON
 
 
 def _counterexamples(
-    keys: Keys,
+    keys: OperationsByKey,
     names: Sequence[Hashable],
     models: Sequence[Model],
     outcomes: Mapping[int, Outcome],
@@ -347,10 +353,10 @@ def _counterexamples(
     from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
     keyed = bool(names)
-    of_key = {k: keys.of(k) for k in outcomes}
+    entries_by_key = {k: keys.of(k) for k in outcomes}
     # The isolation checker already minimizes a violation that the dependency graph decided.
     cores = {
-        k: shrink_to_core(of_key[k], models[k], outcome, of_reads=of_reads)
+        k: shrink_to_core(entries_by_key[k], models[k], outcome, of_reads=of_reads)
         for k, outcome in outcomes.items()
         if outcome.how != "dependencies"
     }
@@ -359,10 +365,10 @@ def _counterexamples(
     for k in outcomes:
         key, model = names[k] if keyed else None, models[k]
         core = cores.get(k)
-        shown = of_key[k] if core is None else core.entries
+        shown = entries_by_key[k] if core is None else core.entries
         entries = [replace(e, pair=by_call[e.call], model=model) for e in shown]
         attempts = partial(_operations_on_key, by_call.values(), key, keyed)
-        history = KeyHistory(of_key[k], by_call, model, attempts)
+        history = KeyHistory(entries_by_key[k], by_call, model, attempts)
         if core is not None:
             found.append(witness_of(replace(core, entries=entries), model, key, history))
         elif isinstance(model, Transactions):

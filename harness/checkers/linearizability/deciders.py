@@ -32,13 +32,13 @@ from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from harness.checkers.isolation.observed import normalize_steps
-from harness.checkers.linearizability import dependencies, queues, snapshots
+from harness.checkers.isolation.analysis import normalize_steps
+from harness.checkers.linearizability import dependencies, queues, set_snapshots
 from harness.checkers.linearizability.counters import as_register
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
-from harness.checkers.linearizability.problem import Keys, Problem
-from harness.checkers.linearizability.search import outcome_of, search
+from harness.checkers.linearizability.problem import OperationsByKey, Problem
+from harness.checkers.linearizability.search import outcome_from_native, search
 from harness.history.columns import OPEN
 from harness.models.base import (
     Constrained,
@@ -76,7 +76,7 @@ MAX_QUEUE_WORK: Final = 1_000_000
 OutcomesByKey = Mapping[int, Outcome]
 
 
-def _by_parts(problem: Problem) -> OutcomesByKey:
+def _decide_by_parts(problem: Problem) -> OutcomesByKey:
     """Split each key into independent parts, such as set elements, and decide each part.
 
     A key gets the worst outcome of its parts. If any operation covers a whole object, no key is
@@ -93,10 +93,10 @@ def _by_parts(problem: Problem) -> OutcomesByKey:
             if found is None:
                 return {}
             name, value = found
-            _, indices, of_part = parts.setdefault((k, name), (k, [], []))
+            _, indices, part_entries = parts.setdefault((k, name), (k, [], []))
             indices.append(i)
-            of_part.append(replace(e, value=value))
-    keys = Keys(of_part for _, _, of_part in parts.values())
+            part_entries.append(replace(e, value=value))
+    keys = OperationsByKey(part_entries for _, _, part_entries in parts.values())
     decided = decide(Problem(keys, model.part_model, problem.budget))
     outcomes = {k: Outcome(True, "nothing to check") for k in range(len(problem.keys))}
     for (k, indices, _), outcome in zip(parts.values(), decided, strict=True):
@@ -118,11 +118,11 @@ def _worse_outcome(first: Outcome, second: Outcome) -> Outcome:
     )
 
 
-def _by_snapshots(problem: Problem) -> OutcomesByKey:
-    return _decide_each_key(problem, snapshots.decide)
+def _decide_by_snapshots(problem: Problem) -> OutcomesByKey:
+    return _decide_each_key(problem, set_snapshots.decide)
 
 
-def _by_model(problem: Problem) -> OutcomesByKey:
+def _decide_by_model_algorithm(problem: Problem) -> OutcomesByKey:
     def decided(entries: Sequence[Entry]) -> Outcome | None:
         valid = cast(DecidesWithoutSearch, problem.model).decided(entries)
         return None if valid is None else Outcome(valid, "order")
@@ -140,17 +140,17 @@ def _decide_each_key(
     """
     found = {}
     for k, entries in enumerate(problem.keys.entries):
-        outcome = None if _has_open_result(entries) else decide(entries)
+        outcome = None if _has_result_without_completion(entries) else decide(entries)
         if outcome is not None:
             found[k] = outcome
     return found
 
 
-def _has_open_result(entries: Sequence[Entry]) -> bool:
+def _has_result_without_completion(entries: Sequence[Entry]) -> bool:
     return any(e.known and e.ret == OPEN for e in entries)
 
 
-def _by_short_search(problem: Problem) -> OutcomesByKey:
+def _decide_by_short_search(problem: Problem) -> OutcomesByKey:
     """Try a short search on each key whose transactions write registers.
 
     Only valid outcomes are returned. Dependencies between register writes leave many version orders
@@ -165,53 +165,53 @@ def _by_short_search(problem: Problem) -> OutcomesByKey:
         if not any(kind in WRITES for kind, _, _ in steps):
             return None
         remaining = [entries[i] for i in dependencies.relevant_indices(entries)]
-        (outcome,) = search(Problem(Keys([remaining]), problem.model, budget))
+        (outcome,) = search(Problem(OperationsByKey([remaining]), problem.model, budget))
         return outcome if outcome.valid else None
 
     return _decide_each_key(problem, linearize)
 
 
-def _by_dependencies(problem: Problem) -> OutcomesByKey:
+def _decide_by_dependencies(problem: Problem) -> OutcomesByKey:
     model = cast(Transactions, problem.model)
     if model.init() != frozenset():  # a user's subclass with another initial state
         return {}
     return _decide_each_key(problem, lambda entries: dependencies.decide(entries, model))
 
 
-def _by_construction(problem: Problem) -> OutcomesByKey:
+def _decide_list_queues(problem: Problem) -> OutcomesByKey:
     found = queues.decide(problem.keys.entries)
     return {k: outcome for k, outcome in enumerate(found) if outcome is not None}
 
 
-def _by_gaps(problem: Problem) -> OutcomesByKey:
+def _decide_counters(problem: Problem) -> OutcomesByKey:
     """Decide counters by reducing them to compare-and-set registers."""
     if problem.model.init() != 0 or OPEN not in problem.keys.times()[1]:
         return {}
     reduced = {k: as_register(entries) for k, entries in enumerate(problem.keys.entries)}
     registers = {k: entries for k, entries in reduced.items() if entries is not None}
-    outcomes = search(Problem(Keys(registers.values()), CasRegister(0), problem.budget))
+    outcomes = search(Problem(OperationsByKey(registers.values()), CasRegister(0), problem.budget))
     # Discard the register's counterexample (`core`). It omits the additions that fill no gap in the
     # whole history, although they might fill a gap in the counterexample.
     return {k: replace(o, core=[]) for k, o in zip(registers, outcomes, strict=True)}
 
 
-def _by_insertions(problem: Problem) -> OutcomesByKey:
+def _decide_containers(problem: Problem) -> OutcomesByKey:
     """Decide queues, stacks and priority queues with the native container algorithms."""
     keys, model = problem.keys, cast(Container, problem.model)
     if not problem.zones:
         return {}
-    kinds, values = keys.contents(model)
+    kinds, values = keys.container_columns(model)
     decided = _core.containers(
         model.discipline, *keys.times(), keys.key_numbers(), kinds, values, len(keys)
     )
-    outcomes = keys.with_key_local_indices([outcome_of(*result) for result in decided])
+    outcomes = keys.with_key_local_indices([outcome_from_native(*result) for result in decided])
     # If the caller needs a linearization, accept only invalid outcomes, and leave the valid keys to
     # the search.
     wanted = (False,) if problem.orders else (False, True)
     return {k: outcome for k, outcome in enumerate(outcomes) if outcome.valid in wanted}
 
 
-def _by_rounds(problem: Problem) -> OutcomesByKey:
+def _decide_by_alternating_search(problem: Problem) -> OutcomesByKey:
     """Search alternately with the plain model and with a model that prunes dead ends.
 
     The pruning model is built from the key's history. The two models complement each other. A state
@@ -235,7 +235,7 @@ def _by_rounds(problem: Problem) -> OutcomesByKey:
                     break
                 tried = replace(
                     problem,
-                    keys=Keys([keys[k]]),
+                    keys=OperationsByKey([keys[k]]),
                     model=model.constrained(keys[k]) if pruning else problem.model,
                     budget=replace(budget, configurations=min(remaining, share)),
                 )
@@ -245,8 +245,8 @@ def _by_rounds(problem: Problem) -> OutcomesByKey:
                     break
             # The pruning model draws conclusions from all operations of unknown outcome, so the
             # counterexample (`core`) must include all of them.
-            opened = [i for i, e in enumerate(keys[k]) if e.ret == OPEN]
-            core = sorted({*outcome.core, *opened}) if outcome.core else []
+            unknown_indices = [i for i, e in enumerate(keys[k]) if e.ret == OPEN]
+            core = sorted({*outcome.core, *unknown_indices}) if outcome.core else []
             outcomes[k] = replace(outcome, core=core)
         if any(o.valid is False for o in outcomes.values()):
             break
@@ -256,10 +256,10 @@ def _by_rounds(problem: Problem) -> OutcomesByKey:
     return outcomes
 
 
-def _by_remainder(problem: Problem) -> OutcomesByKey:
+def _decide_by_reduced_search(problem: Problem) -> OutcomesByKey:
     """Search after dropping operations of unknown outcome, or narrowing their time intervals."""
     remaining = [_unordered_operations(entries, problem.model) for entries in problem.keys.entries]
-    keys = Keys([e for _, e in of_key] for of_key in remaining)
+    keys = OperationsByKey([e for _, e in key_operations] for key_operations in remaining)
     return {
         k: with_indices_mapped(outcome, [i for i, _ in remaining[k]].__getitem__)
         for k, outcome in enumerate(search(replace(problem, keys=keys)))
@@ -268,7 +268,7 @@ def _by_remainder(problem: Problem) -> OutcomesByKey:
 
 def _unordered_operations(entries: Sequence[Entry], model: Model) -> list[tuple[int, Entry]]:
     """Return the operations that the search must still order, with their indices."""
-    if not _has_open_result(entries):
+    if not _has_result_without_completion(entries):
         if isinstance(model, Transactions):
             return [(i, entries[i]) for i in dependencies.relevant_indices(entries)]
         spans = cast(InfersIntervals, model).placed(entries)
@@ -277,7 +277,7 @@ def _unordered_operations(entries: Sequence[Entry], model: Model) -> list[tuple[
     return list(enumerate(entries))
 
 
-def _by_search(problem: Problem) -> OutcomesByKey:
+def _decide_by_search(problem: Problem) -> OutcomesByKey:
     # The zone algorithm needs unique values, and containers with unique values are already decided.
     zones = problem.zones and not implements_protocol(problem.model, Container)
     return dict(enumerate(search(replace(problem, zones=zones))))
@@ -302,7 +302,7 @@ class Decider(NamedTuple):
     always: bool = False
     work: int | None = None
 
-    def takes(self, model: Model) -> bool:
+    def supports_model(self, model: Model) -> bool:
         """Return whether this decider supports the model."""
         return implements_protocol(model, self.of) if self.derived else type(model) is self.of
 
@@ -310,35 +310,35 @@ class Decider(NamedTuple):
 DECIDERS: Final[Sequence[Decider]] = (
     # Objects with independent parts, if no operation covers the whole object. The history is
     # linearizable if each part's is (Herlihy & Wing 1990; for sets, Horn & Kroening 2015).
-    Decider(Partitionable, _by_parts),
+    Decider(Partitionable, _decide_by_parts),
     # Sets with unique elements: reads of all members determine the order of the additions and
     # removals, and the constructed order is verified (set_snapshots.py).
-    Decider(Set, _by_snapshots, derived=False, work=MAX_SET_WORK),
+    Decider(Set, _decide_by_snapshots, derived=False, work=MAX_SET_WORK),
     # Models that decide some histories directly. Each model's file has the correctness argument.
-    Decider(DecidesWithoutSearch, _by_model),
+    Decider(DecidesWithoutSearch, _decide_by_model_algorithm),
     # Transactions on registers for which a short search finds a linearization.
-    Decider(Transactions, _by_short_search),
+    Decider(Transactions, _decide_by_short_search),
     # Transactions that write unique values. They are linearizable if and only if they are strictly
     # serializable, which their dependency graph decides (dependencies.py).
-    Decider(Transactions, _by_dependencies),
+    Decider(Transactions, _decide_by_dependencies),
     # Lists used as queues, with unique elements: refuted by the conditions for FIFO queues
     # (Henzinger, Sezgin & Vafeiadis 2013), or proved by a verified order (queues.py).
-    Decider(ListQueue, _by_construction, derived=False, work=MAX_QUEUE_WORK),
+    Decider(ListQueue, _decide_list_queues, derived=False, work=MAX_QUEUE_WORK),
     # Counters with equal increments, some of unknown outcome: each sum identifies its addition, so
     # the additions are compare-and-sets on a register (counters.py).
-    Decider(Counter, _by_gaps, derived=False),
+    Decider(Counter, _decide_counters, derived=False),
     # Queues, stacks and priority queues with unique values: the times of each value's insertion and
     # removal suffice (native/linearizability/containers.hpp).
-    Decider(Container, _by_insertions, always=True),
+    Decider(Container, _decide_containers, always=True),
     # Models that use the whole history to prune dead ends: two exact searches alternate, with and
     # without pruning.
-    Decider(Constrained, _by_rounds, always=True),
+    Decider(Constrained, _decide_by_alternating_search, always=True),
     # Operations of unknown outcome whose effect was never observed can be left out of the search.
-    Decider(InfersIntervals, _by_remainder),
-    Decider(Transactions, _by_remainder),
+    Decider(InfersIntervals, _decide_by_reduced_search),
+    Decider(Transactions, _decide_by_reduced_search),
     # The fallback: the zone algorithm for registers with unique values (Gibbons & Korach 1997),
     # otherwise depth-first search (Wing & Gong 1993); see native/linearizability/key_checker.hpp.
-    Decider(object, _by_search, always=True),
+    Decider(object, _decide_by_search, always=True),
 )
 
 
@@ -346,11 +346,11 @@ def decide(problem: Problem) -> list[Outcome]:
     """Return the outcome of each key, from the first decider that accepts the key."""
     outcomes: dict[int, Outcome] = {}
     remaining: Sequence[int] = range(len(problem.keys))
-    exact = not problem.zones or problem.orders
+    requires_search = not problem.zones or problem.orders
     for decider in DECIDERS:
         if not remaining:
             break
-        if not decider.takes(problem.model) or (exact and not decider.always):
+        if not decider.supports_model(problem.model) or (requires_search and not decider.always):
             continue
         found = decider.decide(problem)
         outcomes |= {remaining[k]: outcome for k, outcome in found.items()}
@@ -389,13 +389,13 @@ def decide_keys(
     keys: Sequence[Sequence[Entry]], model: Model, budget: Budget, *, zones: bool, orders: bool
 ) -> list[Outcome]:
     """Decide the linearizability of each key from its operations. `Problem` explains the flags."""
-    return decide(Problem(Keys(keys), model, budget, zones, orders))
+    return decide(Problem(OperationsByKey(keys), model, budget, zones, orders))
 
 
 def needs_search(model: Model) -> bool:
     """Return whether a model goes straight to the search, with its operations unchanged."""
     merged = implements_protocol(model, MonotonicModel) and implements_protocol(model, Projectable)
-    return not merged and not any(decider.takes(model) for decider in DECIDERS[:-1])
+    return not merged and not any(decider.supports_model(model) for decider in DECIDERS[:-1])
 
 
 def simplest_equivalent_model(model: Model, names: Collection[str]) -> Model:

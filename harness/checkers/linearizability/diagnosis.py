@@ -11,7 +11,7 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.operation_text import (
     action_text,
-    clause,
+    describe_operation,
     is_command,
     noun_of_key,
     process_text,
@@ -21,9 +21,9 @@ from harness.checkers.linearizability.prefixes import Prefix
 from harness.checkers.linearizability.shrink import Core
 from harness.checkers.linearizability.wrong_values import (
     MissingValue,
-    duplicate,
+    find_duplicate_value,
+    find_missing_value,
     find_unwritten_value,
-    missing_value,
 )
 from harness.checkers.witness import Diagnosis, Witness
 from harness.history import Pair
@@ -37,9 +37,9 @@ from harness.violations import TYPES
 from harness.violations.wording import render, subject
 
 MAX_LISTED_OPS: Final = 4  # operations listed in the description of a partial linearization
-MAX_LINES: Final = 60
+MAX_TIMELINE_LINES: Final = 60
 # A timeline with more operations of unknown outcome than this lists only four of them.
-MAX_OPEN_OPS: Final = 8
+MAX_LISTED_UNKNOWN_OPS: Final = 8
 
 
 class Timeline:
@@ -62,9 +62,9 @@ class Timeline:
         if self._core.initial is not None:
             lines.append(f"before {self.call_time(core[0])}: any initial state")
         unknown = [e for e in core if e.ret == OPEN]
-        left_out = unknown[3:-1] if len(unknown) > MAX_OPEN_OPS else []
-        if len(core) > MAX_LINES:
-            left_out = core[3 : 3 - MAX_LINES]
+        left_out = unknown[3:-1] if len(unknown) > MAX_LISTED_UNKNOWN_OPS else []
+        if len(core) > MAX_TIMELINE_LINES:
+            left_out = core[3 : 3 - MAX_TIMELINE_LINES]
         hidden = {id(e) for e in left_out}
         for e in core:
             if left_out and e is left_out[0]:
@@ -73,13 +73,13 @@ class Timeline:
                     f"{self.call_time(left_out[0])} to {self.call_time(left_out[-1])} …"
                 )
             if id(e) not in hidden:
-                lines.append(self._line(e))
+                lines.append(self._format_operation(e))
         return lines
 
-    def _line(self, e: Entry) -> str:
+    def _format_operation(self, e: Entry) -> str:
         if e.pair is None or e.pair.type != "ok":
-            return f"from {self.call_time(e)}: {clause(e)}, with unknown outcome"
-        return f"{self.call_time(e)} to {self.return_time(e)}: {clause(e)}"
+            return f"from {self.call_time(e)}: {describe_operation(e)}, with unknown outcome"
+        return f"{self.call_time(e)} to {self.return_time(e)}: {describe_operation(e)}"
 
     def call_time(self, e: Entry) -> str:
         return self.time(e.pair.invoke.time if e.pair is not None else 0, e.call)
@@ -111,7 +111,7 @@ def prefix_text(prefix: Prefix) -> str:
 READ_ONLY_OPS: Final = READS | {"contains"}
 # In a larger counterexample, two operations rarely contradict each other on their own, so the
 # diagnosis does not blame a pair.
-MAX_OPS_OF_A_PAIR: Final = 3
+MAX_CORE_OPS_FOR_PAIR_DIAGNOSIS: Final = 3
 
 Diagnosed = tuple[Diagnosis, str]  # the diagnosis and its one-sentence explanation
 
@@ -135,7 +135,7 @@ class Diagnoser:
         self._model: Any = history.model
         self._key = key
         self._history = history
-        self._times = Timeline(core)
+        self._timeline = Timeline(core)
 
     def diagnose(self, stuck: Entry) -> Diagnosed:
         """Return the most specific diagnosis of the counterexample.
@@ -151,10 +151,10 @@ class Diagnoser:
         )
 
     def diagnose_duplicate(self) -> Diagnosed | None:
-        found = duplicate(self._history, self._core)
+        found = find_duplicate_value(self._history, self._core)
         if found is None:
             return None
-        return self._build(
+        return self._build_diagnosis(
             "duplicated-write", found.wrong, found.first, found.value, found.part, times=found.times
         )
 
@@ -164,16 +164,25 @@ class Diagnoser:
         Args:
             prefer: Passed to `find_missing_value`, to choose among several missing values.
         """
-        found = missing_value(self._history, self._core, prefer)
+        found = find_missing_value(self._history, self._core, prefer)
         if found is None:
             return None
         later = found.returned_by
-        return self._build(
-            _type_of(found), found.wrong, found.first, found.known.value, found.known.part,
-            was_read=found.known.read, may_be_lost=found.may_be_lost, removed=found.known.removed,
-            saw=found.seen.value, collection=found.seen.collection, later=later and later.pair,
-            later_start=later and self._times.call_time(later), is_lost=found.is_lost,
-        )  # fmt: skip
+        return self._build_diagnosis(
+            _violation_type_id(found),
+            found.wrong,
+            found.first,
+            found.known.value,
+            found.known.part,
+            was_read=found.known.read,
+            may_be_lost=found.may_be_lost,
+            removed=found.known.removed,
+            saw=found.seen.value,
+            collection=found.seen.collection,
+            later=later and later.pair,
+            later_start=later and self._timeline.call_time(later),
+            is_lost=found.is_lost,
+        )
 
     def generic_diagnosis(self, stuck: Entry) -> Diagnosed:
         """Return the generic `not-linearizable` diagnosis, for when no specific one applies."""
@@ -186,10 +195,10 @@ class Diagnoser:
         impossible = impossible and versions is not None and versions[0] is not ANY
         writes = [e for e in self._core if e.ret < stuck.call and e.f not in READ_ONLY_OPS]
         last = max(writes, key=lambda e: e.ret, default=None)
-        if impossible or (last is not None and not self._contradict(last, stuck)):
+        if impossible or (last is not None and not self._contradict_each_other(last, stuck)):
             last = None
         value: Any = stuck.value
-        return self._build(
+        return self._build_diagnosis(
             "not-linearizable", stuck, last, impossible=impossible, size=len(self._core),
             did=action_text(stuck), command=value[0][0] if is_command(value) else None,
             # A synthetic operation, such as an expiry, was not issued by a client.
@@ -202,24 +211,24 @@ class Diagnoser:
             return None
         write, collection = found.write, found.is_element
         if write is None:
-            return self._build(
+            return self._build_diagnosis(
                 "value-never-written", stuck, value=found.value, collection=collection
             )
         assert stuck.pair is not None
         assert stuck.pair.done is not None
         is_later = write.invoke.index > stuck.pair.done.index
-        return self._build(
+        return self._build_diagnosis(
             "read-before-write" if is_later else "aborted-read", stuck, value=found.value,
-            write=write, write_start=self._times.time(write.invoke.time, write.invoke.index),
+            write=write, write_start=self._timeline.time(write.invoke.time, write.invoke.index),
             collection=collection,
         )  # fmt: skip
 
-    def _contradict(self, e: Entry, stuck: Entry) -> bool:
+    def _contradict_each_other(self, e: Entry, stuck: Entry) -> bool:
         """Return whether `e` and the later `stuck` contradict each other on their own."""
         model = self._model
         if sum(each.ret != OPEN for each in self._core) == 2:
             return True
-        if len(self._core) > MAX_OPS_OF_A_PAIR or not isinstance(model, Versioned):
+        if len(self._core) > MAX_CORE_OPS_FOR_PAIR_DIAGNOSIS or not isinstance(model, Versioned):
             return False
         before = model.versions(e.f, e.value, e.known)
         after = model.versions(stuck.f, stuck.value, stuck.known)
@@ -227,7 +236,7 @@ class Diagnoser:
             return False
         return before[1] is not KEEP and before[1] != after[0]
 
-    def _build(
+    def _build_diagnosis(
         self,
         id: str,
         wrong: Entry,
@@ -250,12 +259,16 @@ class Diagnoser:
         type, noun = TYPES[id], noun_of_key((e.f for e in self._core), self._model)
         keys = [key for key in (part, self._key) if key is not None][:1]
         fields |= {
-            "on": subject(noun, keys), "value": value, "was_read": was_read,
+            "on": subject(noun, keys),
+            "value": value,
+            "was_read": was_read,
             "label": "transfer " if isinstance(shown_value(wrong), dict) else "",
-            "wrong": wrong.pair, "wrong_did": f"{clause(wrong)} at {self._times.call_time(wrong)}",
-            "first": first and first.pair, "first_did": first and clause(first),
-            "first_end": first and self._times.return_time(first),
-        }  # fmt: skip
+            "wrong": wrong.pair,
+            "wrong_did": f"{describe_operation(wrong)} at {self._timeline.call_time(wrong)}",
+            "first": first and first.pair,
+            "first_did": first and describe_operation(first),
+            "first_end": first and self._timeline.return_time(first),
+        }
         shown = first is not None and any(e.call == first.call for e in self._core)
         diagnosis = Diagnosis(
             id=id,
@@ -272,7 +285,7 @@ class Diagnoser:
         return diagnosis, prefix + render(type.sentence, fields)
 
 
-def stored_diagnosis(witness: Witness, recorded: Recorded) -> Diagnosis | None:
+def diagnose_stored_witness(witness: Witness, recorded: Recorded) -> Diagnosis | None:
     """Diagnose a missing value in a counterexample that an older release stored undiagnosed."""
 
     def entry(pair: Pair) -> Entry:
@@ -282,19 +295,19 @@ def stored_diagnosis(witness: Witness, recorded: Recorded) -> Diagnosis | None:
             pair.invoke.f, freeze(pair.value[1]), known, pair.invoke.index, ret, pair, True
         )
 
-    of_key = [
+    key_entries = [
         entry(pair)
         for pair in recorded.primary_pairs
         if pair.type != "fail" and keys_of([pair]) == [freeze(witness.key)]
     ]
     shown = frozenset(witness.operations)
-    core = Core([e for e in of_key if e.call in shown], None, minimal=False)
-    history = KeyHistory(of_key, recorded.by_index, None)
+    core = Core([e for e in key_entries if e.call in shown], None, minimal=False)
+    history = KeyHistory(key_entries, recorded.by_index, None)
     found = Diagnoser(core, witness.key, history).diagnose_missing_value()
     return None if found is None else found[0]
 
 
-def _type_of(found: MissingValue) -> str:
+def _violation_type_id(found: MissingValue) -> str:
     if found.known.removed:
         return "lost-removal" if found.is_lost else "stale-removal"
     if found.is_lost:

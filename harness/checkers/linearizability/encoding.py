@@ -59,40 +59,42 @@ class EncodedModel:
         self._model = model
         self._versioned = cast(Versioned, model) if implements_protocol(model, Versioned) else None
         self._distinct_ops = distinct_ops
-        self._states: dict[Hashable, int] = {}
-        self._by_id: list[Hashable] = []
+        self._id_by_state: dict[Hashable, int] = {}
+        self._state_by_id: list[Hashable] = []
         self._bytes_left = budget.bytes
         self._model_bytes = 0  # memory that the model holds outside its states
         self._meter = budget.meter
-        self._intern(model.init())
+        self._intern_state(model.init())
         self.requires, self.installs = array("i"), array("i")
         for op in range(len(distinct_ops)):
-            requires, installs = self._versions(op)
+            requires, installs = self._encode_operation(op)
             self.requires.append(requires)
             self.installs.append(installs)
         finite = can_revisit_state(model) and not implements_protocol(model, StringModel)
-        finite = finite and not any(isinstance(s, Marker) for s in self._by_id)  # such as NEVER
+        finite = finite and not any(
+            isinstance(s, Marker) for s in self._state_by_id
+        )  # such as NEVER
         if _OPAQUE in self.requires and getattr(model, "cost", 1) == 1 and finite:
             # the limit keeps exploration linear in the size of the history
-            self._explore(4 * operations)
+            self._resolve_opaque_operations(4 * operations)
         self.needs_step = _OPAQUE in self.requires
 
     @property
     def states(self) -> int:
-        return len(self._by_id)
+        return len(self._state_by_id)
 
     def step(self, state: int, op: int) -> int:
         """Return the next state: -1 if the operation is illegal, -2 if memory is exhausted."""
-        after = self._model.step(self._by_id[state], *self._distinct_ops[op])
+        after = self._model.step(self._state_by_id[state], *self._distinct_ops[op])
         try:
-            return -1 if after is INCONSISTENT else self._intern(after)
+            return -1 if after is INCONSISTENT else self._intern_state(after)
         except OutOfMemory:
             return -2
 
     def reaches(self, state: int, later: int) -> bool:
         """Return whether the state with number `state` can still lead to state number `later`."""
         assert isinstance(self._model, MonotonicModel)
-        return self._model.reaches(self._by_id[state], self._by_id[later])
+        return self._model.reaches(self._state_by_id[state], self._state_by_id[later])
 
     def decode(self, requires: int, installs: int) -> tuple[Any, Any] | None:
         """Convert encoded state numbers back to the (required, installed) states of the model.
@@ -101,7 +103,7 @@ class EncodedModel:
         """
         if requires == _OPAQUE:
             return None
-        state = self._by_id
+        state = self._state_by_id
         if requires < _OPAQUE:
             return AllBut(state[_OPAQUE - 1 - requires]), KEEP
         return (
@@ -109,7 +111,7 @@ class EncodedModel:
             KEEP if installs == _KEEP else state[installs],
         )
 
-    def texts(self) -> tuple[list[str], list[str]] | None:
+    def string_tables(self) -> tuple[list[str], list[str]] | None:
         """Return (states, suffix that each operation appends) for a string model, or None.
 
         With these lists, the native search appends strings itself and does not call `step`.
@@ -117,13 +119,13 @@ class EncodedModel:
         if not implements_protocol(self._model, StringModel):
             return None
         model = cast(StringModel, self._model)
-        states = self._by_id
+        states = self._state_by_id
         suffixes = [model.appended(f, value) for f, value, _ in self._distinct_ops]
         if not all(type(s) is str for s in (*states, *suffixes)):
             return None
         return list(map(str, states)), suffixes
 
-    def _versions(self, op: int) -> tuple[int, int]:
+    def _encode_operation(self, op: int) -> tuple[int, int]:
         """Return the encoded (required state, installed state) of a distinct operation."""
         f, value, known = self._distinct_ops[op]
         versions = (
@@ -134,19 +136,21 @@ class EncodedModel:
                 return _ANY, _KEEP
             return _OPAQUE, op
         requires, installs = versions
-        return self._required(requires), _KEEP if installs is KEEP else self._intern(installs)
+        return self._encode_required_state(
+            requires
+        ), _KEEP if installs is KEEP else self._intern_state(installs)
 
-    def _required(self, requires: Any) -> int:
+    def _encode_required_state(self, requires: Any) -> int:
         if isinstance(requires, AllBut):
-            return -3 - self._intern(requires.state)
-        return _ANY if requires is ANY else self._intern(requires)
+            return -3 - self._intern_state(requires.state)
+        return _ANY if requires is ANY else self._intern_state(requires)
 
-    def _intern(self, state: Hashable) -> int:
+    def _intern_state(self, state: Hashable) -> int:
         """Return the number of a state. A new state is charged to the memory budget."""
-        state_id = self._states.get(state)
+        state_id = self._id_by_state.get(state)
         if state_id is None:
-            state_id = self._states[state] = len(self._by_id)
-            self._by_id.append(state)
+            state_id = self._id_by_state[state] = len(self._state_by_id)
+            self._state_by_id.append(state)
             model_bytes = getattr(self._model, "bytes_kept", 0)
             self._bytes_left -= _size_bytes(state) + 100 + model_bytes - self._model_bytes
             self._model_bytes = model_bytes
@@ -155,7 +159,7 @@ class EncodedModel:
                 raise OutOfMemory
         return state_id
 
-    def _explore(self, max_steps: int) -> None:
+    def _resolve_opaque_operations(self, max_steps: int) -> None:
         """Try to summarize each opaque operation by applying it in every reachable state.
 
         An operation is opaque if the model does not declare the states that it requires and
@@ -164,9 +168,9 @@ class EncodedModel:
         after: list[list[int]] = []
         distinct_ops = range(len(self._distinct_ops))
         steps = 0
-        while len(after) < len(self._by_id):
+        while len(after) < len(self._state_by_id):
             steps += len(distinct_ops)
-            if steps > max_steps or len(self._by_id) > _MAX_EXPLORED_STATES:
+            if steps > max_steps or len(self._state_by_id) > _MAX_EXPLORED_STATES:
                 return
             state = len(after)
             after.append([self.step(state, op) for op in distinct_ops])
@@ -174,7 +178,7 @@ class EncodedModel:
                 raise OutOfMemory
         for op in distinct_ops:
             if self.requires[op] == _OPAQUE:
-                summary = _summarize([of_state[op] for of_state in after])
+                summary = _summarize_transitions([transitions[op] for transitions in after])
                 if summary is not None:
                     self.requires[op], self.installs[op] = summary
 
@@ -190,7 +194,7 @@ def _size_bytes(state: Hashable) -> int:
     return size
 
 
-def _summarize(after: Sequence[int]) -> tuple[int, int] | None:
+def _summarize_transitions(after: Sequence[int]) -> tuple[int, int] | None:
     """Return the (required state, installed state) that describes an operation, or None.
 
     `after[state]` is the result of the operation in that state, or -1 if it is illegal there.

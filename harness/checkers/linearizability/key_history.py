@@ -45,26 +45,28 @@ class KeyHistory:
         self._pairs = pairs
 
     @cached_property
-    def _names(self) -> frozenset[str]:
+    def _operation_names(self) -> frozenset[str]:
         return frozenset(e.f for e in self.entries)
 
     @cached_property
     def is_text(self) -> bool:
         """Whether the key is a string to which clients append."""
-        return isinstance(self.model, StringModel) and "append" in self._names
+        return isinstance(self.model, StringModel) and "append" in self._operation_names
 
     @cached_property
     def is_register(self) -> bool:
         """Whether the key is a register: each state is the initial value or a written value."""
         return isinstance(self.model, Registers) or (
             not isinstance(self.initial, tuple | frozenset)
-            and all(f in READS or f in OVERWRITES or f.startswith("cas") for f in self._names)
+            and all(
+                f in READS or f in OVERWRITES or f.startswith("cas") for f in self._operation_names
+            )
         )
 
     @cached_property
     def _has_elements(self) -> bool:
         """Whether reads of the key return a collection of elements that clients inserted."""
-        return not INSERTS.isdisjoint(self._names) or self.initial in ((), frozenset())
+        return not INSERTS.isdisjoint(self._operation_names) or self.initial in ((), frozenset())
 
     def accesses(self, e: Entry) -> Iterator[Access]:
         """Yield the reads and writes that an operation performs. `e.pair` must be set."""
@@ -97,10 +99,10 @@ class KeyHistory:
             after: Only operations invoked after this position in the history are yielded.
         """
         # Bank entries omit the list of transfers that a read returns, so they cannot be filtered.
-        every = isinstance(shown_value(reader), dict) or self.is_text
+        yield_all = isinstance(shown_value(reader), dict) or self.is_text
         frozen = freeze(value)
         for e in self.entries:
-            if e.call > after and (every or _mentions(e.value, frozen)):
+            if e.call > after and (yield_all or _contains_value(e.value, frozen)):
                 yield self.with_pair(e)
 
     def writers(self, part: Any, value: Any, reader: Entry) -> list[Entry]:
@@ -114,13 +116,13 @@ class KeyHistory:
         ]
 
 
-def start(e: Entry) -> int:
+def invocation_index(e: Entry) -> int:
     """Return the position in the history at which an operation was invoked."""
     assert e.pair is not None
     return e.pair.invoke.index
 
 
-def end(e: Entry) -> int:
+def completion_index(e: Entry) -> int:
     """Return the recorded position of an operation's completion, or OPEN unless it succeeded.
 
     Unlike `e.ret`, this position survives shrinking, which may remove completions.
@@ -138,7 +140,7 @@ def _as_lists(value: Any) -> Any:
     return [_as_lists(each) for each in value] if isinstance(value, tuple) else value
 
 
-def _mentions(value: Any, wanted: Any) -> bool:
+def _contains_value(value: Any, wanted: Any) -> bool:
     return bool(value == wanted) or (
-        isinstance(value, tuple) and any(_mentions(each, wanted) for each in value)
+        isinstance(value, tuple) and any(_contains_value(each, wanted) for each in value)
     )

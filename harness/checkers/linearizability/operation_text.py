@@ -28,16 +28,16 @@ PAST_TENSE: Final = {
 }  # fmt: skip
 # Operations that return the element that they remove.
 REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})
-LOCKS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
+LOCK_OPERATIONS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
 MAX_LISTED_VALUES: Final = 6  # longer collections are abbreviated
 
 
 def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
     """Return the noun for the object of the operations named in `fs`: `lock` or `key`."""
-    return "key" if LOCKS.isdisjoint(fs) or isinstance(model, Semaphore) else "lock"
+    return "key" if LOCK_OPERATIONS.isdisjoint(fs) or isinstance(model, Semaphore) else "lock"
 
 
-def clause(e: Entry) -> str:
+def describe_operation(e: Entry) -> str:
     """Describe an operation with its client and node, such as `client 1 wrote 3 at n1`."""
     return f"{process_text(e)} {action_text(e)}{node_suffix(e)}"
 
@@ -68,7 +68,7 @@ def shown_value(e: Entry) -> Any:
     return recorded_value(e) if e.f == e.pair.invoke.f else e.value
 
 
-def brief(state: Any) -> str:
+def abbreviate(state: Any) -> str:
     """Format a state or a value for a message, abbreviating long collections and strings."""
     if state is None or state in ("", (), frozenset()):
         return "nothing"
@@ -76,7 +76,7 @@ def brief(state: Any) -> str:
         items = sorted(state, key=repr) if isinstance(state, frozenset) else list(state)
         if len(items) > MAX_LISTED_VALUES:
             return f"[… {len(items) - 3} more, {', '.join(str(v) for v in items[-3:])}]"
-        return "[" + ", ".join(brief(v) for v in items) + "]"
+        return "[" + ", ".join(abbreviate(v) for v in items) + "]"
     text = str(state)
     return (
         text if len(text) <= 60 else f"a string of {len(text)} characters ending in …{text[-40:]}"
@@ -98,15 +98,15 @@ def action_text(e: Entry) -> str:
         sent = f"sent {command_text(value[0])}"
         return f"{sent} and got {_reply_text(value[1])}" if e.known else sent
     if _is_transaction(value):
-        return _steps_text(e, value)
+        return _transaction_text(e, value)
     if e.f == "read":
         return _read_text(e)
     if e.f.startswith("cas") and isinstance(value, tuple) and len(value) in (2, 3):
         if e.known and len(value) == 3 and value[2] is DIFFERED:
-            return f"compared with {brief(value[0])} and saw another value"
+            return f"compared with {abbreviate(value[0])} and saw another value"
         if e.known and len(value) == 3 and value[2] != value[0]:
-            return f"compared with {brief(value[0])} and saw {brief(value[2])}"
-        return f"compared and set {brief(value[0])} to {value[1]}"
+            return f"compared with {abbreviate(value[0])} and saw {abbreviate(value[2])}"
+        return f"compared and set {abbreviate(value[0])} to {value[1]}"
     if e.f in TRANSFERS and isinstance(e.model, Bank | None):
         transfer = dict(value)
         between = f"{transfer['from']} to {transfer['to']}"
@@ -127,7 +127,7 @@ def action_text(e: Entry) -> str:
     ):
         return f"{PAST_TENSE[e.f]} {value[0]}{_result_suffix(e.f, value[1])}"
     is_pair = isinstance(value, tuple) and len(value) == 2
-    if e.f in LOCKS and e.known and is_pair and isinstance(e.model, Lease | None):
+    if e.f in LOCK_OPERATIONS and e.known and is_pair and isinstance(e.model, Lease | None):
         owner, result = value
         if e.f == "release":
             return (
@@ -146,11 +146,11 @@ def action_text(e: Entry) -> str:
     if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"pushed {value[0]} (length {value[1]})"
     verb = PAST_TENSE.get(e.f, e.f)
-    if value is None and e.f in LOCKS:
+    if value is None and e.f in LOCK_OPERATIONS:
         return verb
     if value is None and not e.known and e.f in REMOVALS:
         return f"{verb} an unknown value"
-    return f"{verb} {brief(value)}"
+    return f"{verb} {abbreviate(value)}"
 
 
 def _result_suffix(f: str, result: Any) -> str:
@@ -165,16 +165,20 @@ def _result_suffix(f: str, result: Any) -> str:
 
 def _read_text(e: Entry) -> str:
     if e.pair is not None and isinstance(mapping := recorded_value(e), dict):
-        return "read " + ", ".join(f"{key}: {brief(freeze(v))}" for key, v in mapping.items())
+        return "read " + ", ".join(f"{key}: {abbreviate(freeze(v))}" for key, v in mapping.items())
     recorded = freeze(recorded_value(e)) if e.pair is not None and e.known else e.value
     if (
         isinstance(e.value, tuple)
         and isinstance(recorded, tuple)
         and len(recorded) > MAX_LISTED_VALUES
     ):
-        among = f", {brief(e.value)} among them" if e.value and len(e.value) < len(recorded) else ""
+        among = (
+            f", {abbreviate(e.value)} among them"
+            if e.value and len(e.value) < len(recorded)
+            else ""
+        )
         return f"read {format_count(len(recorded), 'value')}{among}"
-    return f"read {brief(recorded)}"
+    return f"read {abbreviate(recorded)}"
 
 
 def _is_transaction(value: Any) -> bool:
@@ -195,7 +199,7 @@ _WRITE_TEMPLATES: Final = {
 }
 
 
-def _steps_text(e: Entry, steps: Sequence[Any]) -> str:
+def _transaction_text(e: Entry, steps: Sequence[Any]) -> str:
     """Describe a transaction, such as `read nothing from x and wrote 1 to y`.
 
     The text shows the micro-operations as recorded, but only for the keys that remain in `steps`
@@ -209,9 +213,9 @@ def _steps_text(e: Entry, steps: Sequence[Any]) -> str:
     done = []
     for kind, key, value in steps:
         if kind not in READS:
-            done.append(_WRITE_TEMPLATES[kind].format(brief(value), key))
+            done.append(_WRITE_TEMPLATES[kind].format(abbreviate(value), key))
         elif e.known:
-            done.append(f"read {brief(value)} from {key}")
+            done.append(f"read {abbreviate(value)} from {key}")
     return " and ".join([", ".join(done[:-1]), done[-1]] if len(done) > 1 else done) or "read"
 
 
@@ -226,12 +230,14 @@ def is_command(value: Any) -> bool:
         and isinstance(value[0], tuple)
         and bool(value[0])
         and isinstance(value[0][0], str)
-        and all(isinstance(w, str) or (_is_nested(w) and value[0][0].isupper()) for w in value[0])
+        and all(
+            isinstance(w, str) or (_is_list_argument(w) and value[0][0].isupper()) for w in value[0]
+        )
         and not _is_transaction(value)
     )
 
 
-def _is_nested(argument: Any) -> bool:
+def _is_list_argument(argument: Any) -> bool:
     return isinstance(argument, tuple) and bool(argument) and isinstance(argument[0], str)
 
 
@@ -257,4 +263,4 @@ def _reply_text(reply: Any) -> str:
         (reply,) = reply
     if isinstance(reply, tuple) and len(reply) == 2 and reply[0] == "error":
         return f"error {reply[1]}"
-    return "nil" if reply is None else brief(reply)
+    return "nil" if reply is None else abbreviate(reply)

@@ -29,7 +29,7 @@ class Budget(Struct, frozen=True):
     meter: Meter | None = None
 
 
-def budget_of(operations: int) -> Budget:
+def default_budget(operations: int) -> Budget:
     """Return the default budget for a history with the given number of operations."""
     return Budget(configurations=max(5_000_000, 32 * operations))
 
@@ -61,7 +61,7 @@ class Outcome(Struct):
     counted: bool = False
 
     @property
-    def names_operations(self) -> bool:
+    def has_operation_indices(self) -> bool:
         return bool(self.order or self.core) or self.stuck >= 0
 
 

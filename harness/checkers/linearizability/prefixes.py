@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.operation_text import brief
+from harness.checkers.linearizability.operation_text import abbreviate
 from harness.checkers.linearizability.shrink import OTHER, Core
 from harness.history.columns import OPEN, Marker
 from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, FormatsStates, Model, Versioned
@@ -46,18 +46,18 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
     The result is empty for a core of more than `MAX_CORE_OPS` operations. The search stops after
     `MAX_CONFIGURATIONS` states.
     """
-    entries = [as_recorded(e) for e in core.entries]
+    entries = [with_recorded_completion(e) for e in core.entries]
     if len(entries) > MAX_CORE_OPS:
         return []
     completed = sum(1 << i for i, e in enumerate(entries) if e.ret != OPEN)
     all_but_one = completed.bit_count() - 1  # a violation cannot linearize all of them
-    longest = 0  # prefixes found with `all_but_one` completed operations
-    ends: list[tuple[int, int, list[int], Any]] = []
+    maximal_prefixes = 0  # prefixes found with `all_but_one` completed operations
+    dead_ends: list[tuple[int, int, list[int], Any]] = []
     tried = 0
     for first in core.initial if core.initial is not None else [model.init()]:
         seen: set[tuple[int, Hashable]] = set()
         stack: list[tuple[int, Any, list[int]]] = [(0, first, [])]
-        while stack and tried < MAX_CONFIGURATIONS and longest < MAX_PREFIXES:
+        while stack and tried < MAX_CONFIGURATIONS and maximal_prefixes < MAX_PREFIXES:
             done, state, order = stack.pop()
             if (done, state) in seen:
                 continue
@@ -69,21 +69,21 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
                 _next_candidates(entries, done), key=lambda i: (entries[i].ret != OPEN, -i)
             ):
                 e = entries[i]
-                after = _step(model, state, e)
+                after = _apply_operation(model, state, e)
                 if after is not INCONSISTENT:
                     extended = extended or e.ret != OPEN
                     stack.append((done | 1 << i, after, [*order, i]))
             if not extended:
                 count = (done & completed).bit_count()
-                ends.append((count, -len(order), order, first))
-                longest += count == all_but_one
-    ends.sort(key=lambda end: end[:2], reverse=True)
+                dead_ends.append((count, -len(order), order, first))
+                maximal_prefixes += count == all_but_one
+    dead_ends.sort(key=lambda end: end[:2], reverse=True)
     prefixes: list[Prefix] = []
-    best_count = ends[0][0] if ends else 0
-    for count, _, order, first in ends:
+    best_count = dead_ends[0][0] if dead_ends else 0
+    for count, _, order, first in dead_ends:
         if count < best_count or len(prefixes) == MAX_PREFIXES:
             break
-        states = _states(model, first, [entries[i] for i in order])
+        states = _states_along_order(model, first, [entries[i] for i in order])
         state = states[-1]
         rejected = [
             i
@@ -101,15 +101,15 @@ def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
     return prefixes
 
 
-def _states(model: Model, first: Any, order: Sequence[Entry]) -> list[Any]:
+def _states_along_order(model: Model, first: Any, order: Sequence[Entry]) -> list[Any]:
     """Return the initial state, and the state after each operation of a legal order."""
     states = [first]
     for e in order:
-        states.append(_step(model, states[-1], e))
+        states.append(_apply_operation(model, states[-1], e))
     return states
 
 
-def as_recorded(e: Entry) -> Entry:
+def with_recorded_completion(e: Entry) -> Entry:
     """Restore the completion of an operation, which shrinking may have removed."""
     pair = e.pair
     if pair is None or pair.done is None or pair.type != "ok" or pair.invoke.index != e.call:
@@ -127,7 +127,7 @@ def _next_candidates(entries: list[Entry], done: int) -> list[int]:
     return [i for i in left if entries[i].call <= deadline]
 
 
-def _step(model: Model, state: Any, e: Entry) -> Any:
+def _apply_operation(model: Model, state: Any, e: Entry) -> Any:
     """Apply an operation to a state, which may be the placeholder `OTHER`.
 
     `OTHER` stands for a state that no operation requires, so only operations that do not require
@@ -178,8 +178,8 @@ def state_text(model: Model, state: Any) -> str:
         return "some other value"
     if isinstance(model, FormatsStates):
         return model.told(state)
-    return _values_text(state) if isinstance(state, tuple) else brief(state)
+    return _values_text(state) if isinstance(state, tuple) else abbreviate(state)
 
 
 def _values_text(values: Sequence[Any]) -> str:
-    return brief(values[0] if len(values) == 1 else tuple(values))
+    return abbreviate(values[0] if len(values) == 1 else tuple(values))

@@ -25,7 +25,7 @@ from harness.models.base import LEAST, Container, Model, Registers
 from harness.native import _core
 
 
-class Keys:
+class OperationsByKey:
     """The operations on some keys, available both as entries and as columns.
 
     Attributes:
@@ -50,9 +50,9 @@ class Keys:
         """Return the operations of one key."""
         return self._entries[key]
 
-    def only(self, key_numbers: Sequence[int]) -> Keys:
+    def only(self, key_numbers: Sequence[int]) -> OperationsByKey:
         """Return the operations of only the keys with the given numbers."""
-        return self if len(key_numbers) == len(self) else Keys(map(self.of, key_numbers))
+        return self if len(key_numbers) == len(self) else OperationsByKey(map(self.of, key_numbers))
 
     @cached_property
     def rows(self) -> Sequence[Sequence[int]]:
@@ -69,7 +69,7 @@ class Keys:
             return None
         return array("i", [k for k, entries in enumerate(self.entries) for _ in entries])
 
-    def letters(self) -> tuple[Any, list[DistinctOp]]:
+    def distinct_operations(self) -> tuple[Any, list[DistinctOp]]:
         """Number the distinct (f, value, known) triples. Return (number of each row, triples)."""
         found: dict[DistinctOp, int] = {}
         numbers = [
@@ -86,7 +86,7 @@ class Keys:
         """
         return None
 
-    def contents(self, model: Container) -> tuple[Any, Any]:
+    def container_columns(self, model: Container) -> tuple[Any, Any]:
         """Return two arrays for a container: each row's INSERT or REMOVE, and its value id."""
         all_rows = [e for entries in self.entries for e in entries]
         kinds = array("i", [model.container_roles[e.f] for e in all_rows])
@@ -98,12 +98,14 @@ class Keys:
     def with_key_local_indices(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
         """Convert the row numbers in each key's outcome to indices within that key."""
         return [
-            with_indices_mapped(o, partial(bisect_left, self.rows[k])) if o.names_operations else o
+            with_indices_mapped(o, partial(bisect_left, self.rows[k]))
+            if o.has_operation_indices
+            else o
             for k, o in enumerate(outcomes)
         ]
 
 
-class ColumnKeys(Keys):
+class ColumnarOperationsByKey(OperationsByKey):
     """Operations by key that are stored in the columns of a recorded history."""
 
     def __init__(self, columns: Columns) -> None:
@@ -120,7 +122,7 @@ class ColumnKeys(Keys):
     def of(self, key: int) -> Sequence[Entry]:
         """Return the operations of one key. Each `Entry` is created when it is accessed."""
         cached = self.__dict__.get("entries")
-        return _Rows(self._columns, self.rows[key]) if cached is None else cached[key]
+        return _LazyEntries(self._columns, self.rows[key]) if cached is None else cached[key]
 
     @cached_property
     def rows(self) -> Sequence[Sequence[int]]:
@@ -132,7 +134,7 @@ class ColumnKeys(Keys):
     def key_numbers(self) -> Any:
         return self._columns.key if len(self) > 1 else None
 
-    def letters(self) -> tuple[Any, list[DistinctOp]]:
+    def distinct_operations(self) -> tuple[Any, list[DistinctOp]]:
         columns = self._columns
         values = columns.f, columns.shape, columns.a, columns.b, columns.c
         numbers, first_rows = _core.letters(*values, columns.ret)
@@ -156,7 +158,7 @@ class ColumnKeys(Keys):
         requires, installs = (memoryview(column).cast("i") for column in found)
         return requires, installs, len(columns.values)
 
-    def contents(self, model: Container) -> tuple[Any, Any]:
+    def container_columns(self, model: Container) -> tuple[Any, Any]:
         columns = self._columns
         roles = [model.container_roles[name] for name in columns.names]
         kinds = array("i", [roles[f] for f in columns.f])
@@ -192,7 +194,7 @@ def _number_values(values: Sequence[Any], model: Container) -> list[int]:
     return [-1 if v is None else numbers[v] for v in values]
 
 
-class _Rows(Sequence[Entry]):
+class _LazyEntries(Sequence[Entry]):
     """A sequence of `Entry` objects that are created from columnar rows on access."""
 
     def __init__(self, columns: Columns, rows: Sequence[int]) -> None:
@@ -219,7 +221,7 @@ class Problem(Struct, frozen=True):
         orders: Whether to return a linearization of each valid key, which only the search finds.
     """
 
-    keys: Keys
+    keys: OperationsByKey
     model: Model
     budget: Budget
     zones: bool = True

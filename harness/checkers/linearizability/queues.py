@@ -26,7 +26,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome
-from harness.checkers.linearizability.search import outcome_of
+from harness.checkers.linearizability.search import outcome_from_native
 from harness.history.columns import OPEN
 from harness.models.base import FIRST, INSERT, REMOVE, last_read
 from harness.models.list_queue import parse_push
@@ -47,23 +47,23 @@ def decide(keys: Sequence[Sequence[Entry]]) -> list[Outcome | None]:
     attempts.
     """
     found: list[Outcome | None] = []
-    hard: dict[int, _OrderFinder] = {}
-    work = MAX_RESTART_WORK
+    unresolved: dict[int, _OrderFinder] = {}
+    work_left = MAX_RESTART_WORK
     for k, entries in enumerate(keys):
         outcome = _decide_or_prepare(entries)
         if isinstance(outcome, _OrderFinder):
-            work += outcome.work
+            work_left += outcome.work
             if outcome.try_construct(0):
                 outcome = Outcome(True, "construction")
             else:
-                hard[k], outcome = outcome, None
+                unresolved[k], outcome = outcome, None
         found.append(outcome)
     for attempt in range(1, MAX_ATTEMPTS):
-        for k, order in list(hard.items()):
-            work -= order.work
-            if work > 0 and order.try_construct(attempt):
+        for k, finder in list(unresolved.items()):
+            work_left -= finder.work
+            if work_left > 0 and finder.try_construct(attempt):
                 found[k] = Outcome(True, "construction")
-                del hard[k]
+                del unresolved[k]
     return found
 
 
@@ -73,8 +73,8 @@ def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | Non
     Returns the outcome, an `_OrderFinder` if the FIFO conditions do not suffice, or None if the key
     needs the general search.
     """
-    names = [parse_push(e.value)[0] for e in entries if e.f == "push"]
-    if len(set(names)) != len(names):
+    elements = [parse_push(e.value)[0] for e in entries if e.f == "push"]
+    if len(set(elements)) != len(elements):
         return None
     certain = [e for e in entries if e.known and e.ret != OPEN]
     last = cast(Entry | None, last_read(certain))
@@ -89,13 +89,13 @@ def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | Non
         return outcome if is_plain_fifo and last is None else Outcome(False, "fifo")
     if outcome.valid and is_plain_fifo:
         return outcome
-    if len(names) > MAX_ELEMENTS or any(e.f == "read" and e.known and e is not last
+    if len(elements) > MAX_ELEMENTS or any(e.f == "read" and e.known and e is not last
                                         for e in entries):  # fmt: skip
         return None
     # `_PushOrderAttempt` indexes tables by queue length, so a history with an impossible length is
     # left to the general search.
     lengths = (parse_push(e.value)[1] for e in entries if e.f == "push")
-    if any(n is not None and not (0 < n <= len(names) and type(n) is int) for n in lengths):
+    if any(n is not None and not (0 < n <= len(elements) and type(n) is int) for n in lengths):
         return None
     return _OrderFinder(entries, last)
 
@@ -114,24 +114,24 @@ class _OrderFinder:
 
     def __init__(self, entries: Sequence[Entry], last: Entry | None) -> None:
         self._entries = entries
-        self._last = [last] if last is not None else []
+        self._final_read = [last] if last is not None else []
         self._empty_pops = [
             e for e in entries if e.f == "pop" and e.ret != OPEN and e.value is None
         ]
         self._unknown_pops = [e for e in entries if e.f == "pop" and e.ret == OPEN]
         pops = {e.value: e for e in entries if e.f == "pop" and e.ret != OPEN}
-        left = {name: i for i, name in enumerate(final_elements(last))}
+        final_positions = {name: i for i, name in enumerate(final_elements(last))}
         # With no final read and no pop of unknown outcome, every unpopped element stays queued.
         unread = 0 if last is None and not self._unknown_pops else None
         end = OPEN if last is None else last.ret
         self._elements = [
-            _Element(e, pops.get(name), left.get(name, unread), end)
+            _QueueElement(e, pops.get(name), final_positions.get(name, unread), end)
             for e in entries
             if e.f == "push"
             for name in parse_push(e.value)[:1]
             # A push of unknown outcome whose element was never observed is assumed not to have
             # happened.
-            if e.ret != OPEN or name in pops or name in left
+            if e.ret != OPEN or name in pops or name in final_positions
         ]
         self.work = len(self._elements) ** 2
 
@@ -140,9 +140,9 @@ class _OrderFinder:
         construction = _PushOrderAttempt(
             self._elements, self._empty_pops, self._unknown_pops, attempt
         )
-        if not construction.succeeds(int(TRIES_PER_ELEMENT * len(self._elements))):
+        if not construction.try_order_pushes(int(TRIES_PER_ELEMENT * len(self._elements))):
             return False
-        return is_linearization([*construction.order(), *self._last], self._entries)
+        return is_linearization([*construction.linearization(), *self._final_read], self._entries)
 
 
 def is_linearization(order: Sequence[Entry], entries: Sequence[Entry]) -> bool:
@@ -174,8 +174,8 @@ def _check_as_fifo(entries: Sequence[Entry], last: Entry | None) -> Outcome:
 
     The final read becomes one pop for each of its elements, and then a pop of the empty queue.
     """
-    left = final_elements(last)
-    scale = 2 * len(left) + 3  # spread the positions, to fit the final read's pops in between
+    remaining = final_elements(last)
+    scale = 2 * len(remaining) + 3  # spread the positions, to fit the final read's pops in between
     numbers: dict[Hashable, int] = {}
     call, ret, kind, value = array("q"), array("q"), array("i"), array("i")
 
@@ -192,13 +192,13 @@ def _check_as_fifo(entries: Sequence[Entry], last: Entry | None) -> Outcome:
         elif e.f == "pop":
             add(e.call * scale, end, REMOVE, e.value if e.ret != OPEN else None)
     if last is not None:
-        for i, element in enumerate((*left, None)):
+        for i, element in enumerate((*remaining, None)):
             add(last.ret * scale + 2 * i + 1, last.ret * scale + 2 * i + 2, REMOVE, element)
     (found,) = _core.containers(FIRST, call, ret, None, kind, value, 1)
-    return outcome_of(*found)
+    return outcome_from_native(*found)
 
 
-class _Element:
+class _QueueElement:
     """A pushed element, with the intervals in which it entered and left the queue.
 
     Attributes:
@@ -231,7 +231,7 @@ class _Element:
         self.in_ret = min(self.in_ret, self.out_ret, last)
 
 
-class _Step(NamedTuple):
+class _PushStep(NamedTuple):
     """The state of an attempt to order the pushes, after one more push.
 
     Attributes:
@@ -241,10 +241,10 @@ class _Step(NamedTuple):
         others: The untried alternatives, as (element, now, gone), with the best alternative last.
     """
 
-    element: _Element
+    element: _QueueElement
     now: int
     gone: int
-    others: list[tuple[_Element, int, int]]
+    others: list[tuple[_QueueElement, int, int]]
 
 
 class _PushOrderAttempt:
@@ -257,7 +257,7 @@ class _PushOrderAttempt:
 
     def __init__(
         self,
-        elements: Sequence[_Element],
+        elements: Sequence[_QueueElement],
         empty_pops: Sequence[Entry],
         unknown_pops: Sequence[Entry],
         attempt: int,
@@ -279,15 +279,15 @@ class _PushOrderAttempt:
             if e.length is not None:
                 e.latest = e.length + bisect_right(calls, e.in_ret)
                 e.latest += rng.uniform(-RANK_JITTER, RANK_JITTER) - e.earlier if attempt else 0
-        self._steps: list[_Step] = []
+        self._steps: list[_PushStep] = []
 
-    def succeeds(self, tries: int) -> bool:
+    def try_order_pushes(self, tries: int) -> bool:
         """Return whether all pushes can be ordered within `tries` steps."""
-        late: set[_Element] = set()
+        late: set[_QueueElement] = set()
         while self._pending:
             tries -= 1
             now, gone = self._steps[-1][1:3] if self._steps else (-1, 0)
-            found = self._candidates(now, gone) if tries >= 0 else []
+            found = self._next_push_candidates(now, gone) if tries >= 0 else []
             if not found and tries >= 0:
                 late.add(min(self._pending, key=lambda e: e.in_ret))
             while not found:
@@ -302,10 +302,10 @@ class _PushOrderAttempt:
                 found = undone.others
             element, now, gone = found.pop()
             self._pending.remove(element)
-            self._steps.append(_Step(element, now, gone, found))
+            self._steps.append(_PushStep(element, now, gone, found))
         return True
 
-    def _pop_times(self, now: int, gone: int) -> list[int]:
+    def _earliest_pop_times(self, now: int, gone: int) -> list[int]:
         """Return the earliest positions by which 0, 1, 2, … more elements can have been popped."""
         times = [now]
         taken = sum(step.element.taken for step in self._steps[:gone])
@@ -322,9 +322,9 @@ class _PushOrderAttempt:
             times.append(now)
         return times
 
-    def _candidates(self, now: int, gone: int) -> list[tuple[_Element, int, int]]:
+    def _next_push_candidates(self, now: int, gone: int) -> list[tuple[_QueueElement, int, int]]:
         """Return the elements that can be pushed next, with the most urgent element last."""
-        times = self._pop_times(now, gone)
+        times = self._earliest_pop_times(now, gone)
         queue = [step.element.out_ret for step in self._steps[gone:]]
         # `due[n]` is the position by which the next pop must happen, once n more elements are
         # popped.
@@ -339,18 +339,22 @@ class _PushOrderAttempt:
                 first, second = e, first.out_ret
             elif e.out_ret < second and e is not first:
                 second = e.out_ret
-        least, early = self._length_limits()
+        min_length, premature_lengths = self._length_limits()
         found = []
         for e in self._pending:
             if e.in_call > deadline:
                 break
-            more = 0 if e.length is None else len(self._steps) + 1 - e.length - gone
-            if not 0 <= more < len(times) or (e.length or least) < least or e.length in early:
+            extra_pops = 0 if e.length is None else len(self._steps) + 1 - e.length - gone
+            if (
+                not 0 <= extra_pops < len(times)
+                or (e.length or min_length) < min_length
+                or e.length in premature_lengths
+            ):
                 continue
-            at = max(times[more], e.in_call)
+            at = max(times[extra_pops], e.in_call)
             before = second if e is first else first.out_ret
-            if at <= min(deadline, due[more]) and before >= e.out_call:
-                found.append((e, at, gone + more))
+            if at <= min(deadline, due[extra_pops]) and before >= e.out_call:
+                found.append((e, at, gone + extra_pops))
         found.sort(key=lambda each: (-each[0].latest, -each[1], -each[0].in_ret))
         return found
 
@@ -364,15 +368,15 @@ class _PushOrderAttempt:
         # Each table is indexed by the length that a pending push returned.
         calls, returns = [OPEN] * (max_length + 2), [OPEN] * (max_length + 2)
         count = [0] * (max_length + 2)
-        leaves, goes_in, comes_out = (
+        first_pop_return, last_push_call, last_pop_call = (
             [2 * OPEN] * (max_length + 2),
             [-1] * (max_length + 2),
             [-1] * (max_length + 2),
         )
-        free = OPEN
+        first_lengthless_call = OPEN
         for e in self._pending:
             if e.length is None:
-                free = min(free, e.in_call)
+                first_lengthless_call = min(first_lengthless_call, e.in_call)
                 continue
             n = e.length
             # Plain comparisons, because calls of min() and max() would dominate the run time.
@@ -381,33 +385,33 @@ class _PushOrderAttempt:
                 calls[n] = e.in_call
             if e.in_ret < returns[n]:
                 returns[n] = e.in_ret
-            if e.out_ret < leaves[n]:
-                leaves[n] = e.out_ret
-            if e.in_call > goes_in[n]:
-                goes_in[n] = e.in_call
-            if e.out_call > comes_out[n]:
-                comes_out[n] = e.out_call
-        early = set()
-        if free == OPEN:
+            if e.out_ret < first_pop_return[n]:
+                first_pop_return[n] = e.out_ret
+            if e.in_call > last_push_call[n]:
+                last_push_call[n] = e.in_call
+            if e.out_call > last_pop_call[n]:
+                last_pop_call[n] = e.out_call
+        premature_lengths = set()
+        if first_lengthless_call == OPEN:
             # Indexed by n: the earliest push and pop completions among lengths below n.
             entered = [OPEN, *accumulate(returns, min)]
-            left = [2 * OPEN, *accumulate(leaves, min)]
+            left = [2 * OPEN, *accumulate(first_pop_return, min)]
             called = out = -1
             for n in range(max_length, 0, -1):
                 if count[n] == 1 and (entered[n] < called or left[n] < out):
-                    early.add(n)
-                called, out = max(called, goes_in[n]), max(out, comes_out[n])
+                    premature_lengths.add(n)
+                called, out = max(called, last_push_call[n]), max(out, last_pop_call[n])
         due = OPEN
         for n in range(max_length, 0, -1):
-            if due < min(free, calls[n]):
-                return n, early
+            if due < min(first_lengthless_call, calls[n]):
+                return n, premature_lengths
             due = min(due, returns[n])
-        return 0, early
+        return 0, premature_lengths
 
-    def order(self) -> list[Entry]:
+    def linearization(self) -> list[Entry]:
         """Return the pushes in their constructed order, interleaved with the pops."""
         now, gone = self._steps[-1][1:3] if self._steps else (-1, 0)
-        leave = gone + len(self._pop_times(now, gone)) - 1
+        leave = gone + len(self._earliest_pop_times(now, gone)) - 1
         unknown_pops = iter(self._unknown_pops)
         returns = [*accumulate((step.element.in_ret for step in self._steps[::-1]), min,
                                initial=OPEN)][::-1]  # fmt: skip

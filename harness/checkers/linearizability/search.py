@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability.encoding import DistinctOp, EncodedModel, OutOfMemory
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
-from harness.checkers.linearizability.problem import Keys, Problem
+from harness.checkers.linearizability.problem import OperationsByKey, Problem
 from harness.history.columns import OPEN
 from harness.models.base import (
     Model,
@@ -34,7 +34,7 @@ from harness.models.base import (
 )
 from harness.native import _core
 
-_ret = attrgetter("ret")
+_get_ret = attrgetter("ret")
 
 
 def search(problem: Problem) -> list[Outcome]:
@@ -43,7 +43,7 @@ def search(problem: Problem) -> list[Outcome]:
     if not len(keys):
         return []
     if implements_protocol(model, MonotonicModel) and implements_protocol(model, Projectable):
-        keys = Keys(_merge_unobserved(entries, model) for entries in keys.entries)
+        keys = OperationsByKey(_merge_unobserved(entries, model) for entries in keys.entries)
     call, ret = keys.times()
     op_numbers = step = reaches = texts = None
     states = None
@@ -51,14 +51,14 @@ def search(problem: Problem) -> list[Outcome]:
     if implements_protocol(model, Registers) and model.init() is None:
         states = keys.states(cast(Registers, model))
     if states is None:
-        op_numbers, distinct = keys.letters()
+        op_numbers, distinct = keys.distinct_operations()
         try:
             encoded = EncodedModel(model, distinct, len(call), budget)
         except OutOfMemory:
             return [Outcome(None, "memory", bytes=budget.bytes) for _ in range(len(keys))]
         states = encoded.requires, encoded.installs, encoded.states
         if encoded.needs_step:
-            step, texts = encoded.step, encoded.texts()
+            step, texts = encoded.step, encoded.string_tables()
         if implements_protocol(model, MonotonicModel):
             reaches = encoded.reaches
     requires, installs, count = states
@@ -81,7 +81,7 @@ def search(problem: Problem) -> list[Outcome]:
         problem.orders,
         os.cpu_count() or 1,
     )
-    outcomes = [outcome_of(*result) for result in decided]
+    outcomes = [outcome_from_native(*result) for result in decided]
     while len(outcomes) < len(keys):  # the native code omits trailing keys without rows
         outcomes.append(Outcome(True, "nothing to check"))
     return keys.with_key_local_indices(outcomes)
@@ -108,7 +108,7 @@ def _merge_unobserved(entries: Sequence[Entry], model: Any) -> Sequence[Entry]:
     return found
 
 
-def outcome_of(
+def outcome_from_native(
     valid: int, how: str, rows: list[int], configurations: int, size: int, stuck: int
 ) -> Outcome:
     """Convert the native result for one key to an `Outcome`."""
@@ -136,13 +136,13 @@ class SubsetChecker:
         op_numbers = array("i", [numbers.setdefault((e.f, e.value, e.known), len(numbers))
                              for e in entries])  # fmt: skip
         encoded = EncodedModel(model, list(numbers), len(entries), Budget())
-        texts = encoded.texts() if encoded.needs_step else None
+        texts = encoded.string_tables() if encoded.needs_step else None
         # Shrinking changes values only for `Projectable` models. For other models, the position of
         # the invocation identifies an operation.
         names = ("call", "f", "value") if implements_protocol(model, Projectable) else ("call",)
         self._identity = attrgetter(*names)
         self._rows = {identity: i for i, identity in enumerate(map(self._identity, entries))}
-        self._distinct = len(self._rows) == len(entries)
+        self._identities_are_unique = len(self._rows) == len(entries)
         self._native = _core.Few(
             array("q", [e.call for e in entries]),
             array("q", [e.ret for e in entries]),
@@ -165,9 +165,9 @@ class SubsetChecker:
         shrinking changed a value.
         """
         rows = array("i", map(self._rows.get, map(self._identity, subset), repeat(-1)))
-        if -1 in rows or not subset or not self._distinct:
+        if -1 in rows or not subset or not self._identities_are_unique:
             return None
-        is_open = bytes(map(OPEN.__eq__, map(_ret, subset)))
+        is_open = bytes(map(OPEN.__eq__, map(_get_ret, subset)))
         valid, configurations = self._native.check(
             rows, memoryview(is_open), budget.configurations, budget.bytes
         )

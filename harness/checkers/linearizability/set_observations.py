@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import OPEN, Marker
-from harness.models.presence import split
+from harness.models.presence import split_element_and_result
 
 SIZE: Final = Marker("SIZE")
 MEMBERS: Final = Marker("MEMBERS")
@@ -30,7 +30,7 @@ def as_query(e: Entry) -> tuple[Hashable, Any] | None:
         return SIZE, value
     if e.f == "any":
         return value, True
-    element, result = split(value)
+    element, result = split_element_and_result(value)
     if e.f == "contains":
         return element, result
     return (element, e.f == "add") if result is not None and not result else None
@@ -90,17 +90,17 @@ class SetObservations:
             elif e.f == "remove":
                 removes.append(e)
             else:
-                element = split(e.value)[0]
+                element = split_element_and_result(e.value)[0]
                 if element in self.lifetimes:
                     raise UnsupportedHistory
                 self.lifetimes[element] = Lifetime(e)
         for e in removes:
-            self._remove(e)
+            self._add_removal(e)
         self.queries.sort(key=lambda as_query: as_query[0].call)
         self._tighten_lifetimes()
 
-    def _remove(self, e: Entry) -> None:
-        element, removed = split(e.value)
+    def _add_removal(self, e: Entry) -> None:
+        element, removed = split_element_and_result(e.value)
         lifetime = self.lifetimes.get(element)
         if lifetime is None or lifetime.remove is not None:
             raise UnsupportedHistory
@@ -123,14 +123,14 @@ class SetObservations:
     def _tighten_lifetimes(self) -> None:
         """Tighten the bounds of each lifetime with the results of the queries."""
         lifetimes = self.lifetimes
-        for e, element in self.seen():
+        for e, element in self.presence_observations():
             lifetime = lifetimes.get(element)
             if lifetime is not None:
                 lifetime.begun = min(lifetime.begun, e.ret)
                 if lifetime.remove is not None:
                     lifetime.ending = max(lifetime.ending, e.call)
-        for e, element, inside in self.queries:
-            lifetime = None if inside else lifetimes.get(element)
+        for e, element, is_present in self.queries:
+            lifetime = None if is_present else lifetimes.get(element)
             if lifetime is None:
                 continue
             # An element that is absent after its addition must have been removed. An element that
@@ -140,10 +140,10 @@ class SetObservations:
             elif e.ret < lifetime.ending:
                 lifetime.begins = max(lifetime.begins, e.call)
 
-    def seen(self) -> list[tuple[Entry, Hashable]]:
+    def presence_observations(self) -> list[tuple[Entry, Hashable]]:
         """Return (operation, element) for each observation of an element as present."""
-        seen = [(e, element) for e, element, inside in self.queries
-                if inside and element is not SIZE]  # fmt: skip
+        seen = [(e, element) for e, element, is_present in self.queries
+                if is_present and element is not SIZE]  # fmt: skip
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]
 
     def find_contradictory_element(self) -> tuple[Hashable, ...]:
@@ -151,23 +151,23 @@ class SetObservations:
 
         The element is wrapped in a tuple because None can be an element.
         """
-        last = dict.fromkeys(self.lifetimes, -1)  # by element: the last invocation that saw it
-        for e, element in self.seen():
-            if element not in last or e.ret < self.lifetimes[element].add.call:
+        last_seen = dict.fromkeys(self.lifetimes, -1)  # by element: the last invocation that saw it
+        for e, element in self.presence_observations():
+            if element not in last_seen or e.ret < self.lifetimes[element].add.call:
                 return (element,)
-            last[element] = max(last[element], e.call)
-        until = {
+            last_seen[element] = max(last_seen[element], e.call)
+        present_until = {
             element: max(
-                lifetime.remove.call if lifetime.remove is not None else OPEN, last[element]
+                lifetime.remove.call if lifetime.remove is not None else OPEN, last_seen[element]
             )
             for element, lifetime in self.lifetimes.items()
         }
         for element, lifetime in self.lifetimes.items():
-            if lifetime.remove is not None and lifetime.remove.ret < last[element]:
+            if lifetime.remove is not None and lifetime.remove.ret < last_seen[element]:
                 return (element,)
-        for e, element, inside in self.queries:
-            absent = None if inside else self.lifetimes.get(element)
-            if absent is not None and absent.begun < e.call and e.ret < until[element]:
+        for e, element, is_present in self.queries:
+            absent = None if is_present else self.lifetimes.get(element)
+            if absent is not None and absent.begun < e.call and e.ret < present_until[element]:
                 return (element,)
         # Sweep the snapshots in order of invocation. `required` holds the elements that were
         # certainly added before the current snapshot began.
@@ -176,7 +176,7 @@ class SetObservations:
         for s in sorted(self.snapshots, key=lambda s: s.entry.call):
             while waiting and self.lifetimes[waiting[-1]].begun < s.entry.call:
                 element = waiting.pop()
-                required[element] = until[element]
+                required[element] = present_until[element]
             for element in [element for element, end in required.items() if end <= s.entry.call]:
                 del required[element]
             for element, end in required.items():
@@ -192,9 +192,9 @@ class SetObservations:
         """
         lifetimes = [*self.lifetimes.values()]
         # The elements that were certainly present during some interval.
-        sure = [lifetime for lifetime in lifetimes if lifetime.begun < lifetime.ending]
+        certain = [lifetime for lifetime in lifetimes if lifetime.begun < lifetime.ending]
         begins, ended = sorted(s.begins for s in lifetimes), sorted(s.ended for s in lifetimes)
-        begun, ending = sorted(s.begun for s in sure), sorted(s.ending for s in sure)
+        begun, ending = sorted(s.begun for s in certain), sorted(s.ending for s in certain)
         # The bounds on the size change only at these positions.
         moments = sorted({*begins, *begun, *ending, *ended})
         for e, element, size in self.queries:
@@ -202,9 +202,9 @@ class SetObservations:
                 continue
             first, last = bisect_left(moments, e.call), bisect_right(moments, e.ret)
             for at in (e.call, e.ret, *moments[first:last]):
-                least = bisect_left(begun, at) - bisect_right(ending, at)
-                most = bisect_right(begins, at) - bisect_left(ended, at)
-                if least <= size <= most:
+                min_size = bisect_left(begun, at) - bisect_right(ending, at)
+                max_size = bisect_right(begins, at) - bisect_left(ended, at)
+                if min_size <= size <= max_size:
                     break
             else:
                 return [*self._changes_refuting_size(e, size), e]
@@ -217,17 +217,17 @@ class SetObservations:
         throughout `e`. If the size is too large, the result is all changes invoked before `e`
         completed.
         """
-        inside, before = [], []
+        present_throughout, earlier_changes = [], []
         max_size = 0
         for lifetime in self.lifetimes.values():
             remove = lifetime.remove
             if lifetime.add.ret < e.call and (remove is None or remove.call > e.ret):
-                inside.append(lifetime.add)
+                present_throughout.append(lifetime.add)
             if lifetime.add.call < e.ret:
-                before.append(lifetime.add)
+                earlier_changes.append(lifetime.add)
                 max_size += remove is None or remove.ret > e.call
                 if remove is not None and remove.call < e.ret:
-                    before.append(remove)
-        if len(inside) > size:
-            return inside[: size + 1]
-        return before if max_size < size else []
+                    earlier_changes.append(remove)
+        if len(present_throughout) > size:
+            return present_throughout[: size + 1]
+        return earlier_changes if max_size < size else []

@@ -21,12 +21,12 @@ from harness.checkers.linearizability.set_observations import (
     as_query,
     result_matches,
 )
-from harness.models.presence import split
+from harness.models.presence import split_element_and_result
 
-MAX_CHANGES: Final = 2_000  # additions and removals that one search may try
+MAX_CHANGES_TRIED: Final = 2_000  # additions and removals that one search may try
 
 
-class _Change(NamedTuple):
+class _SetChange(NamedTuple):
     """An addition or a removal in a segment. Sets of operations are bit masks.
 
     Attributes:
@@ -48,7 +48,7 @@ class _Change(NamedTuple):
     after: int
 
 
-class _State(NamedTuple):
+class _SearchNode(NamedTuple):
     """A node of the search for an order of a segment.
 
     Attributes:
@@ -77,19 +77,19 @@ class _SegmentSearch:
         # Sorted by completion, so the lowest pending bit is the operation that must be placed
         # first.
         self._entries = sorted(entries, key=lambda e: e.ret)
-        self._all = (1 << len(entries)) - 1
+        self._all_mask = (1 << len(entries)) - 1
         self._queries: dict[int, tuple[Hashable, Any]] = {}  # (subject, result) by operation bit
         change_bits: dict[tuple[Hashable, bool], int] = {}  # by (element, is addition)
         for i, e in enumerate(self._entries):
             query = as_query(e)
             if query is None:
-                change_bits[split(e.value)[0], e.f == "add"] = 1 << i
+                change_bits[split_element_and_result(e.value)[0], e.f == "add"] = 1 << i
             else:
                 self._queries[1 << i] = query
         self._query_mask = sum(self._queries)
         self._changes = [
-            _Change(
-                bit, self._entry(bit).call, element, adds,
+            _SetChange(
+                bit, self._entry_for_bit(bit).call, element, adds,
                 self._queries_requiring(element, not adds),
                 change_bits.get((element, False), 0) if adds else 0,
                 0 if adds else change_bits.get((element, True), 0),
@@ -98,7 +98,7 @@ class _SegmentSearch:
         ]  # fmt: skip
         self._order: list[int] = []
 
-    def _entry(self, bit: int) -> Entry:
+    def _entry_for_bit(self, bit: int) -> Entry:
         return self._entries[bit.bit_length() - 1]
 
     def _queries_requiring(self, element: Hashable, present: bool) -> int:
@@ -120,7 +120,7 @@ class _SegmentSearch:
         path = [(state, self._next_changes(state))]
         seen = {state.done}
         tried = 0
-        while path and state.done != self._all and tried < MAX_CHANGES:
+        while path and state.done != self._all_mask and tried < MAX_CHANGES_TRIED:
             before, changes = path[-1]
             del self._order[before.operations :]
             change = next(changes, None)
@@ -134,32 +134,34 @@ class _SegmentSearch:
             if state.done not in seen:
                 seen.add(state.done)
                 path.append((state, self._next_changes(state)))
-        return [*map(self._entry, self._order)] if state.done == self._all else None
+        return [*map(self._entry_for_bit, self._order)] if state.done == self._all_mask else None
 
-    def _linearize_queries(self, done: int, members: frozenset[Any]) -> _State:
+    def _linearize_queries(self, done: int, members: frozenset[Any]) -> _SearchNode:
         """Linearize every query that real time allows next and whose result matches the members."""
         before = -1
-        while before != done != self._all:
+        while before != done != self._all_mask:
             before, due = done, self._earliest_pending_completion(done)
             pending = self._query_mask & ~done
             while pending:
                 bit = pending & -pending
                 pending ^= bit
-                if self._entry(bit).call <= due and result_matches(*self._queries[bit], members):
+                if self._entry_for_bit(bit).call <= due and result_matches(
+                    *self._queries[bit], members
+                ):
                     done |= bit
                     self._order.append(bit)
-        return _State(done, members, len(self._order))
+        return _SearchNode(done, members, len(self._order))
 
     def _earliest_pending_completion(self, done: int) -> int:
         """Return the earliest completion among the operations that are not linearized yet."""
-        pending = self._all & ~done
-        return self._entry(pending & -pending).ret
+        pending = self._all_mask & ~done
+        return self._entry_for_bit(pending & -pending).ret
 
-    def _next_changes(self, state: _State) -> Iterator[_Change]:
+    def _next_changes(self, state: _SearchNode) -> Iterator[_SetChange]:
         """Yield the possible next changes, first those that help the earliest pending query."""
-        if state.done == self._all:
+        if state.done == self._all_mask:
             return
-        due, pending = self._earliest_pending_completion(state.done), self._all & ~state.done
+        due, pending = self._earliest_pending_completion(state.done), self._all_mask & ~state.done
         possible = [
             c
             for c in self._changes

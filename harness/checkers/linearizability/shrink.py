@@ -123,25 +123,27 @@ def shrink_to_core(
     if outcome.counted:
         return Core([entries[i] for i in sorted(outcome.core)], None, minimal=False)
     shrinker = _Shrinker([], model, work)
-    if _steps_in_python(entries, model):
-        shrinker.weight = STEP_COST
+    if _needs_python_steps(entries, model):
+        shrinker.work_per_configuration = STEP_COST
     if (
         implements_protocol(model, ReportsAccessedKeys)
         and outcome.stuck >= 0
-        and shrinker.slice(entries, outcome.stuck)
+        and shrinker.try_backward_slice(entries, outcome.stuck)
     ):
         return shrinker.run()
     short = len(entries) <= WINDOW_SIZES[-1]
     if short:
         shrinker.core = entries = list(entries)
-        shrinker.prepare()
+        shrinker.encode_core()
     of_reads = of_reads and not shrinker.cumulative
-    if not (short and of_reads and shrinker.open_all()) and not (short and shrinker.forget_all()):
-        shrinker.start(entries, outcome)
+    if not (short and of_reads and shrinker.try_opening_all_writes()) and not (
+        short and shrinker.try_forgetting_all_results()
+    ):
+        shrinker.choose_initial_core(entries, outcome)
     return shrinker.run()
 
 
-def _steps_in_python(entries: Sequence[Entry], model: Model) -> bool:
+def _needs_python_steps(entries: Sequence[Entry], model: Model) -> bool:
     """Return whether the search must call a `Versioned` model's Python `step`, as for a set."""
     if not implements_protocol(model, Versioned) or implements_protocol(model, StringModel):
         return False
@@ -161,10 +163,10 @@ class _Shrinker:
             implements_protocol(model, MonotonicModel) or implements_protocol(model, Partitionable)
         )
         self.projectable = cast(Any, model) if implements_protocol(model, Projectable) else None
-        self.needed = _needed_for(model)
+        self.make_needed_predicate = _select_needed_predicate(model)
         step_cost = 1 if self.versioned else STEP_COST
         self.work_left = work // (getattr(model, "cost", 1) * step_cost)
-        self.weight = 1
+        self.work_per_configuration = 1
         # If set, each check is limited to about twice the configurations that refuted the core.
         self.cheap_checks = False
         self.undecided = False  # whether a check of a candidate ran out of budget
@@ -179,7 +181,7 @@ class _Shrinker:
         """Return whether the candidate is a violation from each of the initial states."""
         models = [self.model]
         if initial is not None:
-            models = [beginning_with(self.model, state) for state in initial]
+            models = [with_initial_state(self.model, state) for state in initial]
         cost = 0
         for model in models:
             if self.exhausted:
@@ -187,10 +189,10 @@ class _Shrinker:
             max_configurations = (
                 2 * self.core_cost + 100 if self.cheap_checks else MAX_CONFIGURATIONS
             )
-            left = max(1, self.work_left // self.weight)
+            left = max(1, self.work_left // self.work_per_configuration)
             budget = Budget(min(max_configurations, MAX_CONFIGURATIONS, left), MAX_BYTES)
-            valid, configurations = self._decide(candidate, model, budget)
-            self.work_left -= len(candidate) + self.weight * configurations
+            valid, configurations = self._decide_candidate(candidate, model, budget)
+            self.work_left -= len(candidate) + self.work_per_configuration * configurations
             self.undecided = self.undecided or valid is None
             if valid is not False:
                 return False
@@ -198,7 +200,7 @@ class _Shrinker:
         self.core_cost = cost
         return True
 
-    def _decide(
+    def _decide_candidate(
         self, candidate: list[Entry], model: Model, budget: Budget
     ) -> tuple[bool | None, int]:
         """Return (whether the candidate is linearizable, number of configurations visited)."""
@@ -219,14 +221,14 @@ class _Shrinker:
         self.core = candidate
         return True
 
-    def start(self, entries: Sequence[Entry], outcome: Outcome) -> None:
+    def choose_initial_core(self, entries: Sequence[Entry], outcome: Outcome) -> None:
         """Choose the operations from which shrinking starts.
 
         These are the operations that the deciding algorithm reported, or else all operations up to
         the completion that could not be linearized. In a long history, a window at the end of that
         range is used if it suffices.
         """
-        if outcome.about and self._restrict_to(entries, outcome.about):
+        if outcome.about and self._try_restricting_to_values(entries, outcome.about):
             return
         reported = sorted((entries[i] for i in outcome.core), key=lambda e: e.call)
         if self.cumulative:
@@ -242,7 +244,7 @@ class _Shrinker:
         if self._find_window(entries, stop, end) or (reported and self.try_candidate(reported)):
             return
         self.core = list(entries)
-        if self.try_candidate(self._truncate(self.core[:stop], end)):
+        if self.try_candidate(self._truncate_history(self.core[:stop], end)):
             return
         last = max((e.ret for e in entries if e.ret != OPEN), default=end)
         if end != last and self._find_window(entries, len(entries), last):
@@ -250,15 +252,17 @@ class _Shrinker:
         if outcome.how == "search":
             self.core_cost = outcome.configurations
 
-    def slice(self, entries: Sequence[Entry], stuck: int) -> bool:
+    def try_backward_slice(self, entries: Sequence[Entry], stuck: int) -> bool:
         """Try the dependencies of entry `stuck` as the core, at first without other reads."""
         last, model = entries[stuck], cast(ReportsAccessedKeys, self.model)
-        truncated = self._truncate([e for e in entries if e.call < last.ret], last.ret)
+        truncated = self._truncate_history([e for e in entries if e.call < last.ret], last.ret)
         return self.try_candidate(
             backward_slice(last, truncated, model, lambda e: not self._is_read_only(e))
         ) or self.try_candidate(backward_slice(last, truncated, model, lambda e: True))
 
-    def _restrict_to(self, entries: Sequence[Entry], about: Sequence[Hashable]) -> bool:
+    def _try_restricting_to_values(
+        self, entries: Sequence[Entry], about: Sequence[Hashable]
+    ) -> bool:
         """Try the history restricted to the values in `about` as the core."""
         model = self.projectable
         if model is None:
@@ -266,7 +270,7 @@ class _Shrinker:
         others = {v for e in entries for v in model.mentions(e.f, e.value, e.known)} - {*about}
         return self.try_candidate(_remove_values(list(entries), model, [*others]))
 
-    def _truncate(self, entries: Sequence[Entry], end: int) -> list[Entry]:
+    def _truncate_history(self, entries: Sequence[Entry], end: int) -> list[Entry]:
         """Cut the history at `end`. Writes in flight lose their completion; reads are dropped."""
         return [
             e if e.ret <= end else replace(e, ret=OPEN)
@@ -309,8 +313,8 @@ class _Shrinker:
         straddling = [e for e in (entries[i] for i in range(begin)) if e.ret >= since]
         opened = [replace(e, ret=OPEN) for e in straddling if not self._is_read_only(e)]
         candidate = [
-            *_limit_copies(opened, stop - begin),
-            *self._truncate(entries[begin:stop], end),
+            *_limit_duplicates(opened, stop - begin),
+            *self._truncate_history(entries[begin:stop], end),
         ]
         states = _required_states(candidate, cast(Versioned, self.model))
         if states is None or not self.is_violation(candidate, states):
@@ -318,21 +322,21 @@ class _Shrinker:
         self.core, self.initial = candidate, states
         return True
 
-    def prepare(self) -> None:
+    def encode_core(self) -> None:
         """Encode the core once, so that the native search can check its subsets quickly."""
         if needs_search(self.model):
             with contextlib.suppress(OutOfMemory):
                 self._subsets = SubsetChecker(self.core, self.model)
 
     def run(self) -> Core:
-        self._shrink()
+        self._relax_until_minimal()
         core = sorted(self.core, key=lambda e: (e.call, e.ret))
         return Core(core, self.initial, not self.exhausted and not self.undecided)
 
-    def _shrink(self) -> None:
+    def _relax_until_minimal(self) -> None:
         """Shrink until no step succeeds, first with cheap checks and then with full checks."""
         if self.initial is None and self._subsets is None:
-            self.prepare()
+            self.encode_core()
         # Measure the cost of refuting the core, from which the limit of the cheap checks is
         # derived.
         if self.core_cost == MAX_CONFIGURATIONS:
@@ -345,21 +349,21 @@ class _Shrinker:
             self._forget_results()
             self._drop_values()
             if not self.cumulative:
-                self._open_outcomes()
-                self._drop_unneeded()
+                self._remove_completions()
+                self._drop_unneeded_writes()
             if self.core == before:
                 if not self.cheap_checks or not self.undecided:
                     return
                 self.cheap_checks = False
 
-    def forget_all(self) -> bool:
+    def try_forgetting_all_results(self) -> bool:
         """Try forgetting the results of all writes, which gives the simplest explanation."""
         model = self.projectable
         return model is not None and self.try_candidate(
             [replace(e, value=model.forget(e.f, e.value, e.known)) for e in self.core]
         )
 
-    def open_all(self) -> bool:
+    def try_opening_all_writes(self) -> bool:
         """Try removing the completions of all writes, so that only reads contradict each other."""
         return self.try_candidate(
             [e if self._is_read_only(e) else replace(e, ret=OPEN) for e in self.core]
@@ -396,17 +400,19 @@ class _Shrinker:
     def _drop_reads(self) -> None:
         reads = [e for e in self.core if self._is_read_only(e)]
         if not self.versioned:  # exploring the model's states may reveal more read-only operations
-            versions_of = _versions_of(self.core, self.model)
+            versions_of = _make_versions_lookup(self.core, self.model)
             found = {id(e) for e in reads}
             reads += [
                 e for e in self.core
                 if id(e) not in found and (versions := versions_of(e)) and versions[1] is KEEP
             ]  # fmt: skip
         reads.sort(key=lambda e: e.ret, reverse=True)
-        if not self.try_candidate(self._without(reads[1:])):  # the last read alone often suffices
-            self._relax_all(reads, self._without)
+        if not self.try_candidate(
+            self._core_without(reads[1:])
+        ):  # the last read alone often suffices
+            self._relax_all(reads, self._core_without)
 
-    def _without(self, chunk: list[Entry]) -> list[Entry]:
+    def _core_without(self, chunk: list[Entry]) -> list[Entry]:
         dropped = {id(e) for e in chunk}
         return [e for e in self.core if id(e) not in dropped]
 
@@ -436,9 +442,9 @@ class _Shrinker:
         }
         self._relax_all(list(values), lambda chunk: _remove_values(self.core, model, chunk))
 
-    def _open_outcomes(self) -> None:
+    def _remove_completions(self) -> None:
         """Try removing each write's completion, or the whole write if no operation needs it."""
-        needed = self.needed(self.core, self.model)
+        needed = self.make_needed_predicate(self.core, self.model)
         returned = [e for e in self.core if e.ret != OPEN and not self._is_read_only(e)]
         opened = {id(e): replace(e, ret=OPEN) if needed(e) else None for e in returned}
 
@@ -449,21 +455,21 @@ class _Shrinker:
 
         self._relax_all(returned, open_some)
 
-    def _drop_unneeded(self) -> None:
+    def _drop_unneeded_writes(self) -> None:
         """Drop the operations without a completion that make no other operation legal."""
-        needed = self.needed(self.core, self.model)
+        needed = self.make_needed_predicate(self.core, self.model)
         unneeded = [e for e in self.core if e.ret == OPEN and not needed(e)]
-        self._relax_all(unneeded, self._without)
+        self._relax_all(unneeded, self._core_without)
 
 
-def beginning_with(model: Model, state: Hashable) -> Model:
+def with_initial_state(model: Model, state: Hashable) -> Model:
     """Return a copy of the model with another initial state."""
     other = copy.copy(model)
     other.init = lambda: state  # type: ignore[method-assign]
     return other
 
 
-def _limit_copies(opened: list[Entry], limit: int) -> list[Entry]:
+def _limit_duplicates(opened: list[Entry], limit: int) -> list[Entry]:
     """Keep at most `limit` copies of each distinct operation that has no completion.
 
     `limit` is the number of other operations in the core. At most one copy has to take effect
@@ -498,7 +504,9 @@ def _required_states(entries: Sequence[Entry], model: Versioned) -> list[Hashabl
 Versions = tuple[Any, Any]  # (required state, installed state); see `Versioned.versions`
 
 
-def _versions_of(core: Sequence[Entry], model: Model) -> Callable[[Entry], Versions | None]:
+def _make_versions_lookup(
+    core: Sequence[Entry], model: Model
+) -> Callable[[Entry], Versions | None]:
     """Return a function from an entry to its (required state, installed state), or to None.
 
     The states come from the model's `versions` method, or from exploring the model's states.
@@ -532,16 +540,22 @@ def _remove_values(
     return entries
 
 
-def _needed_for(model: Model) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
+def _select_needed_predicate(
+    model: Model,
+) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
     """Choose how to test whether an operation without a completion could make a core legal."""
     if implements_protocol(model, Projectable) and not implements_protocol(model, Registers):
-        return _needed_in_a_collection
-    return _needed_in_a_text if implements_protocol(model, StringModel) else _needed_by_states
+        return _needed_predicate_for_collection
+    return (
+        _needed_predicate_for_string
+        if implements_protocol(model, StringModel)
+        else _needed_predicate_for_states
+    )
 
 
-def _needed_by_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], bool]:
+def _needed_predicate_for_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], bool]:
     """Return a predicate: whether another operation requires the state that an entry installs."""
-    versions_of = _versions_of(core, model)
+    versions_of = _make_versions_lookup(core, model)
     required: dict[Any, int] = {}
     for e in core:
         versions = versions_of(e)
@@ -560,7 +574,7 @@ def _needed_by_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], 
     return needed
 
 
-def _needed_in_a_collection(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
+def _needed_predicate_for_collection(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
     """Return a predicate: whether other operations may depend on an entry's change to a collection.
 
     That is the case if another operation mentions the entry's element, or has a result.
@@ -583,7 +597,7 @@ def _needed_in_a_collection(core: Sequence[Entry], model: Any) -> Callable[[Entr
     return needed
 
 
-def _needed_in_a_text(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
+def _needed_predicate_for_string(core: Sequence[Entry], model: Any) -> Callable[[Entry], bool]:
     """Return a predicate: whether a read returned the string that an entry puts or appends."""
     contents = []
     for e in core:

@@ -29,7 +29,7 @@ MIN_FAILURE_LIMIT: Final = 5_000
 FAILURES_BEFORE_TEST: Final = 50
 
 
-class Order(NamedTuple):
+class SnapshotOrder(NamedTuple):
     """The result of ordering the snapshots of a set.
 
     Attributes:
@@ -52,7 +52,7 @@ class _Cursors(NamedTuple):
     by_ended: int = 0
 
 
-class _Step(NamedTuple):
+class _PlacedSnapshot(NamedTuple):
     """A snapshot that was appended to the order, with the state to restore on backtracking."""
 
     snapshot: int
@@ -64,22 +64,24 @@ class _Step(NamedTuple):
     begun: list[Hashable]
 
 
-def order_snapshots(guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> Order:
+def order_snapshots(
+    guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]
+) -> SnapshotOrder:
     """Order the snapshots, starting from a guess that is nearly right."""
-    search = _Search(guess, lifetimes)
+    search = _SnapshotOrderSearch(guess, lifetimes)
     max_failures = max(MIN_FAILURE_LIMIT, FAILURES_PER_SNAPSHOT * len(guess))
     next_test = FAILURES_BEFORE_TEST
     while search.advance():
         if search.failures > max_failures:
-            return Order(None)
+            return SnapshotOrder(None)
         if search.failures > next_test:
             about = search.blocking_elements()
             if _has_no_order(guess, lifetimes, about):
-                return Order(None, about)
+                return SnapshotOrder(None, about)
             next_test *= 4
     if len(search.steps) < len(guess):
-        return Order(None, search.blocking_elements())
-    return Order([(guess[step.snapshot], step.begun) for step in search.steps])
+        return SnapshotOrder(None, search.blocking_elements())
+    return SnapshotOrder([(guess[step.snapshot], step.begun) for step in search.steps])
 
 
 def _has_no_order(
@@ -90,7 +92,7 @@ def _has_no_order(
     This search is fast, because it branches only where these elements change.
     """
     elements = frozenset(about)
-    search = _Search(
+    search = _SnapshotOrderSearch(
         [Snapshot(s.entry, s.members & elements) for s in guess], {e: lifetimes[e] for e in about}
     )
     while search.advance():
@@ -99,16 +101,16 @@ def _has_no_order(
     return len(search.steps) < len(guess)
 
 
-class _Search:
+class _SnapshotOrderSearch:
     """A backtracking search for the order of the snapshots."""
 
     def __init__(self, guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> None:
         self._guess = guess
         self._lifetimes = lifetimes
-        self._showing: dict[Hashable, list[int]] = {}  # snapshot indices, by element
+        self._snapshots_containing: dict[Hashable, list[int]] = {}  # snapshot indices, by element
         for i, s in enumerate(guess):
             for element in s.members:
-                self._showing.setdefault(element, []).append(i)
+                self._snapshots_containing.setdefault(element, []).append(i)
         self._by_begun = sorted(lifetimes, key=lambda element: lifetimes[element].begun)
         self._by_ended = sorted(lifetimes, key=lambda element: lifetimes[element].ended)
         self._by_call = sorted(range(len(guess)), key=lambda i: guess[i].entry.call)
@@ -118,32 +120,32 @@ class _Search:
         self._members: frozenset[Hashable] = frozenset()
         self._now = -1  # the latest invocation placed so far
         self._cursors = _Cursors()
-        self.steps: list[_Step] = []
+        self.steps: list[_PlacedSnapshot] = []
         self.failures = 0
         # By element: the search depth at which the element last prevented a snapshot from being
         # placed.
         self._blocking: dict[Hashable, int] = {}
         self._failed: set[tuple[int, bytes, int]] = set()  # memoized dead ends
-        self._others = self.candidates()
+        self._untried = self.candidates()
 
     def advance(self) -> bool:
         """Append a snapshot or backtrack. Return False when the search is complete or exhausted."""
-        index = next(self._others, None)
+        index = next(self._untried, None)
         if index is not None:
             step = self.append(index)
             if step is None:
                 self.failures += 1
-            elif self._failed and self.state(index) in self._failed:
+            elif self._failed and self.memo_key(index) in self._failed:
                 self.undo(step)
             else:
                 self.steps.append(step)
-                self._others = self.candidates()
+                self._untried = self.candidates()
         elif not self.steps or len(self.steps) == len(self._guess):
             return False
         else:
             step = self.steps.pop()
-            self._failed.add(self.state(step.snapshot))
-            self._others = step.others
+            self._failed.add(self.memo_key(step.snapshot))
+            self._untried = step.others
             self.undo(step)
         return True
 
@@ -151,7 +153,7 @@ class _Search:
         """Return the elements that blocked attempts at the current depth or deeper."""
         return tuple(e for e, depth in self._blocking.items() if depth >= len(self.steps))
 
-    def state(self, last: int) -> tuple[int, bytes, int]:
+    def memo_key(self, last: int) -> tuple[int, bytes, int]:
         """Return a key for the set of placed snapshots, of which `last` was placed last."""
         first = self._cursors.guess
         return first, bytes(self._is_placed[first:]).rstrip(b"\0"), last
@@ -174,14 +176,14 @@ class _Search:
                 others.append(i)
         yield from sorted(others)
 
-    def append(self, index: int) -> _Step | None:
+    def append(self, index: int) -> _PlacedSnapshot | None:
         """Append a snapshot to the order, or return None if it cannot come next."""
         entry, members = self._guess[index]
         lifetimes, is_placed, cursors = self._lifetimes, self._is_placed, self._cursors
         now, cause = max(self._now, entry.call), None
         for element in self._members - members:
             # A removed element never returns, so all snapshots that contain it must be placed.
-            if not all(map(is_placed.__getitem__, self._showing[element])):
+            if not all(map(is_placed.__getitem__, self._snapshots_containing[element])):
                 return self._record_blockers(element)
             if lifetimes[element].ending > now:
                 now, cause = lifetimes[element].ending, element
@@ -199,7 +201,7 @@ class _Search:
             at_begun += 1
             if element in self._begun or element in members:
                 continue
-            if element in self._showing:
+            if element in self._snapshots_containing:
                 return self._record_blockers(element, cause)
             begun.append(element)  # added and removed without any snapshot seeing it
             if lifetimes[element].ending > now:
@@ -218,7 +220,7 @@ class _Search:
         if at_ret < len(is_placed) and self._guess[self._by_ret[at_ret]].entry.ret < now:
             is_placed[index] = False
             return self._record_blockers(cause)
-        step = _Step(index, self._others, self._members, self._now, cursors, begun)
+        step = _PlacedSnapshot(index, self._untried, self._members, self._now, cursors, begun)
         at_guess = is_placed.find(0, cursors.guess)
         self._cursors = _Cursors(
             len(is_placed) if at_guess < 0 else at_guess,
@@ -242,14 +244,14 @@ class _Search:
                 found.append(i)
         return found
 
-    def _record_blockers(self, *elements: Hashable) -> _Step | None:
+    def _record_blockers(self, *elements: Hashable) -> _PlacedSnapshot | None:
         """Record the elements that prevent a snapshot from coming next, and return None."""
         for element in elements:
             if element is not None:
                 self._blocking[element] = len(self.steps)
         return None
 
-    def undo(self, step: _Step) -> None:
+    def undo(self, step: _PlacedSnapshot) -> None:
         self._is_placed[step.snapshot] = False
         self._begun.difference_update(step.begun)
         self._members, self._now, self._cursors = step.members, step.now, step.cursors

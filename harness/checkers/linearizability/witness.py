@@ -48,18 +48,18 @@ def _build_witness(
     }
     span = stuck.call - entries[0].call
     witness = Witness(
-        operations=[_index(e) for e in entries],
+        operations=[_invocation_index(e) for e in entries],
         orders=[
             Order(
-                order=[_index(e) for e in p.order],
+                order=[_invocation_index(e) for e in p.order],
                 leaves=p.leaves,
-                next=[{"index": _index(e), "why": why} for e, why in p.rejected],
+                next=[{"index": _invocation_index(e), "why": why} for e, why in p.rejected],
                 words=prefix_text(p),
                 states=p.states,
             )
             for p in prefixes
         ],
-        shown=[_as_json(e, e is stuck) for e in entries],
+        shown=[_operation_as_json(e, e is stuck) for e in entries],
         **fields,
     )
     # Sort first by the most nodes read from, then by a non-nil final value, the fewest operations
@@ -67,7 +67,7 @@ def _build_witness(
     return RankedWitness((-len(read_at), stuck.value is None, len(entries), span), witness)
 
 
-def _as_json(e: Entry, stuck: bool) -> dict[str, Any]:
+def _operation_as_json(e: Entry, stuck: bool) -> dict[str, Any]:
     assert e.pair is not None
     invoke, done = e.pair.invoke, e.pair.done
     return {
@@ -85,7 +85,7 @@ def _as_json(e: Entry, stuck: bool) -> dict[str, Any]:
     }
 
 
-def _index(e: Entry) -> int:
+def _invocation_index(e: Entry) -> int:
     return e.pair.invoke.index if e.pair is not None else e.call
 
 

@@ -13,7 +13,12 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.accesses import INSERTS, OVERWRITES, READS, REMOVALS, Access, element_of
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.key_history import KeyHistory, as_text, end, start
+from harness.checkers.linearizability.key_history import (
+    KeyHistory,
+    as_text,
+    completion_index,
+    invocation_index,
+)
 from harness.checkers.linearizability.operation_text import shown_value
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
@@ -47,7 +52,7 @@ class MissingValue(NamedTuple):
     is_lost: bool = False
 
 
-def missing_value(
+def find_missing_value(
     history: KeyHistory, core: Sequence[Entry], prefer: Sequence[Any] = ()
 ) -> MissingValue | None:
     """Return a value that a read in the counterexample `core` is missing, or None.
@@ -55,14 +60,20 @@ def missing_value(
     Args:
         prefer: The (part, value) pairs to choose first if several values are missing.
     """
-    done = sorted((e for e in core if end(e) != OPEN), key=start, reverse=True)
+    done = sorted(
+        (e for e in core if completion_index(e) != OPEN), key=invocation_index, reverse=True
+    )
     reads = (e for e in done if any(each.read for each in history.accesses(e)))
     for wrong in islice(reads, MAX_READS_TRIED):
-        earlier = sorted((e for e in done if end(e) < start(wrong)), key=end, reverse=True)
+        earlier = sorted(
+            (e for e in done if completion_index(e) < invocation_index(wrong)),
+            key=completion_index,
+            reverse=True,
+        )
         found = [
             each
             for seen in history.accesses(wrong)
-            if seen.read and (each := _missing_effect(history, core, wrong, seen, earlier))
+            if seen.read and (each := _find_missing_effect(history, core, wrong, seen, earlier))
         ]
         if found:
             preferred = (m for m in found if (m.known.part, m.known.value) in prefer)
@@ -70,7 +81,7 @@ def missing_value(
     return None
 
 
-def _missing_effect(
+def _find_missing_effect(
     history: KeyHistory, core: Sequence[Entry], wrong: Entry, seen: Access, earlier: Sequence[Entry]
 ) -> MissingValue | None:
     """Return the effect of an `earlier` operation that the access `seen` fails to show.
@@ -84,13 +95,13 @@ def _missing_effect(
             if known.part != seen.part:
                 continue
             if not seen.collection:
-                is_older = _is_older(history, core, seen, known, first)
+                is_older = _is_older_value(history, core, seen, known, first)
                 return MissingValue(first, wrong, known, seen) if is_older else None
             values = known.value if known.read and is_list else [known.value]
             for value in reversed(values) if known.collection else ():
                 if (freeze(value) in present) == known.removed:
                     found = MissingValue(first, wrong, known._replace(value=value), seen)
-                    before = (e for e in core if start(e) < end(wrong))
+                    before = (e for e in core if invocation_index(e) < completion_index(wrong))
                     if not any(_may_undo(history, e, found) for e in before):
                         return found
     return None
@@ -99,19 +110,21 @@ def _missing_effect(
 def _may_undo(history: KeyHistory, e: Entry, found: MissingValue) -> bool:
     """Return whether `e` may have undone the insertion or removal that `found.first` made."""
     known = found.known
-    if start(e) == start(found.first) or end(e) < start(found.first):
+    if invocation_index(e) == invocation_index(found.first) or completion_index(
+        e
+    ) < invocation_index(found.first):
         return False
     if known.removed:
         return (known.part, freeze(known.value)) in history.writes(e)
     if e.f not in REMOVALS:
         return e.f in OVERWRITES
     value = shown_value(e)
-    if end(e) == OPEN:
+    if completion_index(e) == OPEN:
         return value is None or element_of(value) == known.value
-    return bool(element_of(value) == known.value) and _result(value) is not False
+    return bool(element_of(value) == known.value) and _element_operation_result(value) is not False
 
 
-def _is_older(
+def _is_older_value(
     history: KeyHistory, core: Sequence[Entry], seen: Access, known: Access, first: Entry
 ) -> bool:
     """Return whether a register had the value `seen` only before it had the value `known`."""
@@ -124,12 +137,16 @@ def _is_older(
     writers = [e for e in core if (seen.part, freeze(seen.value)) in history.writes(e)]
     if known.read:
         newer = [e for e in core if (known.part, freeze(known.value)) in history.writes(e)]
-        if all(any(end(e) < start(other) for other in writers) for e in newer):
+        if all(
+            any(completion_index(e) < invocation_index(other) for other in writers) for e in newer
+        ):
             return False  # the earlier read, not this read, returned the older value
-    if all(end(e) < start(first) for e in writers):
+    if all(completion_index(e) < invocation_index(first) for e in writers):
         return True
     # A value's only write has taken effect once the value is read, even if the write is in flight.
-    was_read = any(seen in history.accesses(e) for e in core if end(e) < start(first))
+    was_read = any(
+        seen in history.accesses(e) for e in core if completion_index(e) < invocation_index(first)
+    )
     return was_read and len(writers) == 1 and seen.value is not None
 
 
@@ -143,13 +160,13 @@ def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValu
         else history.operations_involving(known.value, wrong, wrong.call)
     )
     may_be_lost = True
-    for e in (each for each in candidates if end(each) != OPEN):
+    for e in (each for each in candidates if completion_index(each) != OPEN):
         shows = _reply_shows_effect(history, e, known)
         if shows:
             return found._replace(returned_by=e)
         may_be_lost = may_be_lost and shows is not None
     return found._replace(
-        may_be_lost=may_be_lost, is_lost=may_be_lost and _error_persists(history, found)
+        may_be_lost=may_be_lost, is_lost=may_be_lost and _is_still_missing_at_end(history, found)
     )
 
 
@@ -166,44 +183,44 @@ def _reply_shows_effect(history: KeyHistory, e: Entry, known: Access) -> bool | 
         if each.read:
             return bool(each.value == known.value)
     if e.f in REMOVALS or e.f in ("contains", "any"):
-        is_present = _result(value) is not False
-    elif e.f == "add" and isinstance(_result(value), bool):
-        is_present = not _result(value)
+        is_present = _element_operation_result(value) is not False
+    elif e.f == "add" and isinstance(_element_operation_result(value), bool):
+        is_present = not _element_operation_result(value)
     else:
         return False if found or known.part is not None or e.f in TRANSFERS else None
     return bool(element_of(value) == known.value) and is_present != known.removed
 
 
-def _error_persists(history: KeyHistory, found: MissingValue) -> bool:
+def _is_still_missing_at_end(history: KeyHistory, found: MissingValue) -> bool:
     """Return whether the error of the wrong read persists to the end of the history."""
     last = next(
-        _replies_from_the_end(history, found), found.seen if found.known.collection else None
+        _later_accesses_in_reverse(history, found), found.seen if found.known.collection else None
     )
     if last is None or not last.read:
         return False
     if not found.known.collection:
         again = history.writers(last.part, last.value, found.wrong)
         return bool(last.value == found.seen.value) and all(
-            end(e) < start(found.wrong) for e in again
+            completion_index(e) < invocation_index(found.wrong) for e in again
         )
     undoing = OVERWRITES | (INSERTS if found.known.removed else REMOVALS)
     later = (history.with_pair(e) for e in history.entries if e.f in undoing)
     return not any(_may_undo(history, e, found) for e in later)
 
 
-def _replies_from_the_end(history: KeyHistory, found: MissingValue) -> Iterator[Access]:
+def _later_accesses_in_reverse(history: KeyHistory, found: MissingValue) -> Iterator[Access]:
     """Yield, latest first, the accesses after the incorrect read that reveal the object's state."""
     for entry in reversed(history.entries):
         if entry.call <= found.wrong.call:
             return
-        if entry.known and end(e := history.with_pair(entry)) != OPEN:
-            has_length = e.f in INSERTS and type(_result(shown_value(e))) is int
+        if entry.known and completion_index(e := history.with_pair(entry)) != OPEN:
+            has_length = e.f in INSERTS and type(_element_operation_result(shown_value(e))) is int
             for each in history.accesses(e):
                 if each.part == found.seen.part and (each.read or has_length):
                     yield each
 
 
-def _result(value: Any) -> Any:
+def _element_operation_result(value: Any) -> Any:
     """Return the result of an operation on one element, whose value is [element, result]."""
     return value[1] if isinstance(value, list) and len(value) == 2 else None
 
@@ -235,14 +252,14 @@ class UnwrittenValue(NamedTuple):
     write: Pair | None
 
 
-def duplicate(history: KeyHistory, core: Sequence[Entry]) -> DuplicateValue | None:
+def find_duplicate_value(history: KeyHistory, core: Sequence[Entry]) -> DuplicateValue | None:
     """Return an element that a read returned several times although it was inserted once."""
     repeated = (
         (wrong, seen.part, value, times)
         for wrong in reversed(core)
-        for seen in (history.accesses(wrong) if end(wrong) != OPEN else ())
+        for seen in (history.accesses(wrong) if completion_index(wrong) != OPEN else ())
         if seen.read and seen.collection
-        for value, times in Counter(map(freeze, _elements(history, seen.value))).items()
+        for value, times in Counter(map(freeze, _split_into_elements(history, seen.value))).items()
         if times > 1
     )
     for wrong, part, value, times in islice(repeated, MAX_DUPLICATES_TRIED):
@@ -257,7 +274,12 @@ def find_unwritten_value(
 ) -> UnwrittenValue | None:
     """Return a value that `read` returned and that no write explains, or None."""
     seen = next(history.accesses(read), None)
-    if seen is None or read.f not in READS or seen.part is not None or end(read) == OPEN:
+    if (
+        seen is None
+        or read.f not in READS
+        or seen.part is not None
+        or completion_index(read) == OPEN
+    ):
         return None
     if seen.collection and not history.is_text:  # consider only the elements that shrinking kept
         in_core = frozenset(read.value if isinstance(read.value, tuple) else ())
@@ -279,7 +301,9 @@ def find_unwritten_value(
         tried = [as_text(p.invoke.value[1] if read.keyed else p.invoke.value) for p in failed]
         text = as_text(seen.value)
         appends = any(pair.invoke.f in INSERTS for pair in history.attempts())
-        count, pieces = _count_concatenations(text, [*_written(history), *tried] if appends else ())
+        count, pieces = _count_concatenations(
+            text, [*_written_strings(history), *tried] if appends else ()
+        )
         # With several ways to split the string, no single write can be blamed.
         if count > 1:
             return None
@@ -287,7 +311,7 @@ def find_unwritten_value(
         writes = {as_text(value): attempts for value, attempts in writes.items()}
     for value in values:
         attempts = writes.get(freeze(value), [])
-        in_time = [pair for pair in attempts if pair.invoke.index < end(read)]
+        in_time = [pair for pair in attempts if pair.invoke.index < completion_index(read)]
         if all(pair.type == "fail" for pair in in_time):
             return UnwrittenValue(
                 value, as_text(value) != as_text(seen.value), next(iter(in_time or attempts), None)
@@ -302,15 +326,15 @@ def _is_initial(history: KeyHistory, value: Any) -> bool:
     return value is None or as_text(freeze(value)) == as_text(initial)
 
 
-def _elements(history: KeyHistory, value: Any) -> Sequence[Any]:
+def _split_into_elements(history: KeyHistory, value: Any) -> Sequence[Any]:
     """Return the elements of a list, or the written pieces of a string if they are unambiguous."""
     if not history.is_text:
         return list(value)
-    count, pieces = _count_concatenations(value, _written(history))
+    count, pieces = _count_concatenations(value, _written_strings(history))
     return pieces if count == 1 else []
 
 
-def _written(history: KeyHistory) -> list[str]:
+def _written_strings(history: KeyHistory) -> list[str]:
     return [history.initial, *(as_text(e.value) for e in history.entries if e.f not in READS)]
 
 

@@ -13,7 +13,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, replicas_match
 from harness.violations import TYPES
 
-DIFFER = TYPES["replica-diverged"]
+REPLICA_DIVERGED = TYPES["replica-diverged"]
 
 
 class ReplicasMatchPrimary:
@@ -38,13 +38,15 @@ class ReplicasMatchPrimary:
             found = event.what
             for each in found.differences:
                 nodes = [each.node, each.primary]
-                findings.report(DIFFER, key=each.key, nodes=nodes, time=event.time, difference=each)
-            findings.count(DIFFER, found.count - len(found.differences))
-        held = sum(event.what.held for event in shards)
+                findings.report(
+                    REPLICA_DIVERGED, key=each.key, nodes=nodes, time=event.time, difference=each
+                )
+            findings.count(REPLICA_DIVERGED, found.count - len(found.differences))
+        keys_on_primary = sum(event.what.held for event in shards)
         replicas = sorted({name for event in shards for name in event.what.replicas})
         evidence: dict[str, Any] = {
             "keys": sum(event.what.keys for event in shards),
-            "held": held,
+            "held": keys_on_primary,
             "replicas": replicas,
             "looks": max(event.what.looks for event in shards),
         }
@@ -56,7 +58,7 @@ class ReplicasMatchPrimary:
         if not replicas and any(event.what.gone for event in shards):
             why = "no replica was left to compare with the primary at the end of the run"
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        if not held:
+        if not keys_on_primary:
             why = (
                 "the primary had none of this run's keys at the end, so comparing it with its "
                 "replicas proves nothing"
@@ -66,7 +68,7 @@ class ReplicasMatchPrimary:
             is_application = bool(recorded.events.of(TrafficSeen))
             return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
         why = (
-            f"{replicas_match(replicas)} the primary on {format_count(held, 'key')}, "
+            f"{replicas_match(replicas)} the primary on {format_count(keys_on_primary, 'key')}, "
             "including expiry "
             "times"
         )

@@ -28,11 +28,11 @@ from harness.history.recorded import Read, Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-DIFFER = TYPES["replicas-not-converged"]
-NO_PREFIX = TYPES["replica-went-back"]
-TWICE = TYPES["replica-duplicated-append"]
-FAILED = TYPES["replica-failed-append-visible"]
-NEVER = TYPES["replica-value-never-appended"]
+NOT_CONVERGED = TYPES["replicas-not-converged"]
+REPLICA_WENT_BACK = TYPES["replica-went-back"]
+DUPLICATED_APPEND = TYPES["replica-duplicated-append"]
+FAILED_APPEND_VISIBLE = TYPES["replica-failed-append-visible"]
+NEVER_APPENDED = TYPES["replica-value-never-appended"]
 REORDERED = TYPES["replica-reordered"]
 NO_FINAL_READS = "the run has no final reads, so the final state of the data could not be checked"
 
@@ -67,25 +67,27 @@ def prefix_violations(reads: Iterable[Read]) -> list[PrefixViolation]:
     for (node, key), group in by_node_and_key.items():
         by_return = sorted(group, key=lambda r: r.ret)
         returned = 0  # number of reads that returned before `r` was invoked
-        before: Read | None = None  # the longest read that has returned
+        longest_completed: Read | None = None  # the longest read that has returned
         longest: Read | None = None  # the longest read invoked so far
         for r in sorted(group, key=lambda r: r.call):
             while by_return[returned].ret < r.call:
-                if before is None or len(by_return[returned].value) > len(before.value):
-                    before = by_return[returned]
+                if longest_completed is None or len(by_return[returned].value) > len(
+                    longest_completed.value
+                ):
+                    longest_completed = by_return[returned]
                 returned += 1
-            if before is not None and not is_prefix(before.value, r.value):
-                violations.append(_violation(node, key, before, r))
+            if longest_completed is not None and not is_prefix(longest_completed.value, r.value):
+                violations.append(_prefix_violation(node, key, longest_completed, r))
             elif longest is not None and not (
                 is_prefix(r.value, longest.value) or is_prefix(longest.value, r.value)
             ):
-                violations.append(_violation(node, key, longest, r))
+                violations.append(_prefix_violation(node, key, longest, r))
             if longest is None or len(r.value) > len(longest.value):
                 longest = r
     return violations
 
 
-def _violation(node: str, key: Hashable, earlier: Read, later: Read) -> PrefixViolation:
+def _prefix_violation(node: str, key: Hashable, earlier: Read, later: Read) -> PrefixViolation:
     return PrefixViolation(
         node, key, earlier, later, [v for v in earlier.value if v not in later.value]
     )
@@ -117,7 +119,7 @@ class GrowingPrefixes:
         for each in prefix_violations(reads):
             rows = [_read_row(recorded, each.earlier), _read_row(recorded, each.later)]
             findings.report(
-                NO_PREFIX, rows, key=each.key, first=rows[0][0], wrong=rows[1][0],
+                REPLICA_WENT_BACK, rows, key=each.key, first=rows[0][0], wrong=rows[1][0],
                 earlier=each.earlier, read=each.later, lacking=len(each.lost),
             )  # fmt: skip
         replicas = sorted({r.node for r in reads if r.role == "replica" and r.value})
@@ -156,21 +158,25 @@ class NodeReadValues:
             if p.invoke.f == "append":
                 appends[p.invoke.value[0], p.invoke.value[1]] = p
         findings = Findings(recorded)
-        known: dict[Hashable, set[Any]] = {}  # by key: the values whose append is already verified
-        seen = 0
+        verified_by_key: dict[
+            Hashable, set[Any]
+        ] = {}  # by key: the values whose append is already verified
+        nonempty_reads = 0
         for r in recorded.node_reads:
-            seen += bool(r.value)
+            nonempty_reads += bool(r.value)
             unique = set(r.value)
             if len(unique) != len(r.value):
                 twice = next(v for v in r.value if r.value.count(v) > 1)
-                self._report(findings, TWICE, recorded, r, twice, None)
-            verified = known.setdefault(r.key, set())
+                self._report_bad_value(findings, DUPLICATED_APPEND, recorded, r, twice, None)
+            verified = verified_by_key.setdefault(r.key, set())
             for value in sorted(unique - verified):
                 append = appends.get((r.key, value))
                 if append is None or append.invoke.index > r.ret:
-                    self._report(findings, NEVER, recorded, r, value, append)
+                    self._report_bad_value(findings, NEVER_APPENDED, recorded, r, value, append)
                 elif append.type == "fail":
-                    self._report(findings, FAILED, recorded, r, value, append)
+                    self._report_bad_value(
+                        findings, FAILED_APPEND_VISIBLE, recorded, r, value, append
+                    )
                 else:
                     verified.add(value)
         for r, other, (first, second) in _order_conflicts(
@@ -178,20 +184,23 @@ class NodeReadValues:
         ):
             rows = [_read_row(recorded, r), _read_row(recorded, other)]
             findings.report(REORDERED, rows, key=r.key, read=r, other=other, a=first, b=second)
-        evidence: dict[str, Any] = {"reads": len(recorded.node_reads), "with_values": seen}
+        evidence: dict[str, Any] = {
+            "reads": len(recorded.node_reads),
+            "with_values": nonempty_reads,
+        }
         if findings:
             return findings.verdict(evidence)
-        if not seen:
+        if not nonempty_reads:
             why = "no read sent to a specific node returned a value, so there was nothing to check"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
-            f"{seen:,} reads on individual nodes returned only appended values, without duplicates "
-            "and in a consistent order"
+            f"{nonempty_reads:,} reads on individual nodes returned only appended values, "
+            "without duplicates and in a consistent order"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
-    def _report(
+    def _report_bad_value(
         findings: Findings,
         type: ViolationType,
         recorded: Recorded,
@@ -240,15 +249,15 @@ class LostReads:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         everything = recorded.node_reads + recorded.primary_reads
-        left = final_elements(recorded)
-        if left is None:
+        final_values = final_elements(recorded)
+        if final_values is None:
             return Verdict(valid=UNKNOWN, judged=False, why=NO_FINAL_READS)
         lost: dict[tuple[Hashable, Any], Read] = {}
         for r in sorted(everything, key=lambda r: r.ret):
-            of_key = left.get(r.key, set())
-            if not of_key.issuperset(r.value):
+            final_of_key = final_values.get(r.key, set())
+            if not final_of_key.issuperset(r.value):
                 for v in r.value:
-                    if v not in of_key:
+                    if v not in final_of_key:
                         lost.setdefault((r.key, v), r)
         acknowledged = {
             (p.invoke.value[0], p.invoke.value[1])
@@ -295,7 +304,7 @@ class LostReads:
         )
 
 
-def _last_by_node_and_key(reads: Iterable[Read]) -> dict[tuple[str, Hashable], Read]:
+def _last_read_by_node_and_key(reads: Iterable[Read]) -> dict[tuple[str, Hashable], Read]:
     last: dict[tuple[str, Hashable], Read] = {}
     for r in reads:
         at = (r.node, r.key)
@@ -328,14 +337,14 @@ class Converged:
                 ),
             )
         final_reads = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
-        last = _last_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
+        last = _last_read_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
         # In a cluster, a read addressed to one node may be served by another node that has the key.
-        answered = {(p.invoke.node, p.invoke.value[0]): p.type == "ok" for p in final_reads}
+        replied = {(p.invoke.node, p.invoke.value[0]): p.type == "ok" for p in final_reads}
         keys = sorted({p.invoke.value[0] for p in final_reads}, key=repr)
         reads = {k: [r for (_, key), r in last.items() if key == k] for k in keys}
-        lists = {k: {r.value for r in of_key} for k, of_key in reads.items()}
+        lists = {k: {r.value for r in key_reads} for k, key_reads in reads.items()}
         differing = [k for k in keys if len(lists[k]) > 1]
-        missing = [(n, k) for k in keys for n in self._nodes if not answered.get((n, k))]
+        missing = [(n, k) for k in keys for n in self._nodes if not replied.get((n, k))]
         took_s = (max((r.time for r in last.values()), default=healed) - healed) / 1e9
         # Nodes that were read at different times may differ legitimately, so the time allowed for
         # convergence is compared with the earliest final read of a differing key.
@@ -361,7 +370,7 @@ class Converged:
             findings = Findings(recorded)
             for key in differing:
                 rows = [_read_row(recorded, r) for r in reads[key]]
-                findings.report(DIFFER, rows, key=key, after_s=took_s, reads=reads[key])
+                findings.report(NOT_CONVERGED, rows, key=key, after_s=took_s, reads=reads[key])
             return findings.verdict(evidence, f"of {format_count(len(keys), 'key')}, ")
         if missing or not keys:
             unanswered = f"{format_count(len(missing), 'final read')} got no reply"
@@ -384,11 +393,11 @@ def final_elements(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
     start = recorded.final_index
     if start is None:
         return None
-    left: dict[Hashable, set[Any]] = {}
+    values_by_key: dict[Hashable, set[Any]] = {}
     for r in recorded.node_reads + recorded.primary_reads:
         if r.call >= start:
-            left.setdefault(r.key, set()).update(r.value)
-    return left
+            values_by_key.setdefault(r.key, set()).update(r.value)
+    return values_by_key
 
 
 class Staleness:
@@ -401,13 +410,13 @@ class Staleness:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         acknowledged: dict[Hashable, list[tuple[int, Any]]] = {}
-        left = final_elements(recorded)
+        final_values = final_elements(recorded)
         lost = 0
         for p in recorded.pairs:
             if p.invoke.f == "append" and p.type == "ok":
                 assert p.done is not None
                 key, (value, _) = p.done.value
-                if left is not None and value not in left.get(key, ()):
+                if final_values is not None and value not in final_values.get(key, ()):
                     lost += 1
                     continue
                 acknowledged.setdefault(key, []).append((p.done.time, value))

@@ -13,7 +13,7 @@ from harness.history.wording import format_plain_value
 from harness.violations import TYPES
 
 WRONG_TYPE = TYPES["wrong-reply-type"]
-DEMOTED = TYPES["answered-by-replica"]
+ANSWERED_BY_REPLICA = TYPES["answered-by-replica"]
 
 
 class WellFormedReplies:
@@ -57,17 +57,21 @@ class AnsweredByReplica:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        stray = [
+        served_by_replica = [
             p
             for p in recorded.pairs
             if p.invoke.node is None and p.done is not None and p.done.role == "replica"
         ]
         evidence: dict[str, Any] = {
-            "count": len(stray),
-            "indices": [p.invoke.index for p in stray[:20]],
+            "count": len(served_by_replica),
+            "indices": [p.invoke.index for p in served_by_replica[:20]],
         }
         if not recorded.fenced:
-            count = format_count(len(stray), "operation") if stray else "no operations"
+            count = (
+                format_count(len(served_by_replica), "operation")
+                if served_by_replica
+                else "no operations"
+            )
             why = f"replicas served {count} intended for the primary"
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
         with_role = sum(
@@ -75,9 +79,11 @@ class AnsweredByReplica:
             for p in recorded.pairs
         )
         findings = Findings(recorded)
-        for p in stray:
+        for p in served_by_replica:
             findings.report(
-                DEMOTED, [(p, f"{p.invoke.f} {format_plain_value(p.invoke.value)}")], wrong=p
+                ANSWERED_BY_REPLICA,
+                [(p, f"{p.invoke.f} {format_plain_value(p.invoke.value)}")],
+                wrong=p,
             )
         if findings:
             return findings.verdict(evidence)

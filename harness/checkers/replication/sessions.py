@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.consistency.checker import MODELS, Sessions, implied_models
 from harness.checkers.findings import seconds
 from harness.checkers.linearizability.checker import decide_columns
-from harness.checkers.linearizability.outcome import budget_of
+from harness.checkers.linearizability.outcome import default_budget
 from harness.checkers.replication.replica_reads import prefix_violations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
@@ -25,12 +25,12 @@ ALL_MODELS: Final = (LINEARIZABLE, *MODELS)  # the strongest first
 # The session guarantees of a node that holds a growing prefix of the log.
 PREFIX_MODELS: Final = ("monotonic-reads", "monotonic-writes", "writes-follow-reads")
 # How messages name the consistency models whose ids are adjectives.
-NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}
+MODEL_NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}
 # Sources of reads other than a single named node.
 PRIMARY: Final = "primary"
-ANY: Final = "any node"
-WAITED: Final = "any node, after WAIT"
-NOT_NODES: Final = (PRIMARY, ANY, WAITED)
+ANY_NODE: Final = "any node"
+ANY_NODE_AFTER_WAIT: Final = "any node, after WAIT"
+AGGREGATE_SOURCES: Final = (PRIMARY, ANY_NODE, ANY_NODE_AFTER_WAIT)
 
 
 class SourceResult(msgspec.Struct, kw_only=True):
@@ -69,10 +69,10 @@ class ModelsByNode:
         results = [_check_models(where, pairs) for where, pairs in _read_sources(recorded)]
         evidence = {"ladder": msgspec.to_builtins(results)}
         judged = bool(self._guaranteed)
-        summary = "; ".join(_describe(group) for group in _group_by_result(results))
+        summary = "; ".join(_describe_source_group(group) for group in _group_by_result(results))
         for result in results:
             for model in self._guaranteed:
-                if model in result.broke and result.where not in NOT_NODES:
+                if model in result.broke and result.where not in AGGREGATE_SOURCES:
                     why = f"reads on {result.where} violate {model}: {result.broke[model]}"
                     return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
         regressions = prefix_violations(recorded.node_reads) if judged else []
@@ -89,7 +89,7 @@ class ModelsByNode:
             (result.where, model)
             for result in results
             for model in self._guaranteed
-            if result.where not in NOT_NODES and (result.held or result.broke)
+            if result.where not in AGGREGATE_SOURCES and (result.held or result.broke)
             and model in result.unknown
         ]  # fmt: skip
         if undecided:
@@ -99,7 +99,7 @@ class ModelsByNode:
         if all(
             result.unknown == list(ALL_MODELS)
             for result in results
-            if result.where not in NOT_NODES
+            if result.where not in AGGREGATE_SOURCES
         ):
             why = (
                 "no read sent to a specific node returned a value, so session guarantees could not "
@@ -122,18 +122,20 @@ def _read_sources(recorded: Recorded) -> Iterator[tuple[str, list[Pair]]]:
         if p.invoke.node is not None and p.type == "ok" and p.done is not None and p.done.node:
             by_node.setdefault(p.done.node, []).append(p)
     for node, reads in sorted(by_node.items()):
-        yield node, _in_order([*appends, *reads])
-    roaming = _in_order([*at_primary, *(p for reads in by_node.values() for p in reads)])
-    yield ANY, roaming
+        yield node, _sort_by_invocation([*appends, *reads])
+    across_nodes = _sort_by_invocation(
+        [*at_primary, *(p for reads in by_node.values() for p in reads)]
+    )
+    yield ANY_NODE, across_nodes
     if any(p.done is not None and p.done.everywhere for p in appends):
-        yield WAITED, [_only_if_waited(p) for p in roaming]
+        yield ANY_NODE_AFTER_WAIT, [_indeterminate_unless_replicated(p) for p in across_nodes]
 
 
-def _in_order(pairs: Iterable[Pair]) -> list[Pair]:
+def _sort_by_invocation(pairs: Iterable[Pair]) -> list[Pair]:
     return sorted(pairs, key=lambda p: p.invoke.index)
 
 
-def _only_if_waited(pair: Pair) -> Pair:
+def _indeterminate_unless_replicated(pair: Pair) -> Pair:
     """Give an append an unknown outcome unless WAIT confirmed it on all replicas.
 
     Reads are then allowed to miss the append.
@@ -151,7 +153,7 @@ def _check_models(where: str, pairs: Sequence[Pair]) -> SourceResult:
         result.unknown = list(ALL_MODELS)
         return result
     columns = columns_of(pairs, independent=True)
-    _, outcomes = decide_columns(columns, ListAppend(), budget_of(len(columns)))
+    _, outcomes = decide_columns(columns, ListAppend(), default_budget(len(columns)))
     # Linearizability implies all the other models, so they need no check.
     if all(outcome.valid for outcome in outcomes):
         result.held.append(LINEARIZABLE)
@@ -185,7 +187,7 @@ def _group_by_result(results: Sequence[SourceResult]) -> list[list[SourceResult]
     return list(groups.values())
 
 
-def _describe(results: Sequence[SourceResult]) -> str:
+def _describe_source_group(results: Sequence[SourceResult]) -> str:
     first = results[0]
     names = join_with_and(
         ["the primary" if each.where == PRIMARY else each.where for each in results]
@@ -196,7 +198,7 @@ def _describe(results: Sequence[SourceResult]) -> str:
     weakest = [m for m in first.broke if first.broke.keys().isdisjoint(implied_models(m))]
     broke = [m for m in weakest if m != LINEARIZABLE] or weakest
     clauses = [
-        f"{verb} {join_with_and([NOUNS.get(model, model) for model in models])}"
+        f"{verb} {join_with_and([MODEL_NOUNS.get(model, model) for model in models])}"
         for verb, models in (("satisfy", first.held), ("violate", broke))
         if models
     ]

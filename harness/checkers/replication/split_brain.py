@@ -22,9 +22,12 @@ class NoSplitBrain:
         seen = [event.what for event in recorded.events.of(StalePrimaryProbes)]
         findings = Findings(recorded)
         for each in seen:
-            for rival in each.served:
+            for stale_read in each.served:
                 findings.report(
-                    SPLIT_BRAIN, nodes=[rival.old, rival.new], time=rival.time, rival=rival
+                    SPLIT_BRAIN,
+                    nodes=[stale_read.old, stale_read.new],
+                    time=stale_read.time,
+                    rival=stale_read,
                 )
             findings.count(SPLIT_BRAIN, each.count - len(each.served))
         takeovers = sum(each.asked for each in seen)

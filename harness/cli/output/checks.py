@@ -100,22 +100,22 @@ def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
     if len(rows) > 1:
         print_table(rows)
     elif not screen.is_terminal():
-        print_one(rows[0])
+        print_single_result(rows[0])
     else:
-        _print_details(rows[0], whole=_is_run(rows[0]))
+        _print_details(rows[0], whole=_has_multiple_checks(rows[0]))
     if screen.is_terminal():
         screen.show(
             [] if report is None else copyable_line("report", str(report)), _closing_block(rows)
         )
 
 
-def print_one(row: Row) -> None:
+def print_single_result(row: Row) -> None:
     """Print the verdict and explanation when only one file was checked."""
     echo(row.verdict, "  ", row.file, "  ", row.why)
     _print_details(row)
 
 
-def _is_run(row: Row) -> bool:
+def _has_multiple_checks(row: Row) -> bool:
     """Return whether a row has all checks of a run, rather than the verdict of one model."""
     return len(row.results.claims) > 1
 
@@ -144,15 +144,15 @@ def _closing_block(rows: Sequence[Row]) -> list[screen.Line]:
     reason = worst.results.headline or worst.why
     if len(rows) > 1:
         first = "" if worst.verdict == "valid" else f"{worst.file}: {reason}"
-        return closing_block(worst.verdict, _totals(rows), first)
+        return closing_block(worst.verdict, _format_verdict_totals(rows), first)
     size = "" if worst.operations is None else f", {format_count(worst.operations, 'operation')}"
-    counts = check_counts(worst.results.claims) if _is_run(worst) else ""
+    counts = check_counts(worst.results.claims) if _has_multiple_checks(worst) else ""
     return closing_block(worst.verdict, worst.file + size, reason, counts)
 
 
-def _totals(rows: Sequence[Row]) -> str:
-    words = [row.verdict for row in rows]
-    counts = ", ".join(f"{words.count(word)} {word}" for word in dict.fromkeys(sorted(words)))
+def _format_verdict_totals(rows: Sequence[Row]) -> str:
+    verdicts = [row.verdict for row in rows]
+    counts = ", ".join(f"{verdicts.count(word)} {word}" for word in dict.fromkeys(sorted(verdicts)))
     return f"{len(rows)} histories: {counts}"
 
 
@@ -190,7 +190,7 @@ def print_table(rows: Sequence[Row]) -> None:
             _print_details(r)
     echo()
     if not screen.is_terminal():
-        echo(_totals(rows))
+        echo(_format_verdict_totals(rows))
 
 
 def _format_optional_number(number: int | None) -> str:

@@ -32,9 +32,11 @@ class HuntProgress:
     def on_progress(self, state: HuntState, shrinking: int) -> None:
         if shrinking:
             failures = format_count(shrinking, "failure")
-            self._line(f"{_totals(state)}; minimizing {failures}", self._minimization_progress)
+            self._line(
+                f"{_format_hunt_totals(state)}; minimizing {failures}", self._minimization_progress
+            )
         else:
-            self._line(_totals(state))
+            self._line(_format_hunt_totals(state))
 
     def _minimization_progress(self) -> str:
         """Return the current attempt number of each running minimization, for the progress line.
@@ -67,7 +69,7 @@ class HuntProgress:
                 screen.show(check_lines(checks)) if screen.is_terminal() else print_checks(checks)
 
 
-def _totals(state: HuntState) -> str:
+def _format_hunt_totals(state: HuntState) -> str:
     verdicts = ", ".join(f"{count} {word}" for word, count in state.verdicts.items() if count)
     return (
         f"{format_count(state.runs, 'run')} in {state.spent_s:.0f} s: "
@@ -89,7 +91,7 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         for times, what, again in rows:
             echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
     echo()
-    echo(_totals(state))
+    echo(_format_hunt_totals(state))
     if state.crashed:
         echo(f"crashed     {crashes}: {display_path(folder / CRASHED)}")
     if state.error:
@@ -118,7 +120,7 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
         reason = "No run reached a valid or invalid verdict."
     if interrupted:
         reason = f"Interrupted. {reason}"
-    subject = f"{state.asked.spec.system}, {_totals(state)}"
+    subject = f"{state.asked.spec.system}, {_format_hunt_totals(state)}"
     screen.show(
         copyable_line("report", display_path(folder / PAGE)),
         closing_block(verdict, subject, reason),

@@ -17,8 +17,8 @@ import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.output import screen
-from harness.cli.output.screen import VERBOSE, closing_block, copyable_line
-from harness.cli.output.verdict import links, print_line, print_verdict
+from harness.cli.output.screen import VERBOSE_OPTION, closing_block, copyable_line
+from harness.cli.output.verdict import links, print_brief_verdict, print_verdict
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
 from harness.history.sentences import format_count, join_with_and
@@ -35,10 +35,10 @@ from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst
 # How each run is printed. `brief`, which `harness matrix` uses, is like `line`, but shows progress
 # and is wrapped on a terminal.
 Form = Literal["text", "brief", "line", "json"]
-MAX_SEEDS = 8  # invalid seeds named in the summary of several runs
+MAX_LISTED_SEEDS = 8  # invalid seeds named in the summary of several runs
 
 OPTIONS = [
-    VERBOSE,
+    VERBOSE_OPTION,
     click.option(
         "--allow-unknown",
         is_flag=True,
@@ -91,7 +91,7 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
         junit: Path | None,
         summary: Path | None,
         form: Form | None,
-        **given: Any,
+        **params: Any,
     ) -> int:
         for option, path in (("--junit", junit), ("--summary", summary)):
             if path is not None:
@@ -100,7 +100,7 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
         try:
             known = [] if baseline is None else read_baseline(baseline)
             outputs.gate = Gate(allow_unknown=allow_unknown, baseline=known)
-            return command(outputs=outputs, **given)
+            return command(outputs=outputs, **params)
         except BaseException as e:
             expected = isinstance(e, HarnessError | Interrupted)
             outputs.fail_unfinished_runs(
@@ -137,16 +137,16 @@ class _AnnouncedRun:
     """A planned or running run. `suite` is None until the run ends."""
 
     name: str
-    at: datetime = field(default_factory=lambda: datetime.now(UTC))
-    clock: float = field(default_factory=time.monotonic)
+    started_at: datetime = field(default_factory=lambda: datetime.now(UTC))
+    started_monotonic: float = field(default_factory=time.monotonic)
     suite: Suite | None = None
 
     @property
     def seconds(self) -> float:
-        return time.monotonic() - self.clock
+        return time.monotonic() - self.started_monotonic
 
     def junit_suite(self) -> Suite:
-        return self.suite or _error_suite(self, "the run did not finish")
+        return self.suite or _junit_error_suite(self, "the run did not finish")
 
 
 @dataclass
@@ -166,9 +166,9 @@ class Outputs:
     gate: Gate = field(default_factory=Gate)
     finished: list[Outcome] = field(default_factory=list)
     explained_interruption: bool = False
-    _checked: list[tuple[Results, Run, RunRecord]] = field(default_factory=list)
+    _checked_runs: list[tuple[Results, Run, RunRecord]] = field(default_factory=list)
     _runs: list[_AnnouncedRun] = field(default_factory=list)
-    _rows: int = 0
+    _summary_rows_written: int = 0
 
     def announce_runs(self, *names: str) -> int:
         """Register upcoming runs by their test names, and return the index of the first."""
@@ -176,16 +176,16 @@ class Outputs:
         self._write_junit()
         return len(self._runs) - len(names)
 
-    def started(self, index: int) -> None:
+    def mark_started(self, index: int) -> None:
         """Record the start time of a registered run."""
         self._runs[index] = _AnnouncedRun(self._runs[index].name)
 
-    def failed(self, index: int, why: str) -> None:
+    def mark_failed(self, index: int, why: str) -> None:
         """Record that a run ended with an error instead of a verdict."""
         run = self._runs[index]
-        run.suite = _error_suite(run, why)
+        run.suite = _junit_error_suite(run, why)
         self._write_junit()
-        self._write_row(Row(run.name, None, "error", why, ""), [])
+        self._append_summary_row(Row(run.name, None, "error", why, ""), [])
         if self.form == "json":
             echo_json({"test": run.name, "verdict": "error", "why": why})
 
@@ -195,7 +195,7 @@ class Outputs:
             self.announce_runs("harness")
         for index, run in enumerate(self._runs):
             if run.suite is None:
-                self.failed(index, why)
+                self.mark_failed(index, why)
 
     def add(self, index: int, results: Results, folder: Run) -> Outcome:
         """Print and write a run that has a verdict; return its outcome."""
@@ -203,14 +203,14 @@ class Outputs:
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
         self.finished.append(outcome)
-        self._checked.append((results, folder, record))
+        self._checked_runs.append((results, folder, record))
         properties = {
             "seed": str(spec.seed), "verdict": VERDICT_NAMES[results.valid], "report": report,
             "again": record.command, "version": record.target.version,
             "faults": label_faults(spec.faults, results.tested),
         }  # fmt: skip
         run.suite = Suite(
-            name=run.name, results=results, properties=properties, began=run.at,
+            name=run.name, results=results, properties=properties, began=run.started_at,
             seconds=run.seconds, forgiven=outcome.known, allow_unknown=self.gate.allow_unknown,
         )  # fmt: skip
         self._write_junit()
@@ -218,24 +218,28 @@ class Outputs:
         passes = outcome.code == PASSED
         word = VERDICT_NAMES[results.valid]
         row = Row(run.name, spec.seed, word, outcome.headline, report, again, passes)
-        self._write_row(row, [*_weakened_fault_notes(spec.faults, results), *outcome.notes])
+        self._append_summary_row(
+            row, [*_weakened_fault_notes(spec.faults, results), *outcome.notes]
+        )
         if self.form == "json":
             echo_json(_json_summary(record, results, outcome, folder))
         else:
-            self._print(results, folder, record, outcome)
+            self._print_run(results, folder, record, outcome)
         return outcome
 
-    def _print(self, results: Results, folder: Run, record: RunRecord, outcome: Outcome) -> None:
+    def _print_run(
+        self, results: Results, folder: Run, record: RunRecord, outcome: Outcome
+    ) -> None:
         new_failure = bool(outcome.known) and outcome.code != PASSED
         if self.form == "text":
             remarks = [f"Not in the baseline: {outcome.headline}"] if new_failure else []
             if outcome.known and not new_failure:
                 remarks = ["The baseline lists every failed check, so this run passes."]
-            if len(self._checked) > 1 and screen.is_terminal():
+            if len(self._checked_runs) > 1 and screen.is_terminal():
                 echo()
             print_verdict(results, folder, record, known=outcome.notes, remarks=remarks)
         else:
-            print_line(results, record, wrap=self.form == "brief" and screen.is_terminal())
+            print_brief_verdict(results, record, wrap=self.form == "brief" and screen.is_terminal())
             for note in outcome.notes:
                 echo(f"  known     {note}")
         if new_failure and not (self.form == "text" and screen.is_terminal()):
@@ -255,7 +259,7 @@ class Outputs:
         if self.form == "text":
             earlier = (
                 [f"Earlier runs: {self._verdict_counts()}. {self._invalid_seeds()}"]
-                if self._checked
+                if self._checked_runs
                 else []
             )
             with contextlib.suppress(HarnessError):
@@ -268,7 +272,7 @@ class Outputs:
 
     def interrupted_between_runs(self) -> Interrupted:
         """Summarize the finished runs of a series on a terminal, and return the error to raise."""
-        runs = format_count(len(self._checked), "run")
+        runs = format_count(len(self._checked_runs), "run")
         if self.form == "text" and screen.is_terminal():
             echo()
             self.close(f"{runs} finished", with_links=True, interrupted=True)
@@ -284,16 +288,16 @@ class Outputs:
         if self.junit is not None and is_replaceable(self.junit):
             write_junit(self.junit, [run.junit_suite() for run in self._runs])
 
-    def _write_row(self, row: Row, notes: list[str]) -> None:
+    def _append_summary_row(self, row: Row, notes: list[str]) -> None:
         if self.summary is not None:
-            append_summary(self.summary, row, notes, header=not self._rows)
-            self._rows += 1
+            append_summary(self.summary, row, notes, header=not self._summary_rows_written)
+            self._summary_rows_written += 1
 
     def summarize(self) -> None:
         """Print the number of runs with each verdict."""
         if self.form == "json":
             return
-        runs = f"{len(self._checked)} runs"
+        runs = f"{len(self._checked_runs)} runs"
         if self.form == "line" or not screen.is_terminal():
             echo(f"{runs}: {self._verdict_counts()}")
             return
@@ -312,9 +316,11 @@ class Outputs:
                 it.
             interrupted: The series was interrupted, so its verdict is at best unknown.
         """
-        valid = worst(results.valid for results, _, _ in self._checked)
+        valid = worst(results.valid for results, _, _ in self._checked_runs)
         reasons = [f"{format_count(errors, 'run')} ended with an error."] if errors else []
-        worst_runs = [run for run in self._checked if run[0].valid == valid and valid is not True]
+        worst_runs = [
+            run for run in self._checked_runs if run[0].valid == valid and valid is not True
+        ]
         for results, folder, record in worst_runs[:1]:
             if with_links:
                 paths = links(folder, record)
@@ -323,7 +329,7 @@ class Outputs:
             reasons.append(
                 f"First {VERDICT_NAMES[valid]} run ({which}): {results.headline or results.why}"
             )
-        if len({record.spec.directory_name for _, _, record in self._checked}) == 1:
+        if len({record.spec.directory_name for _, _, record in self._checked_runs}) == 1:
             reasons.append(self._invalid_seeds() if len(worst_runs) > 1 else "")
         if interrupted:
             valid = worst([valid, UNKNOWN])
@@ -334,22 +340,22 @@ class Outputs:
         screen.show(closing_block("error" if errors else VERDICT_NAMES[valid], totals, *reasons))
 
     def _verdict_counts(self) -> str:
-        words = [VERDICT_NAMES[results.valid] for results, _, _ in self._checked]
-        return ", ".join(f"{words.count(word)} {word}" for word in COLOUR if word in words)
+        verdicts = [VERDICT_NAMES[results.valid] for results, _, _ in self._checked_runs]
+        return ", ".join(f"{verdicts.count(word)} {word}" for word in COLOUR if word in verdicts)
 
     def _invalid_seeds(self) -> str:
-        seeds = [str(record.spec.seed) for r, _, record in self._checked if r.valid is False]
-        return f"Invalid seeds: {join_with_and(seeds, MAX_SEEDS)}." if seeds else ""
+        seeds = [str(record.spec.seed) for r, _, record in self._checked_runs if r.valid is False]
+        return f"Invalid seeds: {join_with_and(seeds, MAX_LISTED_SEEDS)}." if seeds else ""
 
 
 def _quoted_path(folder: Run) -> str:
     return command_line([display_path(folder.path)])
 
 
-def _error_suite(run: _AnnouncedRun, why: str) -> Suite:
+def _junit_error_suite(run: _AnnouncedRun, why: str) -> Suite:
     claim = Verdict(valid=UNKNOWN, why=why)
     results = Results(valid=UNKNOWN, why=why, expect="valid", claims={"run": claim})
-    return Suite(name=run.name, results=results, began=run.at, seconds=run.seconds)
+    return Suite(name=run.name, results=results, began=run.started_at, seconds=run.seconds)
 
 
 def _weakened_fault_notes(faults: str, results: Results) -> list[str]:

@@ -20,14 +20,14 @@ MAX_WIDTH: Final = 120  # columns; longer rows of prose are hard to read
 MIN_TEXT_WIDTH: Final = 20
 # Rows per sentence in the final verdict block, so that the block fits on a screen.
 MAX_REASON_ROWS: Final = 4
-_VERBOSE: Final = "harness.verbose"
+_VERBOSE_CONTEXT_KEY: Final = "harness.verbose"
 
-VERBOSE = click.option(
+VERBOSE_OPTION = click.option(
     "-v",
     "--verbose",
     is_flag=True,
     expose_value=False,
-    callback=lambda context, _option, value: context.meta.update({_VERBOSE: value}),
+    callback=lambda context, _option, value: context.meta.update({_VERBOSE_CONTEXT_KEY: value}),
     help="Show every check with its title and id, including those that passed.",
 )
 
@@ -35,7 +35,7 @@ VERBOSE = click.option(
 def is_verbose() -> bool:
     """Return whether the current command was called with `--verbose`."""
     context = click.get_current_context(silent=True)
-    return context is not None and bool(context.meta.get(_VERBOSE))
+    return context is not None and bool(context.meta.get(_VERBOSE_CONTEXT_KEY))
 
 
 def is_terminal(stream: TextIO | None = None) -> bool:
@@ -81,7 +81,7 @@ def paragraph(label: str | Styled, *texts: str | Styled) -> list[Line]:
             rows += [text._replace(text=row) for row in wrap_text(text.text, INDENT)]
         else:
             rows += wrap_text(text, INDENT)
-    return [(*_label(label if number == 0 else ""), row) for number, row in enumerate(rows)]
+    return [(*_padded_label(label if number == 0 else ""), row) for number, row in enumerate(rows)]
 
 
 def copyable_line(label: str, text: str) -> list[Line]:
@@ -89,10 +89,10 @@ def copyable_line(label: str, text: str) -> list[Line]:
 
     The terminal may fold the line, but copies it without a line break.
     """
-    return [(*_label(label), text)]
+    return [(*_padded_label(label), text)]
 
 
-def _label(label: str | Styled) -> Line:
+def _padded_label(label: str | Styled) -> Line:
     return label, " " * max(1, INDENT - len(label if isinstance(label, str) else label.text))
 
 

@@ -29,7 +29,7 @@ RESULTS = click.option(
 # the interval between progress lines when stderr is not a terminal
 PLAIN_EVERY_S = 10.0
 SHOW_ELAPSED_AFTER_S = 2.0  # a step shows its elapsed time once it has taken this long
-TICK_S = 0.5
+REFRESH_INTERVAL_S = 0.5
 # moves the cursor to the first column and clears the row
 ERASE = "\r\x1b[2K"
 INTERRUPTED = "finishing (Ctrl-C again to quit): "
@@ -46,7 +46,7 @@ class LiveLine:
     def __init__(self, *, quiet: bool = False) -> None:
         self._on_terminal = screen.is_terminal(sys.stderr)
         self._quiet = quiet
-        self._last_printed_at = self._since = monotonic()
+        self._last_printed_at = self._step_started_at = monotonic()
         self._text = self._prefix = ""
         self._detail: Callable[[], str] = str
         self._lock = threading.Lock()
@@ -71,30 +71,30 @@ class LiveLine:
         """
         with self._lock:
             if text.endswith("\n"):
-                self._print(text.removesuffix("\n"))
+                self._print_permanently(text.removesuffix("\n"))
             elif not self._quiet:
-                self._text, self._detail, self._since = text, detail, monotonic()
-                self._show(text)
+                self._text, self._detail, self._step_started_at = text, detail, monotonic()
+                self._show_progress(text)
 
     def interrupted(self) -> None:
         """Acknowledge Ctrl-C at the next update. This is safe to call in a signal handler."""
         self._prefix = INTERRUPTED if self._on_terminal else ""
 
     def _refresh_elapsed_time(self) -> None:
-        while not self._running.acquire(timeout=TICK_S):
+        while not self._running.acquire(timeout=REFRESH_INTERVAL_S):
             with self._lock:
-                elapsed_s = monotonic() - self._since
+                elapsed_s = monotonic() - self._step_started_at
                 if self._text and elapsed_s >= SHOW_ELAPSED_AFTER_S:
-                    self._show(self._text + self._detail(), f"  {elapsed_s:.0f} s")
+                    self._show_progress(self._text + self._detail(), f"  {elapsed_s:.0f} s")
                 elif self._text and self._prefix:
-                    self._show(self._text)
+                    self._show_progress(self._text)
 
-    def _print(self, text: str) -> None:
+    def _print_permanently(self, text: str) -> None:
         if self._on_terminal:
             click.echo(ERASE, nl=False, err=True, color=True)
         screen.echo_prose(text, err=True)
 
-    def _show(self, text: str, elapsed: str = "") -> None:
+    def _show_progress(self, text: str, elapsed: str = "") -> None:
         if self._on_terminal:
             # The elapsed time is the only part that moves, so a long text must not displace it.
             columns = screen.terminal_size(sys.stderr).columns - 1 - len(elapsed)

@@ -82,7 +82,7 @@ def _print_for_terminal(
     tested = _labelled_paragraphs("tested", _coverage_lines(results)) + _labelled_paragraphs(
         "random", _random_choices(record)
     )
-    anomalies = [] if verbose else _anomalies(checks)
+    anomalies = [] if verbose else _anomaly_lines(checks)
     notes = [
         *_labelled_paragraphs("program", _application_lines(results, record)),
         *_labelled_paragraphs(Styled("warning", "yellow"), results.warnings),
@@ -91,22 +91,22 @@ def _print_for_terminal(
     failures = check_lines(checks) + _labelled_paragraphs(
         Styled("lost", "red"), _lost_write_lines(results)
     )
-    where = [line for label, text in paths.items() for line in copyable_line(label, text)]
+    link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
     subject = _describe_run(results, record)
     end = closing_block(VERDICT_NAMES[results.valid], subject, *reasons, check_counts(checks))
-    spare = (
+    spare_rows = (
         screen.terminal_size().lines
         - PROMPT_ROWS
-        - screen.height([*notes, *failures, (), *where, *end])
+        - screen.height([*notes, *failures, (), *link_lines, *end])
     )
     for optional in (tested, anomalies, replay):
         # A valid verdict means little without what was tested, so it always shows that section.
         required = verbose or (optional is tested and results.valid is True)
-        if required or screen.height(optional) <= spare:
-            spare -= screen.height(optional)
+        if required or screen.height(optional) <= spare_rows:
+            spare_rows -= screen.height(optional)
         else:
             optional.clear()
-    screen.show(tested, anomalies, notes, failures, [()], where, replay, end)
+    screen.show(tested, anomalies, notes, failures, [()], link_lines, replay, end)
 
 
 def _interruption_notice(results: Results) -> str:
@@ -118,23 +118,23 @@ def _labelled_paragraphs(label: str | Styled, texts: Iterable[str]) -> list[Line
     return [line for text in texts for line in paragraph(label, text)]
 
 
-def _status(check: Verdict) -> str:
+def _check_status(check: Verdict) -> str:
     if not check.judged:
         return "measured"
     return {"valid": "passed", "invalid": "failed"}.get(VERDICT_NAMES[check.valid], "unknown")
 
 
-def _title(check_id: str, check: Verdict) -> str:
-    return title(check_id, decided=_status(check) in ("passed", "failed"))
+def _check_title(check_id: str, check: Verdict) -> str:
+    return title(check_id, decided=_check_status(check) in ("passed", "failed"))
 
 
 def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
-    status = _status(check)
-    heading = Styled(f"{_title(check_id, check)} [{check_id}]", bold=True)
+    status = _check_status(check)
+    heading = Styled(f"{_check_title(check_id, check)} [{check_id}]", bold=True)
     return paragraph(Styled(status, STATUSES[status]), heading, check.why)
 
 
-def _anomalies(checks: Mapping[str, Verdict]) -> list[Line]:
+def _anomaly_lines(checks: Mapping[str, Verdict]) -> list[Line]:
     """Return the lines for informational checks that found an anomaly.
 
     These checks are labelled `measured`, and do not affect the verdict.
@@ -150,14 +150,14 @@ def check_lines(checks: Mapping[str, Verdict]) -> list[Line]:
         line
         for status in wanted
         for name, check in checks.items()
-        if _status(check) == status
+        if _check_status(check) == status
         for line in _check_paragraph(name, check)
     ]
 
 
 def check_counts(checks: Mapping[str, Verdict]) -> str:
     """Return a line such as `Checks: 2 failed, 6 passed, 4 measured (-v shows all)`."""
-    counts = Counter(map(_status, checks.values()))
+    counts = Counter(map(_check_status, checks.values()))
     order = ("failed", "unknown", "passed", "measured")
     hidden = not screen.is_verbose() and (counts["passed"] or counts["measured"])
     listed = ", ".join(f"{counts[status]} {status}" for status in order if counts[status])
@@ -168,11 +168,11 @@ def print_checks(checks: Mapping[str, Verdict]) -> None:
     """Print a line for each check, for piped output. `--verbose` appends the titles."""
     for name, check in checks.items():
         mark = VERDICT_NAMES[check.valid] if check.judged else "measured"
-        suffix = f" [{_title(name, check)}]" if screen.is_verbose() else ""
+        suffix = f" [{_check_title(name, check)}]" if screen.is_verbose() else ""
         echo(f"  {mark:8}  {name}: {check.why}", suffix)
 
 
-def print_line(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
+def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
     """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
     reason = f": {results.headline}" if results.valid is not True and results.headline else ""
     if wrap:

@@ -15,14 +15,14 @@ from dataclasses import replace
 from typing import Any
 
 from harness.environments.docker.base import TABLE, ContainerEnvironment
-from harness.environments.docker.clean import connect_again
+from harness.environments.docker.clean import reconnect_container
 from harness.environments.docker.containers import (
     COMPOSE_PROJECT,
     candidate_ports,
     common_network,
     containers_with_labels,
     names_of,
-    refuse_removed,
+    reject_auto_remove,
     service_of,
 )
 from harness.environments.docker.engine import (
@@ -32,12 +32,12 @@ from harness.environments.docker.engine import (
     in_thread,
     require_tools,
 )
-from harness.environments.docker.preloaded import machine_of
+from harness.environments.docker.preloaded import controller_for_container
 from harness.environments.plugins import find_servers
-from harness.environments.preload.control import Machine
+from harness.environments.preload.control import DiskClockController
 from harness.environments.processes import count_lines, tail
 from harness.environments.protocol import EnvironmentOptions
-from harness.environments.shell import LocalShell, as_root
+from harness.environments.shell import LocalShell, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
@@ -65,13 +65,13 @@ class AttachedContainers(ContainerEnvironment):
             )
         self.monitors: Sequence[str] = ()
         self._network_name = ""
-        self._others: dict[str, Any] = {}
+        self._other_containers: dict[str, Any] = {}
         self._ports: dict[str, int] = {}
         self._only_listed = options.only_listed
         if not options.only_listed:
             self._discover(labels, options.first_port, options.credentials)
         self._readable_logs: dict[str, None] = {}  # processes whose logs the engine can read
-        self._since = 0
+        self._started_at_unix_s = 0
         # The Unix time of each exit whose log length is not yet known, by index in `exits`.
         self._exited_at: dict[int, float] = {}
         # The settings with which to reconnect each disconnected node.
@@ -84,15 +84,15 @@ class AttachedContainers(ContainerEnvironment):
         self._client = connect()
         found = find_servers(containers_with_labels(self._client, labels), port, credentials)
         for node in found.nodes:
-            refuse_removed(node.container)
+            reject_auto_remove(node.container)
         self._network_name = common_network([each.container for each in found.nodes])
-        self._others = {service_of(container): container for container in found.others}
+        self._other_containers = {service_of(container): container for container in found.others}
         servers = {f"n{i}": each for i, each in enumerate(found.nodes, 1)}
         self.nodes = tuple(servers)
         self.processes = {node: node for node in self.nodes}
         self._containers = {node: each.container for node, each in servers.items()}
         self.monitors = tuple(found.monitors)
-        self._others |= {name: each.container for name, each in found.monitors.items()}
+        self._other_containers |= {name: each.container for name, each in found.monitors.items()}
         self._ports = {name: each.port for name, each in {**servers, **found.monitors}.items()}
         self._addresses = {node: self._ip_addresses(node)[0] for node in self.nodes}
 
@@ -100,13 +100,13 @@ class AttachedContainers(ContainerEnvironment):
         if self._only_listed:
             self.processes[process] = process
             return
-        if process not in self._others:
+        if process not in self._other_containers:
             raise UsageError(
                 f"no container belongs to the service {process!r}; containers other than the "
-                f"database nodes: {', '.join(self._others) or 'none'}"
+                f"database nodes: {', '.join(self._other_containers) or 'none'}"
             )
-        container = self._containers[process] = self._others[process]
-        refuse_removed(container)
+        container = self._containers[process] = self._other_containers[process]
+        reject_auto_remove(container)
         if not container.attrs["NetworkSettings"]["Networks"].get(self._network_name):
             raise UsageError(
                 f"container {container.name} is not connected to {self._network_name}, the Docker "
@@ -116,8 +116,8 @@ class AttachedContainers(ContainerEnvironment):
         self.processes[process] = process
         self._addresses[process] = self._ip_addresses(process)[0]
 
-    def machine(self, process: str) -> Machine:
-        return machine_of(self._containers[process])
+    def machine(self, process: str) -> DiskClockController:
+        return controller_for_container(self._containers[process])
 
     def preload(self) -> None:
         super().preload()
@@ -140,17 +140,17 @@ class AttachedContainers(ContainerEnvironment):
 
     async def open(self) -> None:
         await self.open_helpers()
-        self._since = int(time.clock_gettime(time.CLOCK_REALTIME))
+        self._started_at_unix_s = int(time.clock_gettime(time.CLOCK_REALTIME))
         state = {c.id: c.attrs["NetworkSettings"]["Networks"] for c in self._containers.values()}
         clean = clean_command("restore", TABLE, json.dumps(state))
         await self.guard.register("containers", clean)
-        await self.network.examine(LocalShell(*as_root()), sys.executable)
+        await self.network.detect_delay_support(LocalShell(*root_prefix()), sys.executable)
         for node in self.processes if self._preloads else ():
             # The command `calm` turns off the library's disk and clock faults.
-            reset = [*as_root(), "sh", "-c", self.machine(node).script("calm")]
+            reset = [*root_prefix(), "sh", "-c", self.machine(node).script("calm")]
             await self.guard.register(f"disk and clocks of {node}", reset)
             # Start a new journal, because other programs may have written to the directory.
-            await self.machine(node).order("begin")
+            await self.machine(node).send_command("begin")
         for node in self.processes:
             await self.link(node)
             await self._refresh_location(node)
@@ -165,7 +165,7 @@ class AttachedContainers(ContainerEnvironment):
         await in_thread(container.reload)
         addresses = self._ip_addresses(node)
         self._addresses[node] = addresses[0]
-        await self.proxy.lead(node, self.control_address(node))
+        await self.proxy.update_address(node, self.control_address(node))
         await self._register_location(node, addresses)
 
     # --- processes
@@ -202,7 +202,7 @@ class AttachedContainers(ContainerEnvironment):
         connected = container.attrs["NetworkSettings"]["Networks"]
         for name, settings in self._network_settings.get(process, {}).items():
             if name not in connected:
-                await in_thread(connect_again, self._client, name, container, settings)
+                await in_thread(reconnect_container, self._client, name, container, settings)
         await self._refresh_location(process)
         self._network_settings.pop(process, None)
 
@@ -221,7 +221,7 @@ class AttachedContainers(ContainerEnvironment):
     async def _read_log(self, process: str, until: float | None = None) -> str:
         """Return a container's log from the start of the run to the Unix time `until`."""
         container = self._containers[process]
-        out = await in_thread(container.logs, since=self._since, until=until)
+        out = await in_thread(container.logs, since=self._started_at_unix_s, until=until)
         return str(out.decode(errors="replace"))
 
     async def logs(self) -> dict[str, str | None]:

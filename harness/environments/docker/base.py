@@ -10,7 +10,7 @@ from harness.environments.docker.engine import ExitWatcher, in_thread, shell_of,
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.network.kernel import Location
 from harness.environments.nodes import node_names
-from harness.environments.preload.machines import Preloading
+from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.processes import was_killed
 from harness.environments.protocol import EnvironmentOptions, Exit
 from harness.environments.real import OnRealNetwork
@@ -41,7 +41,7 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
         each start."""
         shell = await shell_of(self._containers[process], addresses[0])
         end, ports = Endpoint(addresses=addresses), self._named_ports(process)
-        await self.network.placed(
+        await self.network.register_location(
             process, Location(zone=process, shell=shell, end=end, ports=ports)
         )
 
@@ -52,11 +52,11 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         container = self._containers[process]
         self._killed[container.id] = None
-        await self.network.leaving(process)
+        await self.network.unregister_location(process)
         with contextlib.suppress(EnvironmentFailed):  # the container has already exited
             await in_thread(container.kill)
         await in_thread(container.wait, timeout=10)
-        await self.proxy.died(process, drop_held=drop_held)
+        await self.proxy.handle_killed(process, drop_held=drop_held)
 
     async def pause(self, process: str) -> None:
         await in_thread(self._containers[process].pause)

@@ -15,13 +15,13 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
-from harness.environments.docker.engine import OWNER_LABEL, RUN_LABEL, connect, owner
+from harness.environments.docker.engine import OWNER_LABEL, RUN_LABEL, connect, owner_id
 from harness.environments.guard import live_journal_text
 from harness.environments.network.shaping import stop_script
-from harness.environments.shell import as_root
+from harness.environments.shell import root_prefix
 
 
-def remove(client: Any, run: str) -> int:
+def remove_run(client: Any, run: str) -> int:
     """Remove the containers and networks of a run, and return their number."""
     from docker.errors import NotFound
 
@@ -41,14 +41,14 @@ def remove(client: Any, run: str) -> int:
     return len(found) + len(networks)
 
 
-def abandoned(client: Any) -> list[str]:
+def abandoned_runs(client: Any) -> list[str]:
     """Return the runs that left containers or networks behind and have no live guard.
 
     Runs of other users and machines are skipped, because their guards cannot be seen from here.
     """
     live_journals = live_journal_text()
     found: dict[str, None] = {}
-    filters = {"label": f"{OWNER_LABEL}={owner()}"}
+    filters = {"label": f"{OWNER_LABEL}={owner_id()}"}
     for each in client.containers.list(all=True, filters=filters, ignore_removed=True):
         found.setdefault(each.labels[RUN_LABEL])
     for network in client.networks.list(filters=filters):
@@ -66,7 +66,7 @@ def restore(client: Any, table: str, state: Mapping[str, Mapping[str, Any]]) -> 
     failed = []
     for name, networks in state.items():
         try:
-            _restore_one(client, client.containers.get(name), table, networks)
+            _restore_container(client, client.containers.get(name), table, networks)
         except NotFound:  # the container was removed
             continue
         except (DockerException, OSError, subprocess.SubprocessError) as e:
@@ -74,7 +74,9 @@ def restore(client: Any, table: str, state: Mapping[str, Mapping[str, Any]]) -> 
     return failed
 
 
-def _restore_one(client: Any, container: Any, table: str, networks: Mapping[str, Any]) -> None:
+def _restore_container(
+    client: Any, container: Any, table: str, networks: Mapping[str, Any]
+) -> None:
     status = container.attrs["State"]["Status"]
     if status == "paused":
         container.unpause()
@@ -84,17 +86,19 @@ def _restore_one(client: Any, container: Any, table: str, networks: Mapping[str,
     connected = container.attrs["NetworkSettings"]["Networks"]
     for network, settings in networks.items():
         if network not in connected:
-            connect_again(client, network, container, settings)
+            reconnect_container(client, network, container, settings)
     container.reload()
     pid = container.attrs["State"]["Pid"]
     if not pid:  # the container exited immediately, so it has no namespace to clean
         return
     script = f"nft delete table inet {table} 2>/dev/null\n{stop_script(table)}"
-    enter = [*as_root(), "nsenter", "-t", str(pid), "-n", "sh", "-s"]
+    enter = [*root_prefix(), "nsenter", "-t", str(pid), "-n", "sh", "-s"]
     subprocess.run(enter, input=script, text=True, check=True, capture_output=True, timeout=15)
 
 
-def connect_again(client: Any, network: str, container: Any, settings: Mapping[str, Any]) -> None:
+def reconnect_container(
+    client: Any, network: str, container: Any, settings: Mapping[str, Any]
+) -> None:
     """Reconnect a container to a network with its former aliases and static addresses.
 
     `settings` is the container's former entry in NetworkSettings.Networks.
@@ -113,7 +117,7 @@ def main() -> None:
     action, *arguments = sys.argv[1:]
     client = connect()
     if action == "remove":
-        remove(client, arguments[0])
+        remove_run(client, arguments[0])
         return
     failed = restore(client, arguments[0], json.loads(arguments[1]))
     if failed:

@@ -82,7 +82,7 @@ def started_at(container: Any) -> float:
     return datetime.fromisoformat(text[:19]).replace(tzinfo=UTC).timestamp()
 
 
-def refuse_removed(container: Any) -> None:
+def reject_auto_remove(container: Any) -> None:
     """Raise `UsageError` for a container that Docker deletes when it exits (--rm)."""
     if container.attrs["HostConfig"].get("AutoRemove"):
         raise UsageError(

@@ -12,8 +12,8 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
-from harness.environments.guard import journals
-from harness.environments.shell import LocalShell, ZoneGone, as_root, require
+from harness.environments.guard import journal_directory
+from harness.environments.shell import LocalShell, NamespaceGone, require_programs, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.search_path import python_command
 
@@ -35,9 +35,9 @@ RUN_ON_ENGINE_HOST = (
 )
 
 
-def owner() -> str:
+def owner_id() -> str:
     """Return a value that distinguishes this user and machine on a shared Docker engine."""
-    return f"{platform.node()}:{journals()}"
+    return f"{platform.node()}:{journal_directory()}"
 
 
 def clean_command(*arguments: str) -> list[str]:
@@ -91,9 +91,9 @@ def require_tools() -> None:
     """Raise `UsageError` unless this machine can partition containers."""
     if sys.platform != "linux":
         raise remote_engine_error("injecting faults into containers requires Linux")
-    require("nft", "nsenter")
+    require_programs("nft", "nsenter")
     try:
-        as_root()
+        root_prefix()
     except UsageError as e:
         raise UsageError(
             f"--env docker injects network faults inside the network namespaces of containers: {e}"
@@ -135,8 +135,8 @@ class ContainerShell:
         await in_thread(self._container.reload)
         pid = self._container.attrs["State"]["Pid"]
         if not pid:
-            raise ZoneGone(f"container {self._container.name} is not running")
-        return await LocalShell(*as_root(), "nsenter", "-t", str(pid), "-n").run(script)
+            raise NamespaceGone(f"container {self._container.name} is not running")
+        return await LocalShell(*root_prefix(), "nsenter", "-t", str(pid), "-n").run(script)
 
 
 async def shell_of(container: Any, address: str) -> ContainerShell:

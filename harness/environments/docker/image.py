@@ -18,7 +18,7 @@ from harness.errors import UsageError
 REPOSITORY = "harness-image"
 
 
-def ensure(client: Any, files: Files, changes: Iterable[str] = ()) -> str:
+def build_if_missing(client: Any, files: Files, changes: Iterable[str] = ()) -> str:
     """Return the id of an image with these files, building the image if it does not exist.
 
     The image's tag is a hash of `changes` and of the files' names, sizes and modification times.
@@ -62,7 +62,7 @@ def resolve(client: Any, name: str) -> str:
     path = Path(name)
     try:
         if path.is_file():
-            return _from_tar(client, path)
+            return _load_from_tar(client, path)
         try:
             return str(client.images.get(name).id)
         except ImageNotFound:
@@ -76,7 +76,7 @@ def resolve(client: Any, name: str) -> str:
         ) from e
 
 
-def _from_tar(client: Any, path: Path) -> str:
+def _load_from_tar(client: Any, path: Path) -> str:
     with tarfile.open(path) as tar:
         # An archive from `docker save` has a manifest; `docker export` writes only a file system.
         saved = any(member.name == "manifest.json" for member in tar)

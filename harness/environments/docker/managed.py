@@ -22,7 +22,7 @@ from harness.environments.docker.engine import (
     clean_command,
     connect,
     in_thread,
-    owner,
+    owner_id,
     require_tools,
     state_of,
 )
@@ -31,7 +31,7 @@ from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
 from harness.environments.processes import count_lines, tail, write_files
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
-from harness.environments.shell import LocalShell, as_root
+from harness.environments.shell import LocalShell, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
@@ -55,17 +55,17 @@ class DockerEnvironment(ContainerEnvironment):
         if not options.only_listed:
             require_tools()
             self._client = connect()
-        self._tag = secrets.token_hex(5)
+        self._run_id = secrets.token_hex(5)
         self._user_image = options.place.image
         # The server executable to put in the image; None to put this Python package in it.
         self._server: Path | None = None
         self._image = ""
-        self._names: dict[str, str] = {}  # by container id
+        self._process_names: dict[str, str] = {}  # by container id
         self._earlier_logs: dict[str, str] = {}  # logs of earlier containers, by process
         self._exit_index: dict[str, int] = {}  # index in `exits`, by container id
         self._log_lines: dict[str, int] = {}  # log length at the last read, by container id
         self._docker_network: Any = None
-        self._exit_watcher = ExitWatcher(self._client, f"{RUN_LABEL}={self._tag}", self._on_exit)
+        self._exit_watcher = ExitWatcher(self._client, f"{RUN_LABEL}={self._run_id}", self._on_exit)
 
     def declare(self, process: str, host: str) -> None:
         self.processes[process] = host
@@ -84,13 +84,13 @@ class DockerEnvironment(ContainerEnvironment):
     async def open(self) -> None:
         await self.open_helpers()
         await self.delete_data_at_exit()
-        await self.guard.register("containers", clean_command("remove", self._tag))
+        await self.guard.register("containers", clean_command("remove", self._run_id))
         self._image = await in_thread(self._ensure_image)
         subnet = await in_thread(self._create_network)
         hosts = iter(ipaddress.ip_network(subnet).hosts())
         next(hosts)  # skip the gateway's address
         self._addresses = {process: str(next(hosts)) for process in self.processes}
-        await self.network.examine(LocalShell(*as_root()), sys.executable)
+        await self.network.detect_delay_support(LocalShell(*root_prefix()), sys.executable)
         for process in self.processes:
             await self.link(process)
         await self.install_library()
@@ -100,9 +100,9 @@ class DockerEnvironment(ContainerEnvironment):
         if self._user_image is not None:
             return image.resolve(self._client, self._user_image)
         if self._server is not None:
-            return image.ensure(self._client, server_files(self._server))
+            return image.build_if_missing(self._client, server_files(self._server))
         changes = [f"ENV PYTHONPATH={PACKAGES}", "ENV PYTHONDONTWRITEBYTECODE=1"]
-        return image.ensure(self._client, package_files(), changes)
+        return image.build_if_missing(self._client, package_files(), changes)
 
     def _create_network(self) -> str:
         """Create the run's network, and return its subnet.
@@ -113,7 +113,7 @@ class DockerEnvironment(ContainerEnvironment):
         import docker
         from docker.errors import APIError
 
-        labels, name = {RUN_LABEL: self._tag, OWNER_LABEL: owner()}, f"harness-{self._tag}"
+        labels, name = {RUN_LABEL: self._run_id, OWNER_LABEL: owner_id()}, f"harness-{self._run_id}"
         for attempt in range(NETWORK_ATTEMPTS):
             probe = self._client.networks.create(name, labels=labels)
             probe.reload()
@@ -152,9 +152,9 @@ class DockerEnvironment(ContainerEnvironment):
         if old is not None:
             self._earlier_logs[spec.name] = await self._whole_log(spec.name, old)
             await in_thread(old.remove, force=True)
-        container = await in_thread(self._create, self.preloaded(spec))
+        container = await in_thread(self._create_container, self.preloaded(spec))
         self._containers[spec.name] = container
-        self._names[container.id] = spec.name
+        self._process_names[container.id] = spec.name
         try:
             await in_thread(container.start)
         except EnvironmentFailed as e:
@@ -168,7 +168,7 @@ class DockerEnvironment(ContainerEnvironment):
             await self._register_location(spec.name, (self._addresses[spec.name],))
         await self.proxy.refuse(spec.name, refuse=False)
 
-    def _create(self, spec: ProcessSpec) -> Any:
+    def _create_container(self, spec: ProcessSpec) -> Any:
         import docker
 
         data = str(self._run_dir / "data")
@@ -176,9 +176,9 @@ class DockerEnvironment(ContainerEnvironment):
             self._image,
             entrypoint=[spec.argv[0]],
             command=list(spec.argv[1:]),
-            name=f"harness-{self._tag}-{spec.name}",
+            name=f"harness-{self._run_id}-{spec.name}",
             hostname=spec.name,
-            labels={RUN_LABEL: self._tag, OWNER_LABEL: owner(), PROCESS_LABEL: spec.name},
+            labels={RUN_LABEL: self._run_id, OWNER_LABEL: owner_id(), PROCESS_LABEL: spec.name},
             environment=dict(spec.env),
             # Run as this user, so that the harness can delete the files in the data directory.
             user=f"{os.getuid()}:{os.getgid()}",
@@ -195,7 +195,7 @@ class DockerEnvironment(ContainerEnvironment):
         )
 
     def _on_exit(self, container: str, code: int) -> None:
-        process = self._names.get(container)
+        process = self._process_names.get(container)
         if process is not None:
             self._exit_index[container] = len(self.exits)
             self._record_exit(process, container, code)

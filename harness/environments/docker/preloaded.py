@@ -10,14 +10,14 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from harness.environments.docker.containers import service_of
-from harness.environments.preload.control import DATA, NAME, Machine, library
-from harness.environments.shell import LocalShell, as_root
+from harness.environments.preload.control import DATA, NAME, DiskClockController, library_path
+from harness.environments.shell import LocalShell, root_prefix
 from harness.errors import UsageError
 
 PATH_IN_CONTAINER = f"/{NAME}"
 
 
-def machine_of(container: Any) -> Machine:
+def controller_for_container(container: Any) -> DiskClockController:
     """Return the handle for a container's disk and clocks.
 
     Raises `UsageError`, with the Compose settings to add, if the container lacks the library.
@@ -28,7 +28,10 @@ def machine_of(container: Any) -> Machine:
     mounts = {PurePosixPath(each["Destination"]): each for each in container.attrs["Mounts"]}
     volume = next((each for each in (data, *data.parents) if each in mounts), None)
     if volume is None or DATA not in variables or NAME not in variables.get("LD_PRELOAD", ""):
-        volumes = [f"{library()}:{PATH_IN_CONTAINER}:ro", *([str(data)] if volume is None else [])]
+        volumes = [
+            f"{library_path()}:{PATH_IN_CONTAINER}:ro",
+            *([str(data)] if volume is None else []),
+        ]
         raise UsageError(
             f"container {container.name} does not load the library that injects disk and clock "
             f"faults; add these settings to the service {service_of(container)} and restart it: "
@@ -37,4 +40,6 @@ def machine_of(container: Any) -> Machine:
             "data directory"
         )
     host_path = PurePosixPath(mounts[volume]["Source"], data.relative_to(volume))
-    return Machine(shell=LocalShell(*as_root()), library=str(library()), data=str(host_path))
+    return DiskClockController(
+        shell=LocalShell(*root_prefix()), library=str(library_path()), data=str(host_path)
+    )

@@ -11,7 +11,7 @@ from pathlib import Path
 from socket import socket
 from typing import Any, Final
 
-from harness.environments.fault_proxy.links import Accepted, Link, Pair, Port, resolve_host
+from harness.environments.fault_proxy.links import AcceptHandler, Link, Pair, Port, resolve_host
 from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.plugins import Rewriter, rewriters
 from harness.environments.ports import LOOPBACK
@@ -38,16 +38,16 @@ class ApplicationPorts:
         self,
         traffic: Traffic,
         links: Mapping[Pair, Link],
-        port: Callable[[str, Accepted], Awaitable[int]],
+        port: Callable[[str, AcceptHandler], Awaitable[int]],
     ) -> None:
         self._traffic = traffic
         self._links = links
-        self._port = port
+        self._open_port = port
         self._rewriters: list[Rewriter] = []
         self.secured: TlsTerminator | None = None  # set if applications must use TLS
         self._primary_port: Port | None = None  # the port that follows the primary
         self._primary: Pair | None = None  # the link to the current primary
-        self._record: str | None = None  # the recording to delete if the harness is killed
+        self._recording_path: str | None = None  # the recording to delete if the harness is killed
 
     async def do_public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
         """Open a port on which applications reach `sink` through the link of `source`; return it.
@@ -56,12 +56,12 @@ class ApplicationPorts:
         Replies that contain those names are rewritten to point to the new port.
         """
         link = self._links[source, sink]
-        port = await self._port(sink, partial(self._accept, (source, sink)))
+        port = await self._open_port(sink, partial(self._accept, (source, sink)))
         if not self._rewriters:
             self._rewriters = rewriters()
             # Avoid a bound method: the garbage collector cannot free a reference cycle through the
             # native object.
-            self._traffic.rename(partial(_rewritten, self._rewriters))
+            self._traffic.rename(partial(_rewrite_reply, self._rewriters))
         known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
         for rewriter in self._rewriters:
             rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
@@ -108,17 +108,17 @@ class ApplicationPorts:
         """
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         self._traffic.record(file, most_bytes, most_commands)
-        self._record = path
+        self._recording_path = path
 
     async def do_leave_record(self) -> None:
         """Keep the recording at exit, because the harness is shutting down normally."""
-        self._record = None
+        self._recording_path = None
 
     def delete_record(self) -> None:
         """Delete the recording, unless the harness has announced a normal shutdown."""
-        if self._record is not None:
+        if self._recording_path is not None:
             with contextlib.suppress(FileNotFoundError):
-                os.unlink(self._record)
+                os.unlink(self._recording_path)
 
     async def do_heard(self) -> tuple[int, int, int]:
         """Return the numbers of recorded connections, commands, and commands that may write."""
@@ -139,7 +139,7 @@ class ApplicationPorts:
         return os.strerror(code) if code else None
 
 
-def _rewritten(rewriters: Sequence[Rewriter], process: str, reply: bytes) -> bytes:
+def _rewrite_reply(rewriters: Sequence[Rewriter], process: str, reply: bytes) -> bytes:
     for rewriter in rewriters:
         reply = rewriter.renamed(process, reply)
     return reply

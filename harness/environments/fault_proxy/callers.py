@@ -18,7 +18,7 @@ HEADER_BYTES = 16
 INODE_OFFSET = HEADER_BYTES + 68
 
 
-def caller(
+def identify_caller(
     peer: Address, own: Address, groups: Mapping[int, str], trees: Iterable[ProcessTree] = ()
 ) -> str | None:
     """Return the name of the process group that opened a connection; None if it is unknown.
@@ -29,23 +29,25 @@ def caller(
         groups: Process names by process group id.
         trees: The process trees of the group leaders. Their members count as part of the group.
     """
-    inode = _inode(peer, own)
+    inode = _socket_inode(peer, own)
     if inode is None:
         return None
     socket_link = f"socket:[{inode}]"
-    if (leader := next((pid for pid in groups if _has_open(pid, socket_link)), None)) is not None:
+    if (
+        leader := next((pid for pid in groups if _has_open_file(pid, socket_link)), None)
+    ) is not None:
         return groups[leader]
     # The server may be a child of the group leader, if that is a launcher.
     for pid, group in _group_members(groups):
-        if _has_open(pid, socket_link):
+        if _has_open_file(pid, socket_link):
             return groups[group]
     for tree in trees:  # The server may be a daemon that has left the process group.
-        if any(_has_open(pid, socket_link) for pid in tree.members()):
+        if any(_has_open_file(pid, socket_link) for pid in tree.members()):
             return groups[tree.leader]
     return None
 
 
-def _inode(local: Address, remote: Address) -> int | None:
+def _socket_inode(local: Address, remote: Address) -> int | None:
     """Return the inode of a socket, by its local and its remote address."""
     return _inode_from_sock_diag(local, remote) or _inode_from_proc(local, remote)
 
@@ -77,13 +79,13 @@ def _inode_from_sock_diag(local: Address, remote: Address) -> int | None:
 
 def _inode_from_proc(local: Address, remote: Address) -> int | None:
     """Look up a socket in /proc/net/tcp, which every kernel supports."""
-    wanted = f" {_hex(local)} {_hex(remote)} "
+    wanted = f" {_proc_net_address(local)} {_proc_net_address(remote)} "
     text = (PROC / "net" / "tcp").read_text()
     at = text.find(wanted)
     return None if at < 0 else int(text[at:].split(maxsplit=9)[8])
 
 
-def _hex(address: Address) -> str:
+def _proc_net_address(address: Address) -> str:
     """Return an IPv4 address as the kernel prints it."""
     (number,) = struct.unpack("=I", socket.inet_aton(address[0]))
     return f"{number:08X}:{address[1]:04X}"
@@ -100,7 +102,7 @@ def _group_members(groups: Mapping[int, str]) -> Iterable[tuple[int, int]]:
                 continue
 
 
-def _has_open(pid: int, link: str) -> bool:
+def _has_open_file(pid: int, link: str) -> bool:
     """Return whether one of a process's file descriptors links to `link`."""
     try:
         with os.scandir(PROC / str(pid) / "fd") as files:

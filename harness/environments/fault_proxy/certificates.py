@@ -38,8 +38,10 @@ def create_server_context(folder: Path) -> ssl.SSLContext:
     Writes the CA to `ca.pem` in `folder`, and the CA plus the system's CAs to `bundle.pem`.
     """
     ca_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
-    ca = _signed("harness", ca_key, "harness", ca_key, _ca_extensions(ca_key))
-    certificate = _signed("localhost", key, "harness", ca_key, _server_extensions(key, ca_key))
+    ca = _sign_certificate("harness", ca_key, "harness", ca_key, _ca_extensions(ca_key))
+    certificate = _sign_certificate(
+        "localhost", key, "harness", ca_key, _server_extensions(key, ca_key)
+    )
     folder.mkdir(parents=True, exist_ok=True)
     (folder / CA).write_bytes(_pem(ca))
     (folder / BUNDLE).write_bytes(_system_cas() + _pem(ca))
@@ -60,7 +62,7 @@ def _pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
-def _signed(
+def _sign_certificate(
     name: str,
     key: Key,
     issuer: str,

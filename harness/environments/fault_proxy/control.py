@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.environments.nodes import CLIENT
-from harness.environments.protocol import Grudge, Heard
+from harness.environments.protocol import Grudge, TrafficCounts
 from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.inputs.credentials import Credentials
@@ -41,7 +41,7 @@ class ProxyControl:
                 start_new_session=True,  # the proxy must outlive the harness to kill the nodes
                 limit=1 << 20,
             )
-        self._reader = asyncio.create_task(self._read())
+        self._reader = asyncio.create_task(self._read_replies())
 
     @property
     def pid(self) -> int:
@@ -49,7 +49,7 @@ class ProxyControl:
         assert self._process is not None
         return self._process.pid
 
-    async def _read(self) -> None:
+    async def _read_replies(self) -> None:
         assert self._process is not None
         assert self._process.stdout is not None
         while line := await self._process.stdout.readline():
@@ -69,7 +69,7 @@ class ProxyControl:
         self._pending.clear()
         self.ended = True
 
-    async def ask(self, do: str, **args: Any) -> Any:
+    async def send_command(self, do: str, **args: Any) -> Any:
         """Send a command to the proxy, and return its result. Raises `EnvironmentFailed`."""
         process = self._process
         if process is None or process.stdin is None or process.returncode is not None:
@@ -88,9 +88,9 @@ class ProxyControl:
     async def link(self, source: str, sink: str, to: Address, port_name: str = CLIENT) -> int:
         """Open a proxy port that forwards from `source` to `sink` at `to`; return its number."""
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
-        return int(await self.ask("link", source=source, sink=sink, **destination))
+        return int(await self.send_command("link", source=source, sink=sink, **destination))
 
-    async def common(
+    async def open_shared_port(
         self,
         sources: Sequence[str],
         sink: str,
@@ -108,48 +108,50 @@ class ProxyControl:
         """
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
         return int(
-            await self.ask("common", sources=sources, sink=sink, outside=outside, **destination)
+            await self.send_command(
+                "common", sources=sources, sink=sink, outside=outside, **destination
+            )
         )
 
-    async def public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
+    async def open_application_port(self, source: str, sink: str, hosts: Sequence[str]) -> int:
         """Open a local port on which applications reach `sink`, and return it.
 
         Their traffic uses the link of `source` and is recorded. `hosts` are the names under which
         other servers know `sink`.
         """
-        return int(await self.ask("public", source=source, sink=sink, hosts=hosts))
+        return int(await self.send_command("public", source=source, sink=sink, hosts=hosts))
 
-    async def secure(self, folder: Path, servers: Credentials | None = None) -> None:
+    async def require_tls(self, folder: Path, servers: Credentials | None = None) -> None:
         """Require TLS from applications, see `tls`.
 
         `servers` holds the TLS settings for connecting to the servers; None if they do not use TLS.
         """
         names = "tls_ca", "tls_cert", "any_name"  # the password is not sent
         settings = None if servers is None else {name: getattr(servers, name) for name in names}
-        await self.ask("secure", folder=str(folder), servers=settings)
+        await self.send_command("secure", folder=str(folder), servers=settings)
 
     async def record(self, path: Path, **limits: int) -> None:
         """Record the applications' traffic in the format of `recording.frames`.
 
         `limits` may set `most_bytes` and `most_commands`.
         """
-        await self.ask("record", path=str(path), **limits)
+        await self.send_command("record", path=str(path), **limits)
 
     async def follow(self, source: str, sink: str) -> int:
         """Forward the port that follows the primary to `sink`, and return the port's number."""
-        return int(await self.ask("follow", source=source, sink=sink))
+        return int(await self.send_command("follow", source=source, sink=sink))
 
-    async def heard(self) -> Heard:
+    async def heard(self) -> TrafficCounts:
         """Return the counts of the traffic recorded so far."""
-        return Heard(*await self.ask("heard"))
+        return TrafficCounts(*await self.send_command("heard"))
 
     async def origins(self) -> Collection[str]:
         """Return the local addresses of all connections that the proxy has opened."""
-        return frozenset(await self.ask("origins"))
+        return frozenset(await self.send_command("origins"))
 
     async def end_recording(self) -> None:
         """Stop recording and flush the file. Raises `EnvironmentFailed` if it is incomplete."""
-        if (reason := await self.ask("end_recording")) is not None:
+        if (reason := await self.send_command("end_recording")) is not None:
             raise EnvironmentFailed(reason)
 
     @asynccontextmanager
@@ -159,11 +161,11 @@ class ProxyControl:
         A new process may connect before it is registered with `guard`, and would be mistaken for an
         application.
         """
-        await self.ask("starting", begins=True)
+        await self.send_command("starting", begins=True)
         try:
             yield
         finally:
-            await self.ask("starting", begins=False)
+            await self.send_command("starting", begins=False)
 
     async def guard(
         self, process: str, pid: int, *, guard: bool, marker: int | None = None
@@ -172,13 +174,13 @@ class ProxyControl:
 
         With the `marker` of a `ProcessTree`, the whole tree is killed.
         """
-        await self.ask("guard", process=process, pid=pid, guard=guard, marker=marker)
+        await self.send_command("guard", process=process, pid=pid, guard=guard, marker=marker)
 
     async def refuse(self, sink: str, *, refuse: bool) -> None:
         """Refuse new connections to a process that is dead, or accept them again."""
-        await self.ask("refuse", sink=sink, refuse=refuse)
+        await self.send_command("refuse", sink=sink, refuse=refuse)
 
-    async def died(self, process: str, *, drop_held: bool) -> None:
+    async def handle_killed(self, process: str, *, drop_held: bool) -> None:
         """Refuse new connections to a killed process.
 
         Args:
@@ -186,20 +188,20 @@ class ProxyControl:
         """
         await self.refuse(process, refuse=True)
         if drop_held:
-            await self.ask("drop", source=process)
+            await self.send_command("drop", source=process)
 
-    async def lead(self, sink: str, to: Address) -> None:
+    async def update_address(self, sink: str, to: Address) -> None:
         """Forward new connections for `sink` to the address `to`, as after a restart."""
-        await self.ask("lead", sink=sink, host=to[0], port=to[1])
+        await self.send_command("lead", sink=sink, host=to[0], port=to[1])
 
     async def apply(self, grudge: Grudge) -> None:
         flows = [(source, sink) for sink in sorted(grudge) for source in sorted(grudge[sink])]
-        await self.ask("cut", flows=flows)
+        await self.send_command("cut", flows=flows)
 
     async def heal(self) -> None:
-        await self.ask("cut", flows=[])
+        await self.send_command("cut", flows=[])
         for source, sink in sorted(self._shaped):
-            await self.ask("shape", source=source, sink=sink)
+            await self.send_command("shape", source=source, sink=sink)
         self._shaped.clear()
 
     async def shape(
@@ -212,7 +214,7 @@ class ProxyControl:
         bytes_per_s: float = 0.0,
     ) -> None:
         self._shaped.add((source, sink))
-        await self.ask(
+        await self.send_command(
             "shape",
             source=source,
             sink=sink,
@@ -222,13 +224,13 @@ class ProxyControl:
         )
 
     async def reset(self, source: str, sink: str) -> int:
-        return int(await self.ask("reset", source=source, sink=sink))
+        return int(await self.send_command("reset", source=source, sink=sink))
 
     async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
-        await self.ask("silence", pairs=pairs, silent=silent)
+        await self.send_command("silence", pairs=pairs, silent=silent)
 
     async def stats(self) -> dict[tuple[str, str], dict[str, int]]:
-        return {(a, b): s for a, b, s in await self.ask("stats")}
+        return {(a, b): s for a, b, s in await self.send_command("stats")}
 
     async def close(self) -> None:
         if self._process is not None and self._process.stdin is not None:

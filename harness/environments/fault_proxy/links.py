@@ -19,7 +19,7 @@ BACKLOG: Final = 512
 ACCEPT_RETRY_S: Final = 1.0
 AddressInfo = tuple[int, int, int, str, Any]  # a result of `socket.getaddrinfo`
 Pair = tuple[str, str]  # source and sink
-Accepted = Callable[[socket.socket], Awaitable[None]]
+AcceptHandler = Callable[[socket.socket], Awaitable[None]]
 
 
 @dataclass
@@ -41,12 +41,12 @@ class Port:
     A closed port stays bound. Otherwise another run could take it and receive this run's clients.
     """
 
-    def __init__(self, accepted: Accepted) -> None:
+    def __init__(self, accepted: AcceptHandler) -> None:
         self.number = 0
         self._accepted = accepted
         self._listening: asyncio.Task[None] | None = None
         self._socket: socket.socket | None = None
-        self._open: set[asyncio.Future[None]] = set()
+        self._accept_tasks: set[asyncio.Future[None]] = set()
 
     def _bound_socket(self) -> socket.socket:
         if self._socket is None:
@@ -77,8 +77,8 @@ class Port:
                 continue
             task = asyncio.ensure_future(self._accepted(sock))
             # the event loop keeps only weak references to tasks
-            self._open.add(task)
-            task.add_done_callback(self._open.discard)
+            self._accept_tasks.add(task)
+            task.add_done_callback(self._accept_tasks.discard)
 
     async def close(self) -> None:
         if self._listening is not None:
@@ -128,7 +128,7 @@ class Link:
             self._traffic.reset(connection)  # the client has given up
             return
         try:
-            upstream = await connected(self.to)
+            upstream = await connect_socket(self.to)
             if not is_socket(self.to):
                 self.origins.add(format_server_address(upstream.getsockname()[:2]))
             if secured is not None:
@@ -147,18 +147,18 @@ class Link:
             await self._healed.wait()
         return waited
 
-    def healed(self) -> None:
+    def notify_healed(self) -> None:
         """Wake the connections that are waiting for a partition to heal."""
         self._healed.set()
 
 
-async def connected(to: Address) -> socket.socket:
+async def connect_socket(to: Address) -> socket.socket:
     """Return a socket that is connected to an address; raises `OSError`."""
     loop = asyncio.get_running_loop()
     if is_socket(to):
         resolved: Sequence[AddressInfo] = [(socket.AF_UNIX, socket.SOCK_STREAM, 0, "", to[0])]
     else:
-        resolved = await _resolved(to)
+        resolved = await _resolve_address(to)
     error = OSError(f"the host name {to[0]} does not resolve to an address")
     for family, kind, protocol, _, address in resolved:
         sock = socket.socket(family, kind, protocol)
@@ -176,13 +176,13 @@ async def connected(to: Address) -> socket.socket:
 async def resolve_host(host: str) -> list[str]:
     """Return the IP addresses of a host; none if its name does not resolve."""
     try:
-        resolved = await _resolved((host, 0))
+        resolved = await _resolve_address((host, 0))
     except OSError:
         return []
     return [address[0] for *_, address in resolved]
 
 
-async def _resolved(to: Address) -> Sequence[AddressInfo]:
+async def _resolve_address(to: Address) -> Sequence[AddressInfo]:
     """Resolve an address. Numeric addresses need no resolver thread."""
     with contextlib.suppress(OSError):
         return socket.getaddrinfo(

@@ -34,9 +34,9 @@ from socket import socket
 from typing import Any
 
 from harness.environments.fault_proxy.applications import ApplicationPorts
-from harness.environments.fault_proxy.callers import caller
-from harness.environments.fault_proxy.links import Accepted, Flow, Link, Pair, Port
-from harness.environments.nodes import CLIENT, link_on, on_port
+from harness.environments.fault_proxy.callers import identify_caller
+from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
+from harness.environments.nodes import CLIENT, link_end_name, link_end_names
 from harness.environments.process_tree import ProcessTree
 from harness.native._core import Traffic
 
@@ -55,7 +55,7 @@ class Proxy:
         self.port_names: dict[str, None] = {CLIENT: None}
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
-        self.programs = ApplicationPorts(self.traffic, self.links, self._port)
+        self.programs = ApplicationPorts(self.traffic, self.links, self._open_port)
         self.starting = 0  # the number of processes that are starting and not yet registered
 
     def flow(self, source: str, sink: str) -> Flow:
@@ -63,14 +63,14 @@ class Proxy:
             self.flows[source, sink] = Flow(self.traffic.flow())
         return self.flows[source, sink]
 
-    def _link(self, pair: Pair, port_name: str, to: tuple[str, int]) -> Link:
+    def _add_link(self, pair: Pair, port_name: str, to: tuple[str, int]) -> Link:
         self.port_names.setdefault(port_name)
-        source, sink = link_on(pair, port_name)
+        source, sink = link_end_names(pair, port_name)
         flows = self.flow(source, sink), self.flow(sink, source)
         link = self.links[source, sink] = Link(self.traffic, *flows, to)
         return link
 
-    async def _port(self, sink: str, accepted: Accepted) -> int:
+    async def _open_port(self, sink: str, accepted: AcceptHandler) -> int:
         port = Port(accepted)
         await port.open()
         self.ports.setdefault(sink, []).append(port)
@@ -84,7 +84,9 @@ class Proxy:
         self, source: str, sink: str, host: str, port: int, port_name: str = CLIENT
     ) -> int:
         """Create a link; return the port on which `source` reaches `sink`."""
-        return await self._port(sink, self._link((source, sink), port_name, (host, port)).accept)
+        return await self._open_port(
+            sink, self._add_link((source, sink), port_name, (host, port)).accept
+        )
 
     async def do_common(
         self, sources: Sequence[str], sink: str, host: str, port: int, port_name: str, outside: str
@@ -95,41 +97,47 @@ class Proxy:
         it is empty, applications are refused.
         """
         for source in sources:
-            self._link((source, sink), port_name, (host, port))
-        return await self._port(sink, partial(self._accept_any, sink, port_name, outside))
+            self._add_link((source, sink), port_name, (host, port))
+        return await self._open_port(
+            sink, partial(self._accept_on_shared_port, sink, port_name, outside)
+        )
 
-    async def _accept_any(self, sink: str, port_name: str, outside: str, sock: socket) -> None:
+    async def _accept_on_shared_port(
+        self, sink: str, port_name: str, application_host: str, sock: socket
+    ) -> None:
         """Route a connection on a shared port to its caller's link, or else close it."""
         try:
             ends = sock.getpeername(), sock.getsockname()
         except OSError:  # the connection was reset meanwhile
             sock.close()
             return
-        found = caller(*ends, self.guarded, self.trees.values())
+        source = identify_caller(*ends, self.guarded, self.trees.values())
         # A starting node that is mistaken for an application would escape partitions.
-        while not found and self.starting:
+        while not source and self.starting:
             await asyncio.sleep(CALLER_POLL_S)
-            found = caller(*ends, self.guarded, self.trees.values())
-        link = self.links.get(link_on((found or outside, sink), port_name))
+            source = identify_caller(*ends, self.guarded, self.trees.values())
+        link = self.links.get(link_end_names((source or application_host, sink), port_name))
         if link is None:
             sock.close()
-        elif found:
+        elif source:
             await link.accept(sock)
         else:
             await link.accept(sock, recorded_as=sink, secured=self.programs.secured)
 
-    def _on_all_ports(self, pair: Pair) -> list[Pair]:
+    def _flows_on_all_ports(self, pair: Pair) -> list[Pair]:
         """Return the existing flows from one process to another."""
-        return [each for name in self.port_names if (each := link_on(pair, name)) in self.flows]
+        return [
+            each for name in self.port_names if (each := link_end_names(pair, name)) in self.flows
+        ]
 
     async def do_cut(self, flows: list[Pair]) -> None:
         """Block exactly these flows, and unblock all other flows."""
-        wanted = {each for pair in flows for each in self._on_all_ports(pair)}
+        wanted = {each for pair in flows for each in self._flows_on_all_ports(pair)}
         for pair, flow in self.flows.items():
             flow.cut = pair in wanted
         self.traffic.cut([flow.number for flow in self.flows.values() if flow.cut])
         for link in self.links.values():
-            link.healed()
+            link.notify_healed()
 
     async def do_shape(
         self,
@@ -139,7 +147,7 @@ class Proxy:
         jitter_s: float = 0,
         bytes_per_s: float = 0,
     ) -> None:
-        for pair in self._on_all_ports((source, sink)):
+        for pair in self._flows_on_all_ports((source, sink)):
             self.traffic.shape(self.flows[pair].number, delay_s, jitter_s, bytes_per_s)
 
     async def do_lead(self, sink: str, host: str, port: int) -> None:
@@ -154,18 +162,18 @@ class Proxy:
             await (port.close() if refuse else port.open())
 
     async def do_reset(self, source: str, sink: str) -> int:
-        found = (self.links.get(pair) for pair in self._on_all_ports((source, sink)))
+        found = (self.links.get(pair) for pair in self._flows_on_all_ports((source, sink)))
         return sum(self.traffic.reset_all(link.there.number) for link in found if link is not None)
 
     async def do_silence(self, pairs: list[Pair], silent: bool) -> None:
         for source, sink in pairs:
-            for pair in self._on_all_ports((source, sink)):
+            for pair in self._flows_on_all_ports((source, sink)):
                 if pair in self.links:
                     self.traffic.silence(self.links[pair].there.number, silent)
 
     async def do_drop(self, source: str) -> None:
         """Discard the bytes that a killed process sent and a partition is holding back."""
-        ends = {on_port(source, name) for name in self.port_names}
+        ends = {link_end_name(source, name) for name in self.port_names}
         for (a, _), flow in self.flows.items():
             if a in ends:
                 self.traffic.drop(flow.number)
@@ -175,7 +183,7 @@ class Proxy:
         stats = {pair: self.traffic.stats(flow.number) for pair, flow in self.flows.items()}
         totals = []
         for pair in stats:
-            columns = zip(*(stats[each] for each in self._on_all_ports(pair)), strict=True)
+            columns = zip(*(stats[each] for each in self._flows_on_all_ports(pair)), strict=True)
             totals.append((*pair, dict(zip(COUNTERS, map(sum, columns), strict=True))))
         return totals
 

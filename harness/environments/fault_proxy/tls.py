@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, cast
 
-Handshake = Callable[["_Half"], Awaitable[Any]]
+Handshake = Callable[["_RelaySide"], Awaitable[Any]]
 
 
 class TlsTerminator:
@@ -52,10 +52,10 @@ class TlsTerminator:
         )
 
 
-class _Half(asyncio.Protocol):
+class _RelaySide(asyncio.Protocol):
     """One side of a relay, which writes the data that it receives to the other side."""
 
-    other: _Half
+    other: _RelaySide
     transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -85,7 +85,7 @@ async def _plaintext_socket(handshake: Handshake) -> socket.socket:
     inner, outer = socket.socketpair()
     for end in (inner, outer):
         end.setblocking(False)
-    plain, secured = _Half(), _Half()
+    plain, secured = _RelaySide(), _RelaySide()
     plain.other, secured.other = secured, plain
     await loop.connect_accepted_socket(lambda: plain, outer)
     try:

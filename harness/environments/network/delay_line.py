@@ -30,7 +30,7 @@ import sys
 import time
 from typing import Any
 
-PROCESS = "harness-delay"  # the background process's name in /proc/PID/comm
+PROCESS_NAME = "harness-delay"  # the background process's name in /proc/PID/comm
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 MAX_QUEUED_PACKETS = 10_000  # further packets are dropped, as by a router
 MAX_BACKLOG_S = 2.0  # the longest that a packet waits for a throttled line
@@ -38,7 +38,7 @@ MAX_REORDER_S = 0.02  # the maximum extra delay of a reordered packet
 TCP = 6
 
 
-class Line:
+class DelayLine:
     """The delay settings and state for the packets to one process.
 
     Attributes:
@@ -53,11 +53,11 @@ class Line:
         self.bytes = 0
         self.free_at = self.due = 0.0
 
-    def takes(self, address: str, port: int | None) -> bool:
+    def matches(self, address: str, port: int | None) -> bool:
         sink = self.settings["sink"]
         return address in sink["addresses"] and (not sink["listens"] or port in sink["listens"])
 
-    def times(self, size: int, now: float, rng: random.Random) -> list[float]:
+    def send_times(self, size: int, now: float, rng: random.Random) -> list[float]:
         """Return the times at which to send a packet: none to drop it, two to duplicate it."""
         settings = self.settings
         if settings["bytes_per_s"]:
@@ -78,10 +78,19 @@ class Line:
 def destination(packet: bytes) -> tuple[int, str, int | None]:
     """Return a packet's address family, destination address and TCP port."""
     if packet[0] >> 4 == 4:
-        family, address, protocol, at = socket.AF_INET, packet[16:20], packet[9], packet[0] % 16 * 4
+        family, address, protocol, header_bytes = (
+            socket.AF_INET,
+            packet[16:20],
+            packet[9],
+            packet[0] % 16 * 4,
+        )
     else:
-        family, address, protocol, at = socket.AF_INET6, packet[24:40], packet[6], 40
-    port = int.from_bytes(packet[at + 2 : at + 4], "big") if protocol == TCP else None
+        family, address, protocol, header_bytes = socket.AF_INET6, packet[24:40], packet[6], 40
+    port = (
+        int.from_bytes(packet[header_bytes + 2 : header_bytes + 4], "big")
+        if protocol == TCP
+        else None
+    )
     return family, socket.inet_ntop(family, address), port
 
 
@@ -89,7 +98,7 @@ class Delayer:
     """The TUN device and the queue of delayed packets."""
 
     def __init__(self, name: str, mark: int) -> None:
-        self.lines: list[Line] = []
+        self.lines: list[DelayLine] = []
         self._waiting: list[tuple[float, int, bytes]] = []
         self._order = itertools.count()
         self._rng = random.Random(name)
@@ -111,14 +120,14 @@ class Delayer:
                 if family == socket.AF_INET:
                     raise
 
-    def take(self) -> None:
+    def receive_packets(self) -> None:
         """Queue the packets that the device has received. Raises `OSError` if it was deleted."""
         with contextlib.suppress(BlockingIOError):
             for _ in range(256):
                 packet, now = os.read(self.device, 1 << 16), time.monotonic()
                 _, address, port = destination(packet)
-                line = next((each for each in self.lines if each.takes(address, port)), None)
-                for due in [now] if line is None else line.times(len(packet), now, self._rng):
+                line = next((each for each in self.lines if each.matches(address, port)), None)
+                for due in [now] if line is None else line.send_times(len(packet), now, self._rng):
                     if len(self._waiting) < MAX_QUEUED_PACKETS:
                         heapq.heappush(self._waiting, (due, next(self._order), packet))
 
@@ -139,7 +148,7 @@ def serve(delayer: Delayer, listener: socket.socket) -> None:
         watched = [delayer.device, listener.fileno()]
         ready = select.select(watched, [], [], delayer.send(time.monotonic()))[0]
         if delayer.device in ready:
-            delayer.take()
+            delayer.receive_packets()
         if listener.fileno() in ready and not handle_request(delayer, listener):
             return
         if time.monotonic() > last_check + 1:
@@ -158,10 +167,10 @@ def handle_request(delayer: Delayer, listener: socket.socket) -> bool:
         settings = json.loads(stream.readline())
         counted = [line.bytes for line in delayer.lines]
         if settings is not None:
-            delayer.lines = [Line(each) for each in settings]
+            delayer.lines = [DelayLine(each) for each in settings]
             delayer.send(float("inf"))
         if settings == []:
-            delayer.take()
+            delayer.receive_packets()
             delayer.send(float("inf"))
             listener.close()
             os.close(delayer.device)
@@ -184,7 +193,7 @@ def start(name: str, mark: int) -> None:
         for descriptor in range(3):
             os.dup2(os.open(os.devnull, os.O_RDWR), descriptor)
         with open("/proc/self/comm", "w") as comm:
-            comm.write(PROCESS)
+            comm.write(PROCESS_NAME)
         serve(delayer, listener)
     finally:
         os._exit(0)

@@ -63,7 +63,7 @@ def ruleset(table: str, rules: Sequence[Rule], counters: Iterable[str]) -> str:
     lines += [f"add counter inet {table} {name}" for name in counters]
     lines.append(f"flush chain inet {table} input")
     for rule in rules:
-        for match in _matches(rule.source, rule.sink, rule.ports):
+        for match in _packet_matches(rule.source, rule.sink, rule.ports):
             chance = "" if rule.lost >= 1000 else f"numgen random mod 1000 < {rule.lost} "
             lines.append(
                 f"add rule inet {table} input {match}{chance}counter name {rule.counter} drop"
@@ -71,7 +71,9 @@ def ruleset(table: str, rules: Sequence[Rule], counters: Iterable[str]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _matches(source: Endpoint, sink: Endpoint, ports: tuple[int, int] | None) -> Iterable[str]:
+def _packet_matches(
+    source: Endpoint, sink: Endpoint, ports: tuple[int, int] | None
+) -> Iterable[str]:
     """Yield nft expressions that match the packets from `source` to `sink`.
 
     They cover connections that either process opened.
@@ -84,19 +86,19 @@ def _matches(source: Endpoint, sink: Endpoint, ports: tuple[int, int] | None) ->
         if not source.listens and not sink.listens:
             yield where
             continue
-        yield where + _ports("dport", sink.listens) + _source_ports("sport", source)
-        yield where + _ports("sport", source.listens) + _source_ports("dport", sink)
+        yield where + _match_ports("dport", sink.listens) + _match_source_ports("sport", source)
+        yield where + _match_ports("sport", source.listens) + _match_source_ports("dport", sink)
 
 
 def family(address: str) -> str:
     return "ip6" if ":" in address else "ip"
 
 
-def _ports(direction: str, ports: tuple[int, ...]) -> str:
+def _match_ports(direction: str, ports: tuple[int, ...]) -> str:
     return f"tcp {direction} {{ {', '.join(map(str, ports))} }} " if ports else ""
 
 
-def _source_ports(direction: str, end: Endpoint) -> str:
+def _match_source_ports(direction: str, end: Endpoint) -> str:
     """Return an nft expression for a process's range of source ports.
 
     The range includes the listening port, which the process may also bind.
@@ -104,20 +106,20 @@ def _source_ports(direction: str, end: Endpoint) -> str:
     return "" if end.dials is None else f"tcp {direction} {end.dials[0]}-{end.dials[1]} "
 
 
-CONNECTIONS = "cat /proc/self/net/tcp /proc/self/net/tcp6 2>/dev/null || true\n"
+LIST_CONNECTIONS_SCRIPT = "cat /proc/self/net/tcp /proc/self/net/tcp6 2>/dev/null || true\n"
 
 
-def connections(output: str, own: Endpoint, other: Endpoint) -> list[tuple[int, int]]:
+def parse_connections(output: str, own: Endpoint, other: Endpoint) -> list[tuple[int, int]]:
     """Return (local port, remote port) for each connection between two processes.
 
     Args:
         output: The output of `LIST_CONNECTIONS_SCRIPT` on the host of `own`.
     """
     found = []
-    for words in map(str.split, output.splitlines()):
-        if words[3:4] != ["01"]:  # 01 is the state ESTABLISHED
+    for columns in map(str.split, output.splitlines()):
+        if columns[3:4] != ["01"]:  # 01 is the state ESTABLISHED
             continue
-        (_, local), (address, remote) = _parse_socket(words[1]), _parse_socket(words[2])
+        (_, local), (address, remote) = _parse_socket(columns[1]), _parse_socket(columns[2])
         is_served = (
             local in own.listens or remote in other.listens or not own.listens + other.listens
         )

@@ -17,9 +17,9 @@ from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.network import firewall, shaping
 from harness.environments.network.firewall import Endpoint, Rule
 from harness.environments.network.shaping import Delay
-from harness.environments.nodes import link_on
+from harness.environments.nodes import link_end_names
 from harness.environments.protocol import Grudge
-from harness.environments.shell import Shell, ZoneGone
+from harness.environments.shell import NamespaceGone, Shell
 from harness.errors import EnvironmentFailed
 
 Pair = tuple[str, str]
@@ -46,7 +46,7 @@ class Location:
 
 
 @dataclass
-class _Zone:
+class _NamespaceState:
     """The rules and delays that are installed in one network namespace or host."""
 
     shell: Shell
@@ -75,15 +75,17 @@ class KernelNetwork:
         self._clients = frozenset(client_hosts)
         self._table = table
         self._locations: dict[str, Location] = {}
-        self._zones: dict[str, _Zone] = {}
+        self._zones: dict[str, _NamespaceState] = {}
         self._grudge: Grudge = {}
         self._loss_rates: dict[Pair, float] = {}
         self._delays: dict[Pair, Delay] = {}
-        self._silent: dict[Pair, list[tuple[int, int]]] = {}  # ports of blackholed connections
+        self._blackholed: dict[Pair, list[tuple[int, int]]] = {}  # ports of blackholed connections
         self._counter_names: dict[tuple[str, str, str], str] = {}  # counter names by kind and pair
         self._lock = asyncio.Lock()
 
-    async def examine(self, shell: Shell, python: str, kernel: str = "this kernel") -> None:
+    async def detect_delay_support(
+        self, shell: Shell, python: str, kernel: str = "this kernel"
+    ) -> None:
         """Detect whether netem or `delay_line` can delay packets on a machine.
 
         Args:
@@ -91,13 +93,13 @@ class KernelNetwork:
             python: The interpreter that runs `delay_line` there.
             kernel: How error messages refer to the machine's kernel.
         """
-        no_netem = await shaping.netem_error(shell, kernel)
-        no_line = await shaping.delay_line_error(shell, python)
+        netem_error = await shaping.netem_error(shell, kernel)
+        delay_line_error = await shaping.delay_line_error(shell, python)
         self._python = python
-        self._has_netem = self._has_netem and no_netem is None
-        self._delay_line_error = self._delay_line_error or no_line
+        self._has_netem = self._has_netem and netem_error is None
+        self._delay_line_error = self._delay_line_error or delay_line_error
         if not self._has_netem and self._delay_line_error is not None:
-            reason = no_netem or "the kernel of a host has no netem"
+            reason = netem_error or "the kernel of a host has no netem"
             self.why_not_nodes = (
                 f"{reason}, and the user-space fallback for delaying packets cannot run "
                 f"({self._delay_line_error})"
@@ -105,24 +107,24 @@ class KernelNetwork:
 
     # --- locations of processes
 
-    async def placed(self, process: str, placed: Location) -> None:
+    async def register_location(self, process: str, placed: Location) -> None:
         """Record where a process runs, and apply the current faults there."""
         self._locations[process] = placed
         zone = self._zones.get(placed.zone)
         if zone is None:
-            self._zones[placed.zone] = _Zone(placed.shell)
+            self._zones[placed.zone] = _NamespaceState(placed.shell)
         elif zone.shell is not placed.shell:  # the namespace was recreated, as by a restart
-            self._zones[placed.zone] = _Zone(placed.shell, saved_counts=zone.saved_counts)
-        await self._update()
+            self._zones[placed.zone] = _NamespaceState(placed.shell, saved_counts=zone.saved_counts)
+        await self._apply_faults()
 
-    async def leaving(self, process: str) -> None:
+    async def unregister_location(self, process: str) -> None:
         """Forget a process whose namespace is about to be destroyed, and save its counters."""
         placed = self._locations.pop(process, None)
         zone = self._zones.get(placed.zone) if placed is not None else None
         if zone is None or not zone.text:
             return
         try:
-            found = await self._counts(zone)
+            found = await self._counter_totals(zone)
         except EnvironmentFailed:
             return
         zone.saved_counts = found
@@ -137,15 +139,15 @@ class KernelNetwork:
         }
         self._grudge = grudge
         await self._proxy.apply(clients)
-        await self._update()
+        await self._apply_faults()
 
     async def heal(self) -> None:
         self._grudge = {}
         self._loss_rates.clear()
         self._delays.clear()
-        self._silent.clear()
+        self._blackholed.clear()
         await self._proxy.heal()
-        await self._update()
+        await self._apply_faults()
 
     async def shape(
         self,
@@ -163,7 +165,7 @@ class KernelNetwork:
             return
         if self.why_not_nodes is None:
             times = {"delay_ms": delay_s * 1000, "jitter_ms": jitter_s * 1000}
-            await self._delay((source, sink), **times, bytes_per_s=bytes_per_s)
+            await self._change_delay((source, sink), **times, bytes_per_s=bytes_per_s)
 
     async def garble(self, source: str, sink: str, share: float) -> None:
         """Duplicate or reorder a fraction of the packets between two nodes; clients are exempt."""
@@ -172,9 +174,9 @@ class KernelNetwork:
                 f"cannot duplicate or reorder packets in this environment: {self._delay_line_error}"
             )
         if source not in self._clients:
-            await self._delay((source, sink), garbled=share)
+            await self._change_delay((source, sink), garbled=share)
 
-    async def _delay(self, pair: Pair, **changes: Any) -> None:
+    async def _change_delay(self, pair: Pair, **changes: Any) -> None:
         before = self._delays.pop(pair, None)
         if pair[1] in self._locations:
             no_delay = Delay(sink=self._locations[pair[1]].end)
@@ -182,7 +184,7 @@ class KernelNetwork:
             if after != no_delay:
                 self._delays[pair] = after
         try:
-            await self._update()
+            await self._apply_faults()
         except EnvironmentFailed:  # a delay that cannot be applied must not break later updates
             self._delays.pop(pair, None)
             raise
@@ -190,12 +192,14 @@ class KernelNetwork:
     async def silence(self, pairs: Sequence[Pair], *, silent: bool) -> None:
         await self._proxy.silence(pairs, silent=silent)
         for source, sink in pairs:
-            self._silent.pop((source, sink), None)
+            self._blackholed.pop((source, sink), None)
             if silent and source in self._locations and sink in self._locations:
                 own, other = self._locations[source], self._locations[sink]
-                listed = await own.shell.run(firewall.CONNECTIONS)
-                self._silent[source, sink] = firewall.connections(listed, own.end, other.end)
-        await self._update()
+                listed = await own.shell.run(firewall.LIST_CONNECTIONS_SCRIPT)
+                self._blackholed[source, sink] = firewall.parse_connections(
+                    listed, own.end, other.end
+                )
+        await self._apply_faults()
 
     async def lose(self, source: str, sink: str, share: float) -> None:
         """Drop a share of the segments between two processes.
@@ -208,7 +212,7 @@ class KernelNetwork:
         self._loss_rates.pop((source, sink), None)
         if share:
             self._loss_rates[source, sink] = share
-        await self._update()
+        await self._apply_faults()
 
     async def reset(self, source: str, sink: str) -> int:
         return await self._proxy.reset(source, sink)
@@ -219,7 +223,7 @@ class KernelNetwork:
             zone for zone in self._zones.values() if zone.text or zone.saved_counts or zone.delays
         ]
         counted: dict[str, int] = {}
-        for each in await asyncio.gather(*(self._counts(zone) for zone in zones)):
+        for each in await asyncio.gather(*(self._counter_totals(zone) for zone in zones)):
             for name, value in each.items():
                 counted[name] = counted.get(name, 0) + value
         for (kind, source, sink), name in self._counter_names.items():
@@ -232,14 +236,14 @@ class KernelNetwork:
             pair_stats.setdefault("lost", 0)
         return found
 
-    async def _counts(self, zone: _Zone) -> dict[str, int]:
+    async def _counter_totals(self, zone: _NamespaceState) -> dict[str, int]:
         """Return a namespace's byte and packet counts by counter name, including saved totals."""
         try:
             return await self._read_counts(zone)
-        except ZoneGone:
+        except NamespaceGone:
             return dict(zone.saved_counts)
 
-    async def _read_counts(self, zone: _Zone) -> dict[str, int]:
+    async def _read_counts(self, zone: _NamespaceState) -> dict[str, int]:
         total = dict(zone.saved_counts)
         lost = {name for (kind, _, _), name in self._counter_names.items() if kind == "lost"}
         if zone.text:
@@ -249,23 +253,23 @@ class KernelNetwork:
         if zone.delays:
             sent = await self._delayed_bytes(zone)
             for i, (pair, _) in enumerate(zone.delays, 1):
-                name = self._counter("delayed", pair)
+                name = self._counter_name("delayed", pair)
                 total[name] = total.get(name, 0) + sent.get(i, 0)
         return total
 
-    async def _delayed_bytes(self, zone: _Zone) -> dict[int, int]:
+    async def _delayed_bytes(self, zone: _NamespaceState) -> dict[int, int]:
         """Return the bytes that each delay has sent, by its 1-based index."""
         if not zone.uses_delay_line:
-            return shaping.parse_sent_bytes(await zone.shell.run(shaping.sent_script()))
+            return shaping.parse_sent_bytes(await zone.shell.run(shaping.class_statistics_script()))
         output = await zone.shell.run(shaping.delay_line_script(self._table, self._python, None))
         return dict(enumerate(json.loads(output), 1))
 
     # --- rules
 
-    def _counter(self, kind: str, pair: Pair) -> str:
+    def _counter_name(self, kind: str, pair: Pair) -> str:
         return self._counter_names.setdefault((kind, *pair), f"c{len(self._counter_names)}")
 
-    def _rules(self, zone: str) -> list[Rule]:
+    def _firewall_rules(self, zone: str) -> list[Rule]:
         """Return the firewall rules for the processes in one network namespace or host."""
         rules = []
         for sink, placed in self._locations.items():
@@ -277,24 +281,24 @@ class KernelNetwork:
                 kind = "held_total" if source in cut else "lost"
                 lost = 1000 if source in cut else round(self._loss_rates.get(pair, 0) * 1000)
                 if lost:
-                    counter = self._counter(kind, pair)
+                    counter = self._counter_name(kind, pair)
                     rules.append(
                         Rule(source=other.end, sink=placed.end, counter=counter, lost=lost)
                     )
-                for ports in self._silent.get(pair, ()):
-                    counter = self._counter("held_total", pair)
+                for ports in self._blackholed.get(pair, ()):
+                    counter = self._counter_name("held_total", pair)
                     rules.append(
                         Rule(source=other.end, sink=placed.end, counter=counter, ports=ports)
                     )
                 for port in placed.ports:
-                    link = link_on(pair, port)
+                    link = link_end_names(pair, port)
                     if link[0] in self._grudge.get(link[1], frozenset()):
-                        counter = self._counter("held_total", link)
+                        counter = self._counter_name("held_total", link)
                         ends = other.on_port(port), placed.on_port(port)
                         rules.append(Rule(source=ends[0], sink=ends[1], counter=counter))
         return rules
 
-    async def _update(self) -> None:
+    async def _apply_faults(self) -> None:
         """Apply the current faults in every network namespace or host."""
         async with self._lock:
             done = await asyncio.gather(
@@ -308,14 +312,14 @@ class KernelNetwork:
         zone = self._zones[name]
         try:
             await self._apply_to_zone(name, zone)
-        except ZoneGone:  # a recreated namespace starts without rules
+        except NamespaceGone:  # a recreated namespace starts without rules
             zone.text, zone.delays, zone.dirty = "", (), False
 
-    async def _apply_to_zone(self, name: str, zone: _Zone) -> None:
+    async def _apply_to_zone(self, name: str, zone: _NamespaceState) -> None:
         here = {process for process, placed in self._locations.items() if placed.zone == name}
         if not here:
             return
-        rules = self._rules(name)
+        rules = self._firewall_rules(name)
         text = firewall.ruleset(self._table, rules, dict.fromkeys(r.counter for r in rules))
         # The flag stays set if a script below fails, so that the next update installs everything
         # again.
@@ -330,7 +334,7 @@ class KernelNetwork:
             zone.delays = delays
         zone.dirty = False
 
-    async def _apply_delays(self, zone: _Zone, delays: Sequence[Delay]) -> None:
+    async def _apply_delays(self, zone: _NamespaceState, delays: Sequence[Delay]) -> None:
         # Reordering and duplication always use `delay_line`: `netem_script` does not set them up.
         uses_delay_line = bool(delays) and (
             not self._has_netem or any(each.garbled for each in delays)
@@ -343,7 +347,7 @@ class KernelNetwork:
         else:
             await zone.shell.run(shaping.netem_script(self._table, delays))
 
-    async def _counts_with_delays(self, zone: _Zone) -> dict[str, int]:
+    async def _counts_with_delays(self, zone: _NamespaceState) -> dict[str, int]:
         """Return the saved totals plus the byte counts of the delays about to be replaced."""
         delays_only = replace(zone, text="")
-        return await self._counts(delays_only)
+        return await self._counter_totals(delays_only)

@@ -23,7 +23,7 @@ HANDLE = "1f"
 # Lists the devices of the current network namespace; /sys may show another namespace.
 _DEVICES = "$(sed -n 's/^ *\\([^:]*\\):.*/\\1/p' /proc/self/net/dev)"
 # Probes netem in a temporary namespace, so that no device of the machine is touched.
-PROBE = (
+NETEM_PROBE_SCRIPT = (
     "PATH=$PATH:/usr/sbin:/sbin\n"
     "unshare --net sh -c 'ip link set lo up && tc qdisc add dev lo root netem delay 1ms' 2>&1 "
     "|| true\n"
@@ -32,7 +32,7 @@ PROBE = (
 
 async def netem_error(shell: Shell, kernel: str = "this kernel") -> str | None:
     """Return why netem is unusable on the machine of a root shell; None if it works."""
-    output = (await shell.run(PROBE)).strip()
+    output = (await shell.run(NETEM_PROBE_SCRIPT)).strip()
     return f"{kernel} has no netem ({output[:80]})" if output else None
 
 
@@ -61,7 +61,7 @@ class Delay:
     garbled: float = 0.0
 
 
-def leaf(delay: Delay) -> str:
+def netem_qdisc(delay: Delay) -> str:
     """Return the netem qdisc for a delay."""
     rate = f" rate {round(delay.bytes_per_s * 8)}bit" if delay.bytes_per_s else ""
     return f"netem delay {delay.delay_ms:g}ms {delay.jitter_ms:g}ms{rate}"
@@ -71,7 +71,7 @@ def netem_script(table: str, delays: Sequence[Delay], kind: str | None = None) -
     """Return a script that installs exactly these delays. `kind` overrides the leaf qdisc."""
     if not delays:
         return stop_script(table)
-    rules = _chain(table)
+    rules = _output_chain_commands(table)
     sinks = " ".join(dict.fromkeys(a for each in delays for a in each.sink.addresses))
     lines = [
         "set -e",
@@ -87,17 +87,17 @@ def netem_script(table: str, delays: Sequence[Delay], kind: str | None = None) -
         f"tc qdisc add dev $dev root handle {HANDLE}: htb",
     ]
     for i, each in enumerate(delays, 1):
-        rules += _rules(table, each.sink, f"meta priority set {HANDLE}:{i:x}")
+        rules += _output_rule_commands(table, each.sink, f"meta priority set {HANDLE}:{i:x}")
         lines += [
             f"tc class add dev $dev parent {HANDLE}: classid {HANDLE}:{i:x} htb rate 10gbit "
             "burst 1mb quantum 60000",
-            f"tc qdisc add dev $dev parent {HANDLE}:{i:x} {kind or leaf(each)}",
+            f"tc qdisc add dev $dev parent {HANDLE}:{i:x} {kind or netem_qdisc(each)}",
         ]
     text = "\n".join(rules)
     return "\n".join([*lines, "done", "nft -f - <<'RULES'", text, "RULES"]) + "\n"
 
 
-def _chain(table: str) -> list[str]:
+def _output_chain_commands(table: str) -> list[str]:
     return [
         f"add table inet {table}",
         f"add chain inet {table} output {{ type route hook output priority {PRIORITY}; }}",
@@ -105,7 +105,7 @@ def _chain(table: str) -> list[str]:
     ]
 
 
-def _rules(table: str, sink: Endpoint, action: str) -> list[str]:
+def _output_rule_commands(table: str, sink: Endpoint, action: str) -> list[str]:
     ports = f" tcp dport {{ {', '.join(map(str, sink.listens))} }}" if sink.listens else ""
     return [
         f"add rule inet {table} output {family(address)} daddr {address}{ports} {action}"
@@ -135,9 +135,9 @@ def delay_line_script(table: str, python: str, delays: Sequence[Delay] | None) -
     script = f"set -e\n{call} <<'PYTHON'\n{source}PYTHON\n"
     if not delays:
         return script if delays is None else script + stop_script(table)
-    rules = _chain(table)
+    rules = _output_chain_commands(table)
     for each in delays:
-        rules += _rules(table, each.sink, f"meta mark 0 meta mark set {mark}")
+        rules += _output_rule_commands(table, each.sink, f"meta mark 0 meta mark set {mark}")
     return script + "\n".join(["nft -f - <<'RULES'", *rules, "RULES\n"])
 
 
@@ -154,7 +154,7 @@ def stop_script(table: str) -> str:
     )
 
 
-def sent_script() -> str:
+def class_statistics_script() -> str:
     """Return a script that prints the statistics of each htb class."""
     return (
         f"for dev in {_DEVICES}; do\n"

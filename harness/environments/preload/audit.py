@@ -21,11 +21,11 @@ BYPASSES: Final = (
     "the server mapped a data file into memory for writing",
     "the server collapsed or inserted a range of a data file",
 )
-UNWATCHED: Final = (
+UNOBSERVED_SYNCS_REASON: Final = (
     "no fsync call was observed, and this kernel cannot report system calls that bypass libc"
 )
 MAX_REASONS: Final = 3
-_UNLISTED: Final = frozenset({STATE_DIR, "lost+found"})  # the library skips these folders
+_IGNORED_FOLDERS: Final = frozenset({STATE_DIR, "lost+found"})  # the library skips these folders
 
 
 class FileStat(NamedTuple):
@@ -61,7 +61,7 @@ class Audit:
     has_writes: bool = False
     _changed: list[str] = field(default_factory=list)
 
-    def note(self, kind: str, values: Sequence[int], names: Sequence[str]) -> None:
+    def apply_line(self, kind: str, values: Sequence[int], names: Sequence[str]) -> None:
         """Apply one journal line. The module `journal` explains the letters in `kind`."""
         self.has_writes |= kind in "CO"
         if kind == "Z":
@@ -81,11 +81,11 @@ class Audit:
         elif kind in "RU":
             self.expected = {n: inode for n, inode in self.expected.items() if inode != values[0]}
         elif kind == "X":
-            self._name(names[0], values[1])
+            self._record_name(names[0], values[1])
         if kind in "NCLRX" and names:
-            self._name(names[-1], values[0])
+            self._record_name(names[-1], values[0])
 
-    def _name(self, name: str, inode: int) -> None:
+    def _record_name(self, name: str, inode: int) -> None:
         self.allowed.add((name, inode))
         self.expected[name] = inode
 
@@ -96,7 +96,7 @@ class Audit:
         self.allowed |= {(moved(name), inode) for name, inode in self.allowed}
         self.expected = {moved(name): inode for name, inode in self.expected.items()}
 
-    def reasons(
+    def bypass_reasons(
         self, listed: Mapping[str, FileStat], durable: Mapping[int, int], ignored: Collection[str]
     ) -> tuple[str, ...]:
         """Return up to `MAX_REASONS` signs that writes bypassed the library.
@@ -111,7 +111,7 @@ class Audit:
         changes = [
             f"{name!r} was {how} in a way that bypassed the disk fault library"
             for name, how in self._differences(listed, durable)
-            if name not in ignored and _UNLISTED.isdisjoint(name.split("/"))
+            if name not in ignored and _IGNORED_FOLDERS.isdisjoint(name.split("/"))
         ]
         return tuple(dict.fromkeys([*self.found, *changes]))[:MAX_REASONS]
 

@@ -16,7 +16,7 @@ STATE_DIR: Final = ".harness"  # the library's subdirectory in each data directo
 DATA, CLOCK = "HARNESS_DATA", "HARNESS_CLOCK"
 
 
-def library() -> Path:
+def library_path() -> Path:
     """Return the path of the LD_PRELOAD library. Raises `UsageError` if it is missing."""
     path = Path(_core.__file__).with_name(NAME)
     if not path.is_file():
@@ -49,7 +49,7 @@ class Counters(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Machine:
+class DiskClockController:
     """Controls the disk and the clocks of one process, through the preloaded library.
 
     Attributes:
@@ -81,7 +81,7 @@ class Machine:
             f"{assignments} LD_PRELOAD=./{name} sh -c : 2>&1 || true\n"
         )
 
-    async def order(self, order: str = "tell", value: int = 0) -> Counters:
+    async def send_command(self, order: str = "tell", value: int = 0) -> Counters:
         """Send a command to the library, and return its counters. Raises `EnvironmentFailed`.
 
         The default command, `tell`, changes nothing.

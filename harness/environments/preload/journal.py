@@ -44,9 +44,9 @@ from typing import Final, NamedTuple
 
 from harness.environments.preload.audit import Audit
 
-PAGE: Final = 4096
+PAGE_BYTES: Final = 4096
 # For each kind of journal line that has file names: how many numbers precede the names.
-_NUMBERS: Final = {"C": 1, "L": 1, "U": 1, "R": 2, "X": 2, "V": 0, "N": 3, "O": 3}
+_NUMERIC_FIELD_COUNTS: Final = {"C": 1, "L": 1, "U": 1, "R": 2, "X": 2, "V": 0, "N": 3, "O": 3}
 
 
 class Overwrite(NamedTuple):
@@ -86,7 +86,7 @@ class DirectoryChange(NamedTuple):
 
 
 @dataclass
-class File:
+class DurableFileState:
     """The durable state of a file.
 
     Attributes:
@@ -110,7 +110,7 @@ class File:
 
 
 @dataclass
-class Cache:
+class PageCache:
     """The state of a data directory's page cache, according to the journal.
 
     Attributes:
@@ -120,12 +120,14 @@ class Cache:
         audit: The expected contents of the directory, for detecting unrecorded changes.
     """
 
-    files: dict[int, File] = field(default_factory=lambda: defaultdict(File))
+    files: dict[int, DurableFileState] = field(
+        default_factory=lambda: defaultdict(DurableFileState)
+    )
     names: list[DirectoryChange] = field(default_factory=list)
     is_known: bool = False
     audit: Audit = field(default_factory=Audit)
 
-    def settle(self, count: int) -> None:
+    def mark_durable(self, count: int) -> None:
         """Mark the first `count` directory changes as durable."""
         for change in self.names[:count]:
             file = self.files[change.inode] if change.writes else None
@@ -135,23 +137,23 @@ class Cache:
         del self.names[:count]
 
 
-def read(journal: str, *, renames_write: bool = True) -> Cache:
+def replay_journal(journal: str, *, renames_write: bool = True) -> PageCache:
     """Return the state of the page cache after replaying a journal.
 
     Args:
         renames_write: Whether renaming a file over another writes its data first, as on ext4.
     """
-    cache = Cache()
+    cache = PageCache()
     lines = [line.split() for line in journal.splitlines()]
     for kind, number, *rest in sorted(lines, key=lambda fields: int(fields[1])):
-        first_name = _NUMBERS.get(kind, len(rest))
+        first_name = _NUMERIC_FIELD_COUNTS.get(kind, len(rest))
         values = [int(text) for text in rest[:first_name]]
         names = [os.fsdecode(bytes.fromhex(text)) for text in rest[first_name:]]
-        cache.audit.note(kind, values, names)
+        cache.audit.apply_line(kind, values, names)
         # A directory rename is durable, and so are all earlier directory changes.
         if kind in "BDV":
             cache.is_known |= kind == "B"
-            cache.settle(len(cache.names))
+            cache.mark_durable(len(cache.names))
         elif kind in "CLRUX":
             _apply_directory_change(cache, kind, int(number), values, names, renames_write)
         elif kind in "FKSTW":
@@ -160,11 +162,16 @@ def read(journal: str, *, renames_write: bool = True) -> Cache:
 
 
 def _apply_directory_change(
-    cache: Cache, kind: str, number: int, values: list[int], names: list[str], renames_write: bool
+    cache: PageCache,
+    kind: str,
+    number: int,
+    values: list[int],
+    names: list[str],
+    renames_write: bool,
 ) -> None:
     inode = values[0]
     if kind == "C":
-        cache.files[inode] = File(as_of=number)  # the inode may be reused
+        cache.files[inode] = DurableFileState(as_of=number)  # the inode may be reused
     if not names:
         return
     old, new = None if kind in "CL" else names[0], None if kind == "U" else names[-1]
@@ -173,14 +180,16 @@ def _apply_directory_change(
     cache.names.append(DirectoryChange(number, inode, old, new, writes, exchanged))
     # A file that syncs every write also persists its name.
     if new is not None and inode in cache.files and cache.files[inode].is_safe:
-        _settle_name(cache, inode)
+        _persist_file_name(cache, inode)
 
 
-def _apply_content_change(cache: Cache, kind: str, number: int, inode: int, *values: int) -> None:
+def _apply_content_change(
+    cache: PageCache, kind: str, number: int, inode: int, *values: int
+) -> None:
     file = cache.files[inode]
     if kind == "K":
         file.is_safe = True
-        _settle_name(cache, inode)
+        _persist_file_name(cache, inode)
     elif kind == "F":
         file.holes.append((file.clean, values[0]))
     elif kind in "WT":
@@ -188,22 +197,22 @@ def _apply_content_change(cache: Cache, kind: str, number: int, inode: int, *val
         change = Overwrite(number, size, offset, length, at, cuts=kind == "T")
         file.overwrites.append(change)
         # The change rewrites its whole first page, and everything after a truncation.
-        page = change.offset // PAGE * PAGE
+        page = change.offset // PAGE_BYTES * PAGE_BYTES
         file.holes = [(first, min(end, page)) for first, end in file.holes if first < page]
     else:
         (size,) = values
         # An append has made the last page of a hole dirty again.
-        file.holes = [(a, b // PAGE * PAGE if size > b else b) for a, b in file.holes]
+        file.holes = [(a, b // PAGE_BYTES * PAGE_BYTES if size > b else b) for a, b in file.holes]
         file.synced, file.as_of = size, number
         file.overwrites.clear()
-        _settle_name(cache, inode)
+        _persist_file_name(cache, inode)
 
 
-def _settle_name(cache: Cache, inode: int) -> None:
+def _persist_file_name(cache: PageCache, inode: int) -> None:
     """Mark a file's latest name as durable, and with it all earlier directory changes."""
     named = [
         i
         for i, change in enumerate(cache.names)
         if inode in (change.inode, change.exchanged) and change.new
     ]
-    cache.settle(named[-1] + 1 if named else 0)
+    cache.mark_durable(named[-1] + 1 if named else 0)

@@ -20,9 +20,9 @@ from typing import Final, NamedTuple
 from harness.environments.preload import journal
 from harness.environments.preload.audit import FileStat
 from harness.environments.preload.control import STATE_DIR
-from harness.environments.preload.journal import Cache, DirectoryChange, File
+from harness.environments.preload.journal import DirectoryChange, DurableFileState, PageCache
 
-SECTOR: Final = 512
+SECTOR_BYTES: Final = 512
 # An awk program that keeps only the latest of consecutive syncs of a file; there may be millions.
 _COMPACT_JOURNAL: Final = (
     '$1 == "S" && $3 "" == inode { if ($2 + 0 > number) { held = $0; number = $2 + 0 }; next }'
@@ -30,7 +30,7 @@ _COMPACT_JOURNAL: Final = (
     ' $1 == "S" { held = $0; inode = $3 ""; number = $2 + 0; next }'
     ' { print } END { if (held != "") print held }'
 )
-_LIST: Final = (
+_STAT_FILES_SCRIPT: Final = (
     r'stat -c %i,%s,%Y,%y "$@" | tr " \n" "_ "; '
     r'printf "%s\0" "$@" | od -An -v -tx1 | tr -d " \n"; echo'
 )
@@ -59,20 +59,20 @@ def inspect_script(data: str) -> str:
         f"set -e\ncd {shlex.quote(data)}\n"
         f"[ ! -e {STATE_DIR}/journal ] || awk '{_COMPACT_JOURNAL}' {STATE_DIR}/journal\n"
         "echo FILES\n"
-        f"find . -type f -exec sh -c {shlex.quote(_LIST)} sh {{}} +\n"
+        f"find . -type f -exec sh -c {shlex.quote(_STAT_FILES_SCRIPT)} sh {{}} +\n"
     )
 
 
 def parse_inspection(
     output: str, *, renames_write: bool = True
-) -> tuple[Cache, dict[str, FileStat]]:
+) -> tuple[PageCache, dict[str, FileStat]]:
     """Parse the output of `inspect_script` into the cache state and the files by name."""
     lines, _, listing = output.partition("FILES\n")
     files = {}
     for *numbers, names in map(str.split, listing.splitlines()):
         for state, name in zip(numbers, bytes.fromhex(names).split(b"\0")[:-1], strict=True):
             files[os.fsdecode(name).removeprefix("./")] = _parse_stat(state)
-    return journal.read(lines, renames_write=renames_write), files
+    return journal.replay_journal(lines, renames_write=renames_write), files
 
 
 def _parse_stat(state: str) -> FileStat:
@@ -88,9 +88,9 @@ def _parse_stat(state: str) -> FileStat:
     )
 
 
-def loss(
+def plan_power_loss(
     data: str,
-    cache: Cache,
+    cache: PageCache,
     listed: Mapping[str, FileStat],
     rng: random.Random,
     written_by_harness: Collection[str] = (),
@@ -107,19 +107,25 @@ def loss(
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}"]
     lost_bytes = lost_names = 0
     durable = {inode: file.clean for inode, file in cache.files.items()}
-    bypassed = cache.audit.reasons(listed, durable, written_by_harness) if cache.is_known else ()
+    bypassed = (
+        cache.audit.bypass_reasons(listed, durable, written_by_harness) if cache.is_known else ()
+    )
     if cache.is_known and not bypassed:
-        cache.settle(_surviving_count(len(cache.names), rng))
+        cache.mark_durable(_surviving_count(len(cache.names), rng))
         for change in reversed(cache.names):
             undone = _undo_change(change, files)
             lines += undone
             lost_names += bool(undone)
         # A file with several hard links must be rolled back only once.
-        done = set()
+        handled_inodes = set()
         for name, (inode, size, _) in sorted(files.items()):
-            if not name.startswith(f"{STATE_DIR}/") and inode in cache.files and inode not in done:
-                done.add(inode)
-                undone, count = _undo_unsynced(_quote(name), cache.files[inode], size, rng)
+            if (
+                not name.startswith(f"{STATE_DIR}/")
+                and inode in cache.files
+                and inode not in handled_inodes
+            ):
+                handled_inodes.add(inode)
+                undone, count = _undo_unsynced(_quote_path(name), cache.files[inode], size, rng)
                 lines += undone
                 lost_bytes += count
     lines.append(f"rm -rf {STATE_DIR}/journal {STATE_DIR}/before {STATE_DIR}/kept")
@@ -131,7 +137,7 @@ def _surviving_count(count: int, rng: random.Random) -> int:
     return rng.choice((0, rng.randint(0, count)))
 
 
-def _quote(name: str) -> str:
+def _quote_path(name: str) -> str:
     """Quote a file name for sh, whatever bytes it contains."""
     if name.isascii() and name.isprintable():
         return shlex.quote(f"./{name}")
@@ -148,14 +154,14 @@ def _undo_change(change: DirectoryChange, files: dict[str, FileStat]) -> list[st
         if new not in files or files[new].inode != inode or old in files:
             return []
         moved, freed = files.pop(new), new
-        lines.append(f"rm {_quote(new)}" if old is None else _move_command(new, old))
+        lines.append(f"rm {_quote_path(new)}" if old is None else _move_command(new, old))
         if old is not None:
             files[old] = moved
     # The library saves a file that was unlinked or replaced, so that it can be restored.
-    kept = f"{STATE_DIR}/kept/{number}"
-    if freed is not None and kept in files and freed not in files:
-        files[freed] = files.pop(kept)
-        lines.append(_move_command(kept, freed))
+    saved_path = f"{STATE_DIR}/kept/{number}"
+    if freed is not None and saved_path in files and freed not in files:
+        files[freed] = files.pop(saved_path)
+        lines.append(_move_command(saved_path, freed))
     return lines
 
 
@@ -171,18 +177,22 @@ def _undo_exchange(
 
 def _move_command(old: str, new: str) -> str:
     """Return the command that renames a file, into a folder that may have been removed."""
-    return f"mkdir -p {_quote(os.path.dirname(new))} && mv {_quote(old)} {_quote(new)}"
+    return (
+        f"mkdir -p {_quote_path(os.path.dirname(new))} && mv {_quote_path(old)} {_quote_path(new)}"
+    )
 
 
-def _undo_unsynced(path: str, file: File, size: int, rng: random.Random) -> tuple[list[str], int]:
+def _undo_unsynced(
+    path: str, file: DurableFileState, size: int, rng: random.Random
+) -> tuple[list[str], int]:
     """Return the commands that discard a file's unsynced data, and the number of bytes lost."""
     if file.is_safe:
         return [], 0
     lines, lost = [], 0
-    kept = _surviving_count(len(file.overwrites), rng)
-    for i, change in reversed(list(enumerate(file.overwrites))[kept:]):
+    surviving = _surviving_count(len(file.overwrites), rng)
+    for i, change in reversed(list(enumerate(file.overwrites))[surviving:]):
         first, end = change.offset, change.offset + change.length
-        if i == kept and not change.cuts:  # a torn write
+        if i == surviving and not change.cuts:  # a torn write
             first = min(_surviving_end(first, end, rng), end)
         lines.append(
             f"{_DD} if={STATE_DIR}/before of={path} skip={change.at + first - change.offset} "
@@ -190,20 +200,20 @@ def _undo_unsynced(path: str, file: File, size: int, rng: random.Random) -> tupl
         )
         lost += end - first + max(0, size - change.size)
         size = change.size
-    clean = min([file.synced, *(each.offset for each in file.overwrites[:kept] if each.cuts)])
-    left = _surviving_end(min(clean, size), size, rng)
+    clean = min([file.synced, *(each.offset for each in file.overwrites[:surviving] if each.cuts)])
+    new_size = _surviving_end(min(clean, size), size, rng)
     for first, end in file.holes:
-        if first < min(end, left):
-            count = min(end, left) - first
+        if first < min(end, new_size):
+            count = min(end, new_size) - first
             lines.append(f"{_DD} if=/dev/zero of={path} seek={first} count={count} 2>/dev/null")
             lost += count
-    if lines or left < size:
-        lines.append(f"truncate -s {left} {path}")
-    return lines, lost + size - left
+    if lines or new_size < size:
+        lines.append(f"truncate -s {new_size} {path}")
+    return lines, lost + size - new_size
 
 
 def _surviving_end(first: int, end: int, rng: random.Random) -> int:
     """Choose the offset up to which bytes survive: `first`, `end`, or a sector boundary."""
-    sectors = end // SECTOR - first // SECTOR
+    sectors = end // SECTOR_BYTES - first // SECTOR_BYTES
     count = _surviving_count(sectors + 1, rng)
-    return min(end, (first // SECTOR + count) * SECTOR) if count else first
+    return min(end, (first // SECTOR_BYTES + count) * SECTOR_BYTES) if count else first

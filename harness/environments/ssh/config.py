@@ -80,7 +80,7 @@ def host_config(login: Login, *, file: Path | None = None) -> HostConfig:
 
     `file` replaces the default configuration files.
     """
-    settings = _read(login, file)
+    settings = _read_settings(login, file)
     host, port = (
         str(settings.get("hostname", login.host)),
         login.port or int(settings.get("port", 22)),
@@ -96,7 +96,7 @@ def host_config(login: Login, *, file: Path | None = None) -> HostConfig:
     )
 
 
-def _read(login: Login, file: Path | None) -> dict[str, Any]:
+def _read_settings(login: Login, file: Path | None) -> dict[str, Any]:
     import paramiko
 
     try:

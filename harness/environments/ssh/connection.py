@@ -156,9 +156,9 @@ class HostConnection:
         channel.exec_command(command)
         return channel
 
-    async def upload(self, content: bytes, destination: str) -> None:
+    async def upload(self, content: bytes, to: str) -> None:
         """Write a file on the host. Raises `EnvironmentFailed`."""
-        await self.in_thread(self._upload, content, destination)
+        await self.in_thread(self._upload, content, to)
 
     def _upload(self, content: bytes, destination: str) -> None:
         """Upload with `cat`, because not every host offers SFTP."""
@@ -196,7 +196,7 @@ class RemoteShell:
         self._lock = threading.Lock()
 
     async def run(self, script: str) -> str:
-        out, code, error = await self._connection.in_thread(self._run, script)
+        out, code, error = await self._connection.in_thread(self._run_blocking, script)
         if code != 0:
             lines = (error or out).strip().splitlines() or ["no error output"]
             raise EnvironmentFailed(
@@ -204,7 +204,7 @@ class RemoteShell:
             )
         return str(out)
 
-    def _run(self, script: str) -> tuple[str, int, str]:
+    def _run_blocking(self, script: str) -> tuple[str, int, str]:
         """Run a script, blocking, and return its stdout, exit code and stderr."""
         import paramiko
 

@@ -48,19 +48,19 @@ class Hosts:
         if options.place.hosts is None:
             raise UsageError(f"--env {name} requires --hosts [user@]host[:port],…")
         logins = parse_hosts(options.place.hosts)
-        self.folder = f"{scripts.FOLDERS}{tag}"
+        self.folder = f"{scripts.RUN_FOLDER_PREFIX}{tag}"
         self.table = table_name(tag)
         self.by_node = {f"n{i}": HostConnection(login, options.place)
                         for i, login in enumerate(logins, 1)}  # fmt: skip
         self.network = network
         self.addresses: dict[str, tuple[str, ...]] = {}  # the SSH address comes first
         # A script prefix that aborts the script if the watchdog has already cleaned up.
-        self.unless_undone = scripts.unless_undone(self.folder)
+        self.unless_undone = scripts.abort_if_cleaned_up(self.folder)
         self._shells = {
-            node: _WithNft(host, self.unless_undone) for node, host in self.by_node.items()
+            node: _FirewallShell(host, self.unless_undone) for node, host in self.by_node.items()
         }
-        self._undo = ""
-        self._lost = lost
+        self._cleanup_script = ""
+        self._lost_watchdogs = lost
         self._heartbeats: list[asyncio.Task[None]] = []
         self._opened: dict[str, HostConnection] = {}  # hosts on which the run's folder exists
 
@@ -91,7 +91,7 @@ class Hosts:
     async def _find_addresses(self, node: str) -> None:
         """Record all addresses of a host, since it may use another one for its peers."""
         host = self.by_node[node]
-        found = own_addresses(await host.user.run(scripts.addresses()))
+        found = parse_host_addresses(await host.user.run(scripts.print_addresses()))
         if host.address not in found:
             raise EnvironmentFailed(
                 f"host {host.login.name} is reached at {host.address}, but none of its network "
@@ -103,33 +103,37 @@ class Hosts:
         host = self.by_node[node]
         # Remove the leftovers of earlier runs. This fails for the leftovers of other users.
         with contextlib.suppress(EnvironmentFailed):
-            await host.root.run(scripts.clean(host.uid))
-        await host.user.run(scripts.begin(self.folder))
+            await host.root.run(scripts.clean_up_earlier_runs(host.uid))
+        await host.user.run(scripts.create_run_folder(self.folder))
         self._opened[node] = host
-        self._undo = scripts.undo(self.folder, self.table, undo_more)
-        await host.root.run(scripts.install(self.folder, self._undo))
-        await self.network.examine(host.root, "python3", f"the kernel of {host.login.name}")
+        self._cleanup_script = scripts.clean_up_run(self.folder, self.table, undo_more)
+        await host.root.run(scripts.install_watchdog(self.folder, self._cleanup_script))
+        await self.network.detect_delay_support(
+            host.root, "python3", f"the kernel of {host.login.name}"
+        )
 
     async def _send_heartbeats(self, host: HostConnection) -> None:
         number = 0
         while True:
             number += 1
             try:
-                await host.user.run(scripts.beat(self.folder, number))
+                await host.user.run(scripts.write_heartbeat(self.folder, number))
             except EnvironmentFailed as e:
                 if "exit code" in str(e):  # the run's folder is gone: the watchdog has cleaned up
-                    self._lost.setdefault(f"the watchdog of {host.login.name}")
+                    self._lost_watchdogs.setdefault(f"the watchdog of {host.login.name}")
                     return
             await asyncio.sleep(scripts.HEARTBEAT_INTERVAL_S)
 
     def user_shell(self, node: str) -> Shell:
         """Return a user shell that refuses to run scripts once the watchdog has cleaned up."""
-        return _UnlessUndone(self.by_node[node].user, self.unless_undone)
+        return _WatchdogCheckedShell(self.by_node[node].user, self.unless_undone)
 
-    async def place(self, process: str, node: str, end: Endpoint, ports: Mapping[str, int]) -> None:
+    async def register_process(
+        self, process: str, node: str, end: Endpoint, ports: Mapping[str, int]
+    ) -> None:
         """Register a process with the network. `ports` are its named ports, see `Location`."""
         placed = Location(zone=node, shell=self._shells[node], end=end, ports=ports)
-        await self.network.placed(process, placed)
+        await self.network.register_location(process, placed)
 
     async def close(self) -> None:
         """Undo all changes on the hosts. If that fails, the watchdog does it later."""
@@ -141,7 +145,7 @@ class Hosts:
 
     async def _clean_up(self, host: HostConnection) -> None:
         try:
-            await host.root.run(self._undo or f"rm -rf {self.folder}\n")
+            await host.root.run(self._cleanup_script or f"rm -rf {self.folder}\n")
         except EnvironmentFailed as e:
             echo(
                 f"{e}; the watchdog process on that host will clean up after the run "
@@ -150,7 +154,7 @@ class Hosts:
             )
 
 
-def own_addresses(output: str) -> list[str]:
+def parse_host_addresses(output: str) -> list[str]:
     """Return the externally usable addresses in the output of `scripts.print_addresses`."""
     ipv4 = re.findall(r"-- ([\d.]+)\n +/32 host LOCAL", output)
     ipv6 = re.findall(r"^([0-9a-f]{32}) \S+ \S+ 00 ", output, re.MULTILINE)
@@ -158,7 +162,7 @@ def own_addresses(output: str) -> list[str]:
     return [a for a in dict.fromkeys(found) if not ipaddress.ip_address(a).is_loopback]
 
 
-class _UnlessUndone:
+class _WatchdogCheckedShell:
     """A shell that refuses to run scripts once the host's watchdog has cleaned up."""
 
     def __init__(self, shell: Shell, unless_undone: str) -> None:
@@ -169,7 +173,7 @@ class _UnlessUndone:
         return await self._shell.run(self._unless_undone + script)
 
 
-class _WithNft:
+class _FirewallShell:
     """A root shell for firewall rules, with clear errors if nftables or privileges are missing."""
 
     def __init__(self, host: HostConnection, unless_undone: str) -> None:
@@ -178,7 +182,7 @@ class _WithNft:
 
     async def run(self, script: str) -> str:
         try:
-            return await self._host.root.run(scripts.PATHS + self._unless_undone + script)
+            return await self._host.root.run(scripts.EXTEND_PATH + self._unless_undone + script)
         except EnvironmentFailed as e:
             name = self._host.login.name
             if "not found" in str(e):

@@ -15,13 +15,13 @@ from typing import Any
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.plugins import executable
-from harness.environments.preload.machines import Preloading
+from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.processes import tail, was_killed
 from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import Shell
 from harness.environments.ssh import packages, scripts
-from harness.environments.ssh.examine import look_at
+from harness.environments.ssh.host_checks import look_at
 from harness.environments.ssh.hosts import Hosts, run_concurrently
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
@@ -56,12 +56,12 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self._program: str | None = None  # the server's path on the hosts
         self._version_in: Callable[[str], str] | None = None
         self._versions: dict[str, str] = {}  # the server's version, by node
-        self._package = False  # whether this package is to be uploaded
+        self._uploads_package = False  # whether this package is to be uploaded
         self._ports: dict[str, int] = {}
-        self._dials: dict[str, None] = {}  # processes that use their own source ports
+        self._uses_source_ports: dict[str, None] = {}  # processes that use their own source ports
         self._states: dict[str, str] = {}  # the state of each process at the last poll
         self._polled_at: dict[str, float] = {}  # the time of each process's last poll
-        self._starts: dict[str, int] = {}  # how often each process was started
+        self._start_counts: dict[str, int] = {}  # how often each process was started
         self._killed: dict[str, None] = {}
         self._exited: dict[str, None] = {}  # processes whose exits are recorded
         self._polling: asyncio.Task[None] | None = None
@@ -72,7 +72,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
     def program(self, kind: str, given: str | None) -> str:
         folder = self._hosts.folder
         if kind == "python":
-            self._package = True
+            self._uploads_package = True
             return f"{folder}/venv/bin/python"
         server = executable(kind)
         self._version_in = server.version_in
@@ -86,7 +86,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     def dials_from(self, process: str) -> tuple[int, int]:
         """Return the first and last source port, which identify a process's packets on its host."""
-        self._dials[process] = None
+        self._uses_source_ports[process] = None
         port = self._ports[process]
         return port + len(self._port_names), port + PORTS_PER_PROCESS - 1
 
@@ -102,17 +102,17 @@ class SshEnvironment(OnRealNetwork, Preloading):
             await self._on_all_hosts(
                 lambda host, folder: packages.install_server(host, archive, folder, name)
             )
-        if self._package:
+        if self._uploads_package:
             archive = await asyncio.to_thread(packages.package_archive)
             await self._on_all_hosts(
                 lambda host, folder: packages.install_package(host, archive, folder)
             )
         await run_concurrently(partial(self._query_version, node) for node in self.nodes)
         for process in self.processes:
-            await self._place(process)
+            await self._register_location(process)
             await self.link(process)
         await self.install_library()
-        self._polling = asyncio.create_task(self._poll())
+        self._polling = asyncio.create_task(self._poll_forever())
 
     async def _on_all_hosts(self, install: Any) -> None:
         hosts = self._hosts.by_node.values()
@@ -122,11 +122,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
         if self._program is not None and self._version_in is not None:
             # A missing program is reported when it is started.
             script = f"{shlex.quote(self._program)} --version 2>/dev/null || true"
-            self._versions[node] = self._version_in(await self._run(node, script))
+            self._versions[node] = self._version_in(await self._run_on_host(node, script))
 
     async def _assign_ports(self, node: str) -> None:
         """Assign a block of unused ports to each process on a host."""
-        lines = (await self._hosts.by_node[node].user.run(scripts.listening())).split()
+        lines = (await self._hosts.by_node[node].user.run(scripts.print_listening_ports())).split()
         taken = {int(line.rpartition(":")[2], 16) for line in lines}
         free = self._first_port not in taken
         if self._first_port is not None:  # reserve the node's whole block
@@ -150,13 +150,13 @@ class SshEnvironment(OnRealNetwork, Preloading):
             self._ports[process] = base
             base += PORTS_PER_PROCESS
 
-    async def _place(self, process: str) -> None:
+    async def _register_location(self, process: str) -> None:
         node, port = self.processes[process], self._ports[process]
-        dials = (port, port + PORTS_PER_PROCESS - 1) if process in self._dials else None
+        dials = (port, port + PORTS_PER_PROCESS - 1) if process in self._uses_source_ports else None
         named = self._named_ports(process)
         address = self._hosts.by_node[node].address
         end = Endpoint(addresses=(address,), listens=(port, *named.values()), dials=dials)
-        await self._hosts.place(process, node, end, named)
+        await self._hosts.register_process(process, node, end, named)
 
     def _listen_address(self, process: str, port: str) -> Address:
         number = self._ports[process] + self._port_names.index(port)
@@ -170,7 +170,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
     def shell_of(self, process: str) -> Shell:
         return self._hosts.user_shell(self.processes[process])
 
-    async def _run(self, process: str, script: str) -> str:
+    async def _run_on_host(self, process: str, script: str) -> str:
         return await self._hosts.by_node[self.processes[process]].user.run(script)
 
     async def start(self, spec: ProcessSpec) -> None:
@@ -179,15 +179,15 @@ class SshEnvironment(OnRealNetwork, Preloading):
                 f"{spec.name} has no command line, so it cannot run as a real process"
             )
         if self._states.get(spec.name) == "dead" and spec.name not in self._exited:
-            await self._run(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
+            await self._run_on_host(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
             # Record the exit now, because the new start erases the exit code.
             await self._poll_host(self.processes[spec.name])
-        await self._place(spec.name)
-        self._starts[spec.name] = self._starts.get(spec.name, 0) + 1
+        await self._register_location(spec.name)
+        self._start_counts[spec.name] = self._start_counts.get(spec.name, 0) + 1
         self._killed.pop(spec.name, None)
         self._exited.pop(spec.name, None)
         self._polled_at.pop(spec.name, None)
-        await self._run(
+        await self._run_on_host(
             spec.name,
             scripts.start(
                 self._hosts.folder,
@@ -195,7 +195,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
                 spec.argv,
                 self.preloaded(spec).env,
                 spec.files,
-                self._starts[spec.name],
+                self._start_counts[spec.name],
             ),
         )
         self._states[spec.name] = "running"
@@ -205,19 +205,19 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self._poll_host(self.processes[process])  # an earlier exit must not count as expected
         if await self.state(process) != "dead":
             self._killed[process] = None
-            await self._run(process, scripts.kill(self._hosts.folder, process))
+            await self._run_on_host(process, scripts.kill(self._hosts.folder, process))
         await self._poll_host(self.processes[process])
-        await self.proxy.died(process, drop_held=drop_held)
+        await self.proxy.handle_killed(process, drop_held=drop_held)
 
     async def wipe(self, process: str) -> None:
-        await self._run(process, f"rm -rf {self.data_dir(process)}\n")
+        await self._run_on_host(process, f"rm -rf {self.data_dir(process)}\n")
 
     async def pause(self, process: str) -> None:
-        await self._run(process, scripts.signal(self._hosts.folder, process, "STOP"))
+        await self._run_on_host(process, scripts.signal(self._hosts.folder, process, "STOP"))
         self._polled_at.pop(process, None)
 
     async def resume(self, process: str) -> None:
-        await self._run(process, scripts.signal(self._hosts.folder, process, "CONT"))
+        await self._run_on_host(process, scripts.signal(self._hosts.folder, process, "CONT"))
         self._polled_at.pop(process, None)
 
     async def state(self, process: str) -> str:
@@ -231,7 +231,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
             await self._poll_host(self.processes[process])
         return self._states[process]
 
-    async def _poll(self) -> None:
+    async def _poll_forever(self) -> None:
         while True:
             await asyncio.sleep(POLL_S / 2)
             for node in self.nodes:
@@ -243,19 +243,19 @@ class SshEnvironment(OnRealNetwork, Preloading):
         here = [p for p, host in self.processes.items() if host == node and p in self._states]
         if not here:
             return
-        script = scripts.states(self._hosts.folder, here)
+        script = scripts.print_states(self._hosts.folder, here)
         for line in (await self._hosts.by_node[node].user.run(script)).splitlines():
             process, state, *code = line.split()
-            if code and int(code[0]) != self._starts[process]:
+            if code and int(code[0]) != self._start_counts[process]:
                 continue  # the exit of an earlier start
             self._polled_at[process] = time.monotonic()
             ended = state in ("dead", "Z", "X")
             self._states[process] = "dead" if ended else "paused" if state in "Tt" else "running"
             if code and process not in self._exited:
                 self._exited[process] = None
-                self.exits.append(self._exit(process, code[1], int(code[2])))
+                self.exits.append(self._describe_exit(process, code[1], int(code[2])))
 
-    def _exit(self, process: str, status: str, log_lines: int) -> Exit:
+    def _describe_exit(self, process: str, status: str, log_lines: int) -> Exit:
         """Return the `Exit` of a process.
 
         Args:
@@ -275,10 +275,10 @@ class SshEnvironment(OnRealNetwork, Preloading):
     # --- logs and shutdown
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
-        return tail(await self._log(process), lines)
+        return tail(await self._read_log(process), lines)
 
-    async def _log(self, process: str) -> str:
-        return await self._run(process, f"cat {self._hosts.folder}/{process}.log\n")
+    async def _read_log(self, process: str) -> str:
+        return await self._run_on_host(process, f"cat {self._hosts.folder}/{process}.log\n")
 
     async def logs(self) -> dict[str, str | None]:
         found: dict[str, str | None] = {}
@@ -287,7 +287,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
                 await self._poll_host(node)  # notices exits since the last poll
         for process in self._states:
             try:
-                text = found[process] = await self._log(process)
+                text = found[process] = await self._read_log(process)
             except EnvironmentFailed:
                 found[process] = None
                 continue

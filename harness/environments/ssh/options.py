@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.inputs.env_options import Option
 
-BOTH = ("ssh", "ssh-service")
+SSH_ENVIRONMENTS = ("ssh", "ssh-service")
 
 OPTIONS = (
     Option(
@@ -12,7 +12,7 @@ OPTIONS = (
         help="Run one node on each of these SSH hosts, written as [user@]host[:port],….",
         metavar="HOSTS",
         kind="names",
-        environments=BOTH,
+        environments=SSH_ENVIRONMENTS,
         means={"": "ssh"},
         node="host",
         example="host1,host2,host3,host4,host5",
@@ -22,14 +22,14 @@ OPTIONS = (
         name="identity",
         help="Private key for SSH.",
         metavar="FILE",
-        environments=BOTH,
+        environments=SSH_ENVIRONMENTS,
         looked_at="Private key for SSH.",
     ),
     Option(
         name="known_hosts",
         help="File of trusted SSH host keys.",
         metavar="FILE",
-        environments=BOTH,
+        environments=SSH_ENVIRONMENTS,
         looked_at="File of trusted SSH host keys.",
     ),
     Option(

@@ -12,12 +12,14 @@ from harness.environments.dependencies import PACKAGES, package_files, server_fi
 from harness.environments.ssh.connection import HostConnection
 from harness.errors import EnvironmentFailed
 
-VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
+PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 def server_archive(binary: Path) -> bytes:
     """Archive a server with its libraries and loader, to run on any Linux of this architecture."""
-    return _archive({f"{Path(name).name}": path for name, path in server_files(binary).items()})
+    return _create_archive(
+        {f"{Path(name).name}": path for name, path in server_files(binary).items()}
+    )
 
 
 def package_archive() -> bytes:
@@ -25,10 +27,10 @@ def package_archive() -> bytes:
     start = f"{PACKAGES}/"
     own = {name.removeprefix(start): path for name, path in package_files().items()
            if name.startswith(start)}  # fmt: skip
-    return _archive(own)
+    return _create_archive(own)
 
 
-def _archive(files: dict[str, Path]) -> bytes:
+def _create_archive(files: dict[str, Path]) -> bytes:
     file = io.BytesIO()
     with tarfile.open(fileobj=file, mode="w:gz", compresslevel=1) as tar:
         for name, path in sorted(files.items()):
@@ -52,15 +54,16 @@ async def install_package(host: HostConnection, archive: bytes, folder: str) -> 
 
     Raises `EnvironmentFailed` if the host lacks the Python version of the compiled extensions.
     """
-    found = (await host.user.run(f"command -v python{VERSION} || true\n")).strip()
+    found = (await host.user.run(f"command -v python{PYTHON_VERSION} || true\n")).strip()
     if not found:
         raise EnvironmentFailed(
-            f"host {host.login.name} has no python{VERSION} on its PATH, but needs the same Python "
-            "version as this machine; install it on the host, or run the harness with the host's "
-            "version"
+            f"host {host.login.name} has no python{PYTHON_VERSION} on its PATH, "
+            "but needs the same Python version as this machine; install it on the host, "
+            "or run the harness with the host's version"
         )
     await host.upload(archive, f"{folder}/package.tar.gz")
     await host.user.run(
         f"set -e\n{found} -m venv --without-pip {folder}/venv\n"
-        f"tar -xzf {folder}/package.tar.gz -C {folder}/venv/lib/python{VERSION}/site-packages\n"
+        f"tar -xzf {folder}/package.tar.gz "
+        f"-C {folder}/venv/lib/python{PYTHON_VERSION}/site-packages\n"
     )

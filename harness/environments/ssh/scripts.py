@@ -9,7 +9,7 @@ Each run has a folder on each host, with these files:
     data/NAME     its data directory
     beat          the harness's heartbeat
     undo.sh       cleans up after the run
-    watchdog.sh   runs undo.sh when `beat` has not changed for `HEARTBEAT_TIMEOUT_S`
+    watchdog.sh   runs undo.sh when `write_heartbeat` has not changed for `HEARTBEAT_TIMEOUT_S`
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
 HEARTBEAT_INTERVAL_S = 1.0
 HEARTBEAT_TIMEOUT_S = 30
 CLEANUP_ATTEMPTS = 20  # how often the watchdog tries, one heartbeat timeout apart
-FOLDERS = "/var/tmp/harness-run-"
-PATHS = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n"
+RUN_FOLDER_PREFIX = "/var/tmp/harness-run-"
+EXTEND_PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n"
 
 
-def begin(folder: str) -> str:
+def create_run_folder(folder: str) -> str:
     """Return a script that creates the run's folder, which must not exist yet.
 
     A background job removes the folder if the harness is killed before the watchdog starts.
@@ -44,12 +44,12 @@ def begin(folder: str) -> str:
     )
 
 
-def beat(folder: str, number: int) -> str:
+def write_heartbeat(folder: str, number: int) -> str:
     """Return a script that writes a heartbeat, and fails if the watchdog has cleaned up."""
     return f"[ -e {folder}/beat ] && echo {number} > {folder}/beat\n"
 
 
-def unless_undone(folder: str) -> str:
+def abort_if_cleaned_up(folder: str) -> str:
     """Return a script prefix that aborts if the watchdog has already cleaned up.
 
     Nothing would undo further changes to the host.
@@ -59,7 +59,7 @@ def unless_undone(folder: str) -> str:
     )
 
 
-def undo(folder: str, table: str, more: str = "true") -> str:
+def clean_up_run(folder: str, table: str, more: str = "true") -> str:
     """Return a script that removes the run's firewall rules, qdiscs, processes and files.
 
     After a reboot a pid may belong to another process, so a pid is trusted only if its working
@@ -69,7 +69,7 @@ def undo(folder: str, table: str, more: str = "true") -> str:
         more: An additional cleanup script. If it fails, the folder is kept for another attempt.
     """
     return (
-        f"{PATHS}{FUNCTIONS}"
+        f"{EXTEND_PATH}{FUNCTIONS}"
         "undo() {\nfailed=\n"
         "if command -v nft >/dev/null; then\n"
         f"  nft delete table inet {table} 2>/dev/null\n"
@@ -108,12 +108,12 @@ def watchdog(folder: str) -> str:
     )
 
 
-def install(folder: str, undo_text: str) -> str:
+def install_watchdog(folder: str, undo_text: str) -> str:
     """Return a script that writes undo.sh and starts the watchdog.
 
     The watchdog outlives the SSH connection.
     """
-    text = ["set -e", "umask 077", _write(f"{folder}/watchdog.sh", watchdog(folder).encode())]
+    text = ["set -e", "umask 077", _write_file(f"{folder}/watchdog.sh", watchdog(folder).encode())]
     # systemd may kill a session's processes at logout (KillUserProcesses), but not those in a
     # scope.
     scope = "systemd-run --quiet --scope"
@@ -121,12 +121,12 @@ def install(folder: str, undo_text: str) -> str:
     text.append(f"setsid $scope sh {folder}/watchdog.sh >/dev/null 2>&1 </dev/null &")
     # undo.sh is written last, because other runs clean up any folder that has undo.sh but no
     # watchdog.
-    text.append(_wait(f"-e {folder}/watched", "the cleanup watchdog did not start"))
-    text.append(_write(f"{folder}/undo.sh", undo_text.encode()))
+    text.append(_wait_until(f"-e {folder}/watched", "the cleanup watchdog did not start"))
+    text.append(_write_file(f"{folder}/undo.sh", undo_text.encode()))
     return "\n".join(text) + "\n"
 
 
-def clean(uid: str) -> str:
+def clean_up_earlier_runs(uid: str) -> str:
     """Return a script that cleans up after earlier runs whose watchdog is gone.
 
     That happens after a reboot, for example. Anyone can create folders in /var/tmp, so only folders
@@ -135,7 +135,7 @@ def clean(uid: str) -> str:
     """
     running = "^([^ ]*/)?sh $folder/watchdog.sh"  # systemd-run uses the shell's full path
     return (
-        f"for folder in {FOLDERS}*; do\n"
+        f"for folder in {RUN_FOLDER_PREFIX}*; do\n"
         '  [ -d "$folder" ] && [ ! -L "$folder" ] || continue\n'
         f'  [ "$(stat -c "%u %a" "$folder")" = "{uid} 700" ] || continue\n'
         "  alive=\n"
@@ -166,19 +166,19 @@ def start(
     exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items())
     marker = new_marker()
     command = f"{set_marker(marker)}{exports}cd {data}\nexec {shlex.join(argv)}\n"
-    lines = [f"{unless_undone(folder)}set -e", "umask 077"]
+    lines = [f"{abort_if_cleaned_up(folder)}set -e", "umask 077"]
     lines += [f"mkdir -p {data}", f"rm -f {base}.pid {base}.code", f"echo {marker} > {base}.marker"]
-    lines += [_write(f"{data}/{name}", content) for name, content in files.items()]
+    lines += [_write_file(f"{data}/{name}", content) for name, content in files.items()]
     lines += [
-        _write(f"{base}.sh", command.encode()),
-        _write(f"{base}.keep", _wrapper(base, number, marker).encode()),
+        _write_file(f"{base}.sh", command.encode()),
+        _write_file(f"{base}.keep", _exit_recorder_script(base, number, marker).encode()),
         f"setsid sh {base}.keep >> {base}.log 2>&1 </dev/null &",
-        _wait(f"-s {base}.pid", "the process did not start"),
+        _wait_until(f"-s {base}.pid", "the process did not start"),
     ]
     return "\n".join(lines) + "\n"
 
 
-def _wrapper(base: str, number: int, marker: int) -> str:
+def _exit_recorder_script(base: str, number: int, marker: int) -> str:
     """Return NAME.keep, the script that runs a process and records its exit.
 
     If the process launches a daemon that listens on a port, the script waits for the daemon. It
@@ -205,12 +205,12 @@ mv {base}.new {base}.code
 """
 
 
-def _tree(base: str) -> str:
+def _tree_arguments(base: str) -> str:
     """Return the arguments of the `tree_` functions that select a process and its descendants."""
     return f'"$(cat {base}.pid)" "$(cat {base}.marker)"'
 
 
-def states(folder: str, processes: Sequence[str]) -> str:
+def print_states(folder: str, processes: Sequence[str]) -> str:
     """Return a script that prints the name and state of each process, one per line.
 
     The state is the kernel's state letter, or `dead` followed by the content of NAME.code. It is Z
@@ -222,7 +222,7 @@ def states(folder: str, processes: Sequence[str]) -> str:
         '  if [ -e $name.code ]; then echo "$name dead $(cat $name.code)"; continue; fi\n'
         '  [ -e $name.pid ] || { echo "$name dead"; continue; }\n'
         '  state=$(sed "s/.*) //" /proc/$(cat $name.pid)/stat 2>/dev/null | cut -c1)\n'
-        f'  case "$state" in [RSD]) ;; *) state=$(tree_state {_tree("$name")});; esac\n'
+        f'  case "$state" in [RSD]) ;; *) state=$(tree_state {_tree_arguments("$name")});; esac\n'
         '  echo "$name $state"\n'
         "done\n"
     )
@@ -235,7 +235,7 @@ def kill(folder: str, process: str) -> str:
 
 def await_exit(folder: str, process: str) -> str:
     """Return a script that waits until the exit of a process is recorded."""
-    return _wait(f"-e {folder}/{process}.code", "the process did not exit") + "\n"
+    return _wait_until(f"-e {folder}/{process}.code", "the process did not exit") + "\n"
 
 
 def signal(folder: str, process: str, name: str) -> str:
@@ -244,20 +244,20 @@ def signal(folder: str, process: str, name: str) -> str:
     A process that has exited is skipped, because its pid may have been reused.
     """
     base = f"{folder}/{process}"
-    return f"{FUNCTIONS}[ -e {base}.code ] || tree_signal {name} {_tree(base)}\n"
+    return f"{FUNCTIONS}[ -e {base}.code ] || tree_signal {name} {_tree_arguments(base)}\n"
 
 
-def listening() -> str:
+def print_listening_ports() -> str:
     """Return a script that prints each listening TCP socket as hexadecimal ADDRESS:PORT."""
     return "cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '$4 == \"0A\" {print $2}'\n"
 
 
-def addresses() -> str:
+def print_addresses() -> str:
     """Return a script that prints a host's IP addresses, in the formats of /proc/net."""
     return "cat /proc/net/fib_trie /proc/net/if_inet6 2>/dev/null || true\n"
 
 
-def _wait(condition: str, message: str) -> str:
+def _wait_until(condition: str, message: str) -> str:
     """Return a script that waits up to 10 s for a `test` condition, or fails with `message`."""
     return (
         f"for i in $(seq 500); do [ {condition} ] && break; sleep 0.02; done\n"
@@ -265,5 +265,5 @@ def _wait(condition: str, message: str) -> str:
     )
 
 
-def _write(path: str, content: bytes) -> str:
+def _write_file(path: str, content: bytes) -> str:
     return f"base64 -d > {path} <<'BASE64'\n{base64.encodebytes(content).decode()}BASE64"

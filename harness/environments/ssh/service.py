@@ -34,7 +34,7 @@ class SshServiceEnvironment(OnRealNetwork):
                 "--env ssh-service requires --service, the name of the service that runs the server"
             )
         self._hosts = Hosts(options, self.name, tag, self.network, self.helpers_lost)
-        self._functions = supervisors.functions(options.place.service)
+        self._functions = supervisors.service_functions(options.place.service)
         self._port = options.first_port or PORT
         self.nodes = tuple(self._hosts.by_node)
         self.processes: dict[str, str] = {node: node for node in self.nodes}
@@ -44,31 +44,33 @@ class SshServiceEnvironment(OnRealNetwork):
     async def open(self) -> None:
         await self.open_helpers()
         # Cleanup must not start a service that was not running at the beginning.
-        found = f"{self._hosts.folder}/found"
-        restore = f"[ -e {found} ] || exit 0\n{self._functions}{supervisors.RESTORE}"
+        was_running_file = f"{self._hosts.folder}/found"
+        restore = f"[ -e {was_running_file} ] || exit 0\n{self._functions}{supervisors.RESTORE}"
         await self._hosts.open(restore)
-        await run_concurrently(partial(self._require_running, node, found) for node in self.nodes)
+        await run_concurrently(
+            partial(self._require_running, node, was_running_file) for node in self.nodes
+        )
         for node in self.nodes:
-            listens = (await self._run(node, supervisors.PORTS)).split()
+            listens = (await self._run_as_root(node, supervisors.PORTS)).split()
             ports = {self._port, *(int(port.rpartition(":")[2], 16) for port in listens)}
             end = Endpoint(addresses=self._hosts.addresses[node], listens=tuple(sorted(ports)))
-            await self._hosts.place(node, node, end, {})
+            await self._hosts.register_process(node, node, end, {})
             await self.link(node)
 
-    async def _require_running(self, node: str, mark: str) -> None:
+    async def _require_running(self, node: str, was_running_file: str) -> None:
         state, pid = await self._query_state(node)
         if state == "dead":
             name = self._hosts.by_node[node].login.name
             raise UsageError(f"the service is not running on {name}; start it before the test")
         self._pids[node] = pid
-        await self._run(node, f"touch {mark}\n")
+        await self._run_as_root(node, f"touch {was_running_file}\n")
 
-    async def _run(self, node: str, script: str) -> str:
+    async def _run_as_root(self, node: str, script: str) -> str:
         return await self._hosts.by_node[node].root.run(self._functions + script)
 
     async def _query_state(self, node: str) -> tuple[str, str]:
         """Return the state of a server and its process id."""
-        state, *pid = (await self._run(node, supervisors.STATE)).split()
+        state, *pid = (await self._run_as_root(node, supervisors.STATE)).split()
         known = {"dead": "dead", "Z": "dead", "X": "dead", "T": "paused", "t": "paused"}
         return known.get(state, "running"), pid[0] if pid else ""
 
@@ -78,25 +80,25 @@ class SshServiceEnvironment(OnRealNetwork):
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self.state(process)  # notices an earlier crash
         self._killed.setdefault(process)
-        await self._run(process, self._hosts.unless_undone + supervisors.KILL)
+        await self._run_as_root(process, self._hosts.unless_undone + supervisors.KILL)
         state, pid = await self._query_state(process)
         if state != "dead":  # something restarted the server immediately
             self._pids[process] = pid
             self._killed.pop(process)
         self.exits.append(Exit(process=process, code=-9, time=self.now(), expected=True))
-        await self.proxy.died(process, drop_held=drop_held)
+        await self.proxy.handle_killed(process, drop_held=drop_held)
 
     async def revive(self, process: str) -> None:
-        await self._run(process, supervisors.START)
+        await self._run_as_root(process, supervisors.START)
         self._pids[process] = (await self._query_state(process))[1]
         self._killed.pop(process, None)
         await self.proxy.refuse(process, refuse=False)
 
     async def pause(self, process: str) -> None:
-        await self._run(process, self._hosts.unless_undone + supervisors.PAUSE)
+        await self._run_as_root(process, self._hosts.unless_undone + supervisors.PAUSE)
 
     async def resume(self, process: str) -> None:
-        await self._run(process, supervisors.RESUME)
+        await self._run_as_root(process, supervisors.RESUME)
 
     async def state(self, process: str) -> str:
         """Return a server's state, and record a crash if its pid has changed.

@@ -5,16 +5,16 @@ from __future__ import annotations
 import shlex
 
 from harness.environments.ssh.process_tree import FUNCTIONS
-from harness.environments.ssh.scripts import PATHS
+from harness.environments.ssh.scripts import EXTEND_PATH
 
 
-def functions(service: str) -> str:
+def service_functions(service: str) -> str:
     """Return sh definitions of `service_pid`, `service_start` and `service_stop`.
 
     They use whichever service manager on the host knows `service`. The script fails if none does.
     """
     name = shlex.quote(service)
-    return f"""{PATHS}{FUNCTIONS}
+    return f"""{EXTEND_PATH}{FUNCTIONS}
 service_cgroup=
 if [ -d /run/systemd/system ] && systemctl cat {name} >/dev/null 2>&1; then
   service_cgroup=$(systemctl show -p ControlGroup --value {name})

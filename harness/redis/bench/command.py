@@ -107,14 +107,14 @@ def command(
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with LiveLine() as live:
 
-        def say(text: str) -> None:
+        def print_progress(text: str) -> None:
             live("")
             echo(text)
             live("measuring")
 
-        for results in measure(plan, say):
+        for results in measure(plan, print_progress):
             page = write_bench(folder, results)
-    for shape in compare_with_paper(results):
-        echo(f"{YES_NO[shape.holds]:4} {shape.what}: {shape.here}")
+    for comparison in compare_with_paper(results):
+        echo(f"{YES_NO[comparison.holds]:4} {comparison.what}: {comparison.here}")
     echo(f"page  {display_path(page)}")
     return 0

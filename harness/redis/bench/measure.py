@@ -43,7 +43,7 @@ BALLAST_BYTES = 100_000
 WARM_UP_S = 0.3
 SLICE_S = 0.05  # The length of the intervals for which `_core.load` reports the maximum latency.
 # The load during a snapshot: the number of clients, and the requests per second.
-SPIKE_CLIENTS, SPIKE_RATE = 10, 2000.0
+SNAPSHOT_LOAD_CLIENTS, SNAPSHOT_LOAD_REQUESTS_PER_S = 10, 2000.0
 # How long the load runs before and after a snapshot, and the time limit of the snapshot.
 SNAPSHOT_MARGIN_S, SNAPSHOT_TIMEOUT_S = 6.0, 300.0
 # The simulated round-trip times between a node and its transaction log.
@@ -114,7 +114,7 @@ class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
     longest: list[tuple[float, float]]
     fork_ms: float | None
 
-    def _slices(self, within: bool) -> list[float]:
+    def _sorted_interval_maxima(self, within: bool) -> list[float]:
         """Return the maximum latency of each interval during the snapshot, or outside it,
         sorted."""
         begins_s, ends_s = self.begins_s - SLICE_S, self.ends_s + SLICE_S
@@ -123,11 +123,11 @@ class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
     def max_latency_ms(self, *, within: bool) -> float:
         """Return the maximum latency in ms: during the snapshot if `within`, otherwise outside
         it."""
-        return max(self._slices(within), default=0.0)
+        return max(self._sorted_interval_maxima(within), default=0.0)
 
     def baseline_latency_ms(self) -> float:
         """Return the 95th percentile of the intervals' maxima outside the snapshot, in ms."""
-        slices = self._slices(False)
+        slices = self._sorted_interval_maxima(False)
         return slices[len(slices) * 95 // 100] if slices else 0.0
 
 
@@ -214,12 +214,12 @@ def measure(plan: Plan, progress: Progress) -> Iterator[Results]:
     `EnvironmentFailed`.
     """
     try:
-        yield from _measure(plan, progress)
+        yield from _run_benchmark_parts(plan, progress)
     except (rx.RedisError, OSError) as e:
         raise EnvironmentFailed(f"a server stopped responding during the benchmark: {e}") from e
 
 
-def _measure(plan: Plan, progress: Progress) -> Iterator[Results]:
+def _run_benchmark_parts(plan: Plan, progress: Progress) -> Iterator[Results]:
     results = Results(plan=plan, machine=_describe_machine())
     # Measure the log latency first, because the later benchmarks leave the disk busy.
     if REFERENCE in plan.servers:
@@ -288,8 +288,8 @@ def _measure_snapshot(plan: Plan, server: Server, progress: Progress) -> Snapsho
             began_s = time.monotonic() - started
             try:
                 result = run_load(
-                    server.port, clients=SPIKE_CLIENTS, seconds=1.0, percent=MIXES["80:20"],
-                    size=size, keys=plan.keys_of(size), rate=SPIKE_RATE,
+                    server.port, clients=SNAPSHOT_LOAD_CLIENTS, seconds=1.0, percent=MIXES["80:20"],
+                    size=size, keys=plan.keys_of(size), rate=SNAPSHOT_LOAD_REQUESTS_PER_S,
                 )  # fmt: skip
             except EnvironmentFailed as e:
                 failed.append(e)

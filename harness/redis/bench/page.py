@@ -13,10 +13,13 @@ from harness.redis.bench.plots import colour, plot
 from harness.report.template import rendered
 from harness.results import Run, write_json, write_whole
 
-SMALL, WIDE = (340, 240), (960, 230)  # The (width, height) of the small and of the wide plots.
+SMALL_PLOT_SIZE, WIDE_PLOT_SIZE = (
+    (340, 240),
+    (960, 230),
+)  # The (width, height) of the small and of the wide plots.
 YES_NO = {True: "yes", False: "no"}
 # The CSS class for a result that agrees or disagrees with the paper.
-MARKS = {True: "valid", False: "invalid"}
+AGREEMENT_CSS_CLASSES = {True: "valid", False: "invalid"}
 
 
 def write(folder: Run, results: Results) -> Path:
@@ -42,8 +45,12 @@ def render(results: Results) -> str:
     )
 
 
-def _paper_comparison_row(shape: PaperComparison) -> dict[str, Any]:
-    return {**shape._asdict(), "word": YES_NO[shape.holds], "mark": MARKS[shape.holds]}
+def _paper_comparison_row(comparison: PaperComparison) -> dict[str, Any]:
+    return {
+        **comparison._asdict(),
+        "word": YES_NO[comparison.holds],
+        "mark": AGREEMENT_CSS_CLASSES[comparison.holds],
+    }
 
 
 def _size_section(results: Results, size: int) -> dict[str, Any]:
@@ -51,7 +58,10 @@ def _size_section(results: Results, size: int) -> dict[str, Any]:
     return {
         "size": size,
         "key_count": results.plan.keys_of(size),
-        "mixes": {mix: _plots(results, [p for p in points if p.mix == mix]) for mix in MIXES},
+        "mixes": {
+            mix: _throughput_and_latency_plots(results, [p for p in points if p.mix == mix])
+            for mix in MIXES
+        },
         "points": points,
     }
 
@@ -64,7 +74,7 @@ def _worst_latency(point: Point) -> Latency:
     return Latency(r.count + w.count, max(r.p50, w.p50), max(r.p99, w.p99), max(r.p100, w.p100))
 
 
-def _plots(results: Results, points: list[Point]) -> list[Markup]:
+def _throughput_and_latency_plots(results: Results, points: list[Point]) -> list[Markup]:
     clients = [float(c) for c in results.plan.clients]
 
     def lines(value: Any) -> dict[str, list[tuple[float, float]]]:
@@ -74,21 +84,44 @@ def _plots(results: Results, points: list[Point]) -> list[Markup]:
         }
 
     return [
-        plot("requests per second", lines(lambda p: p.rate), size=SMALL, x_label="clients",
-             logarithmic=False, x_ticks=clients),
-        plot("p50, ms", lines(lambda p: _worst_latency(p).p50), size=SMALL, x_label="clients",
-             logarithmic=True, x_ticks=clients),
-        plot("p99, ms", lines(lambda p: _worst_latency(p).p99), size=SMALL, x_label="clients",
-             logarithmic=True, x_ticks=clients),
-    ]  # fmt: skip
+        plot(
+            "requests per second",
+            lines(lambda p: p.rate),
+            size=SMALL_PLOT_SIZE,
+            x_label="clients",
+            logarithmic=False,
+            x_ticks=clients,
+        ),
+        plot(
+            "p50, ms",
+            lines(lambda p: _worst_latency(p).p50),
+            size=SMALL_PLOT_SIZE,
+            x_label="clients",
+            logarithmic=True,
+            x_ticks=clients,
+        ),
+        plot(
+            "p99, ms",
+            lines(lambda p: _worst_latency(p).p99),
+            size=SMALL_PLOT_SIZE,
+            x_label="clients",
+            logarithmic=True,
+            x_ticks=clients,
+        ),
+    ]
 
 
 def _snapshot_plot(spike: SnapshotLatencies) -> Markup:
     title = f"{spike.server}: maximum latency per 50 ms interval, in ms"
     return plot(
-        title, {spike.server: spike.longest}, size=WIDE, x_label="seconds", logarithmic=True,
-        band=(spike.begins_s, spike.ends_s), dots=False,
-    )  # fmt: skip
+        title,
+        {spike.server: spike.longest},
+        size=WIDE_PLOT_SIZE,
+        x_label="seconds",
+        logarithmic=True,
+        band=(spike.begins_s, spike.ends_s),
+        dots=False,
+    )
 
 
 REMOTE_LOG_LINES = (

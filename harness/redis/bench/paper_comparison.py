@@ -66,12 +66,15 @@ def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperCompa
         ("GET", "Peak reads per second", "comparable, or up to 1.5 times", MIN_READ_RATIO, 9.9),
         ("SET", "Peak writes per second", "0.62; “about half”", *WRITE_RATIO_RANGE),
     ):
-        ours, theirs = _peak_rate(points, REFERENCE, mix), _peak_rate(points, other, mix)
-        ratio = ours / theirs
+        reference_rate, other_rate = (
+            _peak_rate(points, REFERENCE, mix),
+            _peak_rate(points, other, mix),
+        )
+        ratio = reference_rate / other_rate
         yield PaperComparison(
             f"{what}, memorydb compared with {other}",
             paper,
-            f"{ours:,.0f} and {theirs:,.0f}: {ratio:.2f}",
+            f"{reference_rate:,.0f} and {other_rate:,.0f}: {ratio:.2f}",
             low <= ratio <= high,
         )
     # The paper's latencies are for servers that are not saturated, so use the smallest client
@@ -104,50 +107,55 @@ def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperCompa
     )
 
 
-def _format_latencies(ours: Latency, theirs: Latency) -> str:
-    return f"p50 {ours.p50:.2f} and {theirs.p50:.2f} ms, p99 {ours.p99:.2f} and {theirs.p99:.2f} ms"
+def _format_latencies(reference: Latency, other: Latency) -> str:
+    return (
+        f"p50 {reference.p50:.2f} and {other.p50:.2f} ms, "
+        f"p99 {reference.p99:.2f} and {other.p99:.2f} ms"
+    )
 
 
-def _within_tolerance(value: float, wanted: float) -> bool:
-    return abs(value - wanted) <= wanted * TOLERANCE_PERCENT / 100
+def _within_tolerance(value: float, expected: float) -> bool:
+    return abs(value - expected) <= expected * TOLERANCE_PERCENT / 100
 
 
-def _compare_remote_log(away: Sequence[RemoteLogPoint]) -> Iterator[PaperComparison]:
-    if not away:
+def _compare_remote_log(points: Sequence[RemoteLogPoint]) -> Iterator[PaperComparison]:
+    if not points:
         return
-    near, *others = away
+    near, *others = points
     for far in others:
-        d = far.round_trip_ms
-        more = far.writes.p50 - near.writes.p50
+        round_trip_ms = far.round_trip_ms
+        added_latency_ms = far.writes.p50 - near.writes.p50
         yield PaperComparison(
-            f"A write waits for one round trip to the transaction log ({d:g} ms round trip)",
+            "A write waits for one round trip to the transaction log "
+            f"({round_trip_ms:g} ms round trip)",
             "the median write latency equals the latency of the transaction log",
-            f"p50 {near.writes.p50:.2f} ms, then {far.writes.p50:.2f} ms: {more:.1f} ms more",
-            _within_tolerance(more, d),
+            f"p50 {near.writes.p50:.2f} ms, then {far.writes.p50:.2f} ms: "
+            f"{added_latency_ms:.1f} ms more",
+            _within_tolerance(added_latency_ms, round_trip_ms),
         )
         yield PaperComparison(
-            f"A read of a key with no pending write does not wait for the transaction log ({d:g} "
-            "ms round trip)",
+            "A read of a key with no pending write does not wait for the transaction log "
+            f"({round_trip_ms:g} ms round trip)",
             "read latency is the same as that of Redis",
             f"p50 {near.reads.p50:.2f} ms, then {far.reads.p50:.2f} ms",
-            far.reads.p50 < 0.25 * d,
+            far.reads.p50 < 0.25 * round_trip_ms,
         )
-        wanted = REMOTE_LOG_CLIENTS / (far.writes.p50 / 1000)
+        expected_rate = REMOTE_LOG_CLIENTS / (far.writes.p50 / 1000)
         yield PaperComparison(
-            f"Write throughput equals the number of clients divided by the latency ({d:g} ms round "
-            "trip to the transaction log)",
+            "Write throughput equals the number of clients divided by the latency "
+            f"({round_trip_ms:g} ms round trip to the transaction log)",
             "each client waits for its reply, so latency limits throughput until a node saturates",
             f"{far.rate:,.0f} writes per second with {REMOTE_LOG_CLIENTS} clients, expected "
-            f"{wanted:,.0f}",
-            _within_tolerance(far.rate, wanted),
+            f"{expected_rate:,.0f}",
+            _within_tolerance(far.rate, expected_rate),
         )
         yield PaperComparison(
-            f"A read of a key with a pending write waits for the commit ({d:g} ms round trip to "
-            "the transaction log)",
+            "A read of a key with a pending write waits for the commit "
+            f"({round_trip_ms:g} ms round trip to the transaction log)",
             "reads of uncommitted keys inherit the commit's latency",
             f"p50 {far.hot.p50:.2f} ms, compared with {far.reads.p50:.2f} ms for a key with no "
             "pending write",
-            far.hot.p50 > 0.4 * d,
+            far.hot.p50 > 0.4 * round_trip_ms,
         )
 
 

@@ -127,7 +127,9 @@ def running(
             folder = where / name
             folder.mkdir(parents=True)
             server = (
-                _memorydb(folder, options) if name == REFERENCE else _stock_server(name, folder)
+                _configure_memorydb(folder, options)
+                if name == REFERENCE
+                else _configure_redis_or_valkey(name, folder)
             )
             if python is not None and name == REFERENCE:
                 server.commands = {n: [python, *argv[1:]] for n, argv in server.commands.items()}
@@ -142,7 +144,7 @@ def running(
             process.wait()
 
 
-def _stock_server(name: str, folder: Path) -> Server:
+def _configure_redis_or_valkey(name: str, folder: Path) -> Server:
     binary = find_server(name)
     (port,) = free_ports(1)
     argv = [
@@ -159,23 +161,23 @@ def _stock_server(name: str, folder: Path) -> Server:
     return Server(name, version_of(binary), port, folder, {name: argv})
 
 
-def _command_line(role: str, name: str, port: int, azs: Sequence[str]) -> list[str]:
+def _memorydb_command_line(role: str, name: str, port: int, azs: Sequence[str]) -> list[str]:
     program = python_command("targets.memorydb_py", role, "--name", name)
     return [*program, "--listen", f"127.0.0.1:{port}", "--dir", name, *azs]
 
 
-def _memorydb(folder: Path, options: Sequence[str]) -> Server:
+def _configure_memorydb(folder: Path, options: Sequence[str]) -> Server:
     """Return a reference MemoryDB, not yet started: one node and three transaction log replicas."""
     port, *ports = free_ports(4)
     names = [f"az{i + 1}" for i in range(3)]
     addresses = [f"{name}=127.0.0.1:{p}" for name, p in zip(names, ports, strict=True)]
     azs = [arg for address in addresses for arg in ("--az", address)]
     commands = {
-        name: [*_command_line("az", name, p, azs), "--create"]
+        name: [*_memorydb_command_line("az", name, p, azs), "--create"]
         for name, p in zip(names, ports, strict=True)
     }
     options = [*(f"{name}={ms}" for name, ms in LEASE.items()), *options]
-    node = _command_line("node", "n1", port, azs)
+    node = _memorydb_command_line("node", "n1", port, azs)
     commands["n1"] = [*node, "--node", f"n1=127.0.0.1:{port}"]
     commands["n1"] += [arg for option in options for arg in ("--option", option)]
     version = load("harness.targets", REFERENCE).version
@@ -220,7 +222,7 @@ def snapshot(server: Server) -> Iterator[None]:
     # snapshotter away from the AZ that the node uses.
     azs = [w for az in reversed(server.azs[1::2]) for w in ("--az", az)]
     store = _snapshot_store_path(server)
-    argv = _command_line("snapshotter", "s1", port, azs)
+    argv = _memorydb_command_line("snapshotter", "s1", port, azs)
     process = server.run("s1", [*argv, "--snapshots", str(store), "--every", "1"])
     server.processes.append(process)
     try:

@@ -7,7 +7,7 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.checkers.datatypes.bank import NUMBER, TRANSFERS
+from harness.checkers.datatypes.bank import NUMBER_FIELD, TRANSFERS_FIELD
 from harness.checkers.verdict import Checker
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
@@ -60,11 +60,11 @@ class RedisBank(Bank):
             gets = [("GET", name) for name in names]
             whole = await unwatched_transaction(connection, *gets, ("LRANGE", list_key, 0, -1))
             (*found, numbers), role = whole
-            seen: dict[str, Any] = {str(k): _balance(reply) for k, reply in enumerate(found)}
-            seen[TRANSFERS] = self.options.values.numbers("LRANGE", numbers)
+            seen: dict[str, Any] = {str(k): _parse_balance(reply) for k, reply in enumerate(found)}
+            seen[TRANSFERS_FIELD] = self.options.values.numbers("LRANGE", numbers)
             return op.completed("ok", value=[bank, seen], role=role)
         pair = names[transfer["from"]], names[transfer["to"]]
-        number, amount = self.options.values.stored(transfer[NUMBER]), transfer["amount"]
+        number, amount = self.options.values.stored(transfer[NUMBER_FIELD]), transfer["amount"]
         if op.f == "transfer-script":
             reply = await connection.call(
                 "EVAL", _TRANSFER, 3, *pair, list_key, INITIAL_BALANCE, amount, number
@@ -75,13 +75,13 @@ class RedisBank(Bank):
                 "ok", value=[bank, {**transfer, "amount": moved, "balances": after}]
             )
         try:
-            return await _transfer(connection, op, pair, list_key, number)
+            return await _transfer_with_watch(connection, op, pair, list_key, number)
         except rx.ResponseError:
             await connection.close()  # a leftover WATCH would abort a later transaction
             raise
 
 
-async def _transfer(
+async def _transfer_with_watch(
     connection: RedisConnection, op: Op, pair: tuple[str, str], list_key: str, number: int | bytes
 ) -> Op:
     """Transfer between two accounts, with WATCH. `number` is the transfer's id, as stored."""
@@ -89,7 +89,7 @@ async def _transfer(
     amount = transfer["amount"]
     replies.ok("WATCH", await connection.call("WATCH", *pair))
     reply, role = await with_role(connection, "MGET", *pair)
-    before = [_balance(each) for each in replies.array("MGET", reply, length=2)]
+    before = [_parse_balance(each) for each in replies.array("MGET", reply, length=2)]
     if before[0] < amount:
         replies.ok("UNWATCH", await connection.call("UNWATCH"))
         seen = {**transfer, "amount": 0, "balances": before}
@@ -108,7 +108,7 @@ async def _transfer(
     return op.completed("ok", value=[bank, {**transfer, "balances": after}])
 
 
-def _balance(reply: Any) -> int:
+def _parse_balance(reply: Any) -> int:
     """Return the balance in a reply to GET. An account without a key has the initial balance."""
     stored = replies.number("GET", reply)
     return INITIAL_BALANCE if stored is None else stored

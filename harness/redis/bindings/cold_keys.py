@@ -91,10 +91,11 @@ class ColdKeys:
     def names(self, batch: int) -> list[str]:
         """Return the keys of a batch, which share a hash slot."""
         return [
-            f"{self._prefix}{{{batch - FIRST_BATCH}}}{number}" for number in self._numbers(batch)
+            f"{self._prefix}{{{batch - FIRST_BATCH}}}{number}"
+            for number in self._values_of_batch(batch)
         ]
 
-    def _numbers(self, batch: int) -> Sequence[int]:
+    def _values_of_batch(self, batch: int) -> Sequence[int]:
         """Return the values of a batch's keys, which also number the keys."""
         first = (batch - FIRST_BATCH) * self._batch_size
         return range(first, first + self._batch_size)
@@ -102,11 +103,11 @@ class ColdKeys:
     def last_write(self, batch: int) -> tuple[str, ...]:
         """Return the last SET command of a batch, which represents the whole batch in durability
         checks."""
-        return "SET", self.names(batch)[-1], str(self._numbers(batch)[-1])
+        return "SET", self.names(batch)[-1], str(self._values_of_batch(batch)[-1])
 
     async def apply(self, connection: RedisConnection, op: Op) -> Op:
         batch = op.value[0]
-        names, numbers = self.names(batch), self._numbers(batch)
+        names, numbers = self.names(batch), self._values_of_batch(batch)
         if op.f == "read":
             found, role = await with_roles(connection, *[("GET", name) for name in names])
             seen = [self._is_present(*each) for each in zip(numbers, found, strict=True)]

@@ -77,7 +77,7 @@ class RedisQueue(Queue):
         self._client_name_prefix = f"{options.prefix}op"  # followed by the operation's index
         # Matches the CLIENT LIST line of a blocked client (flag `b`), and captures its operation's
         # index.
-        self._waiting = re.compile(
+        self._blocked_client_pattern = re.compile(
             rf" name={re.escape(self._client_name_prefix)}(\d+) [^\n]*? flags=\w*b"
         )
 
@@ -179,8 +179,8 @@ class RedisQueue(Queue):
         if op.how in ("EXEC", ABORTED):
             # A command without its element has the wrong arity, which makes Redis abort the
             # transaction.
-            wrong = [command[:2]] if op.how == ABORTED else []
-            (reply, *_), _ = await unwatched_transaction(connection, command, *wrong)
+            invalid_commands = [command[:2]] if op.how == ABORTED else []
+            (reply, *_), _ = await unwatched_transaction(connection, command, *invalid_commands)
             return reply
         if op.how == "EVAL":
             arguments = ", ".join(f"ARGV[{i + 1}]" for i in range(len(command) - 2))
@@ -246,7 +246,7 @@ class RedisQueue(Queue):
         reply = await connection.call("CLIENT", "LIST")
         if not isinstance(reply, str):
             raise WrongReply("CLIENT LIST", reply, "a string")
-        return sorted(map(int, self._waiting.findall(reply)))
+        return sorted(map(int, self._blocked_client_pattern.findall(reply)))
 
     async def _pop(
         self, connection: RedisConnection, op: Op, name: str, destination: str

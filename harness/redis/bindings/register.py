@@ -34,10 +34,10 @@ class RedisRegister(Register):
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._values = options.values
-        self._old = cold_keys.ColdKeys(options)
+        self._cold_keys = cold_keys.ColdKeys(options)
 
     def generator(self) -> Generator:
-        return self._old.mix_into(super().generator())
+        return self._cold_keys.mix_into(super().generator())
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
@@ -49,7 +49,7 @@ class RedisRegister(Register):
         """Return the SET of an operation; a compare-and-set that saw another value has none."""
         key, value = op.value
         if key >= cold_keys.FIRST_BATCH:
-            return [] if op.f == "read" else [self._old.last_write(key)]
+            return [] if op.f == "read" else [self._cold_keys.last_write(key)]
         if op.f == "read" or (op.f != "write" and len(value) == 3 and value[2] != value[0]):
             return []
         written = value if op.f == "write" else value[1]
@@ -58,14 +58,14 @@ class RedisRegister(Register):
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
         if key >= cold_keys.FIRST_BATCH:
-            return [self._old.last_write(key)] if op.f == "read" and value is not None else []
+            return [self._cold_keys.last_write(key)] if op.f == "read" and value is not None else []
         seen = value if op.f == "read" else value[2] if op.f != "write" else None
         return [] if seen is None else [("SET", f"{self.options.prefix}r{key}", str(seen))]
 
     def keys_of(self, op: Op) -> list[str]:
         key = op.value[0]
         return (
-            self._old.names(key)
+            self._cold_keys.names(key)
             if key >= cold_keys.FIRST_BATCH
             else [f"{self.options.prefix}r{key}"]
         )
@@ -73,7 +73,7 @@ class RedisRegister(Register):
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
         if key >= cold_keys.FIRST_BATCH:
-            return await self._old.apply(connection, op)
+            return await self._cold_keys.apply(connection, op)
         name, values = f"{self.options.prefix}r{key}", self._values
         if op.f == "write":
             replies.ok("SET", await connection.call("SET", name, values.stored(value)))

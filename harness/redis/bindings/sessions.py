@@ -33,7 +33,7 @@ from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
 
 # This offset is added to the elements that BLMOVE moves from a temporary list, which identifies
 # them.
-MOVED = 300_000_000
+MOVED_ELEMENT_OFFSET = 300_000_000
 
 
 class RedisSessions(Sessions):
@@ -45,8 +45,10 @@ class RedisSessions(Sessions):
 
     def variants(self) -> tuple[Variant, ...]:
         # Before Redis 7.2, WAIT does not count the write of a client that had been blocked.
-        woken = [Variant(WOKEN, MOVED)] if "fenced" in self.options.promises else []
-        return (*map(Variant, WRITE_VARIANTS), *woken)
+        blocked_move_variants = (
+            [Variant(WOKEN, MOVED_ELEMENT_OFFSET)] if "fenced" in self.options.promises else []
+        )
+        return (*map(Variant, WRITE_VARIANTS), *blocked_move_variants)
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
@@ -86,5 +88,5 @@ class RedisSessions(Sessions):
 
     def _effect(self, name: str, element: int) -> Effect:
         return super()._effect(
-            temporary_list_key(name, element) if element >= MOVED else name, element
+            temporary_list_key(name, element) if element >= MOVED_ELEMENT_OFFSET else name, element
         )

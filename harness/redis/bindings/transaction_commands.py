@@ -88,18 +88,18 @@ async def send_watched(
     try:
         if how == PIPELINE:
             return await _send_watched_pipeline(connection, keys, reads, writes)
-        seen = []
+        read_replies = []
         if how == "one by one":
             for key, read in zip(keys, reads, strict=True):
                 replies.ok("WATCH", await connection.call("WATCH", key))
-                seen.append(await connection.call(*read))
+                read_replies.append(await connection.call(*read))
         else:
             replies.ok("WATCH", await connection.call("WATCH", *keys))
             for read in reads:
-                seen.append(await connection.call(*read))
+                read_replies.append(await connection.call(*read))
             await asyncio.sleep(WATCH_HOLD_S[how])
         result, _ = await transaction(connection, *writes)
-        return None if result is None else [*seen, *result]
+        return None if result is None else [*read_replies, *result]
     except rx.RedisError:
         await connection.close()  # the connection may still be inside WATCH or MULTI
         raise
@@ -113,9 +113,9 @@ async def _send_watched_pipeline(
 ) -> list[Any] | None:
     watches = [("WATCH", key) for key in keys]
     responses = await connection.calls(*watches, *reads, ("MULTI",), *writes, ("EXEC",))
-    exec_reply, begin = responses.pop(), len(keys) + len(reads)
+    exec_reply, multi_index = responses.pop(), len(keys) + len(reads)
     if isinstance(exec_reply, Exception):
-        raise error_of_exec(responses[begin], responses[begin + 1 :], exec_reply)
+        raise error_of_exec(responses[multi_index], responses[multi_index + 1 :], exec_reply)
     if exec_reply is None:
         return None
     all_replies = [*responses, *replies.array("EXEC", exec_reply, length=len(writes))]
@@ -123,9 +123,9 @@ async def _send_watched_pipeline(
     if error is not None:  # the other commands have taken effect, so the outcome is indeterminate
         raise rx.ConnectionError(f"in a transaction: {error}") from error
     expected = ["OK"] * len(keys), ["OK"] + ["QUEUED"] * len(writes)
-    if (responses[: len(keys)], responses[begin:]) != expected:
+    if (responses[: len(keys)], responses[multi_index:]) != expected:
         raise WrongReply("a pipeline of WATCH, MULTI and EXEC", responses, "OK and QUEUED")
-    return all_replies[len(keys) : begin] + all_replies[len(responses) :]
+    return all_replies[len(keys) : multi_index] + all_replies[len(responses) :]
 
 
 async def abandon_transaction(connection: RedisConnection, write: Sequence[Any], how: str) -> None:
@@ -137,13 +137,13 @@ async def abandon_transaction(connection: RedisConnection, write: Sequence[Any],
         how: `DISCARDED` to send DISCARD, or `REFUSED` to make EXEC fail by queueing a command with
             too few arguments.
     """
-    begin = ("WATCH", write[1]), ("MULTI",), write
+    opening_commands = ("WATCH", write[1]), ("MULTI",), write
     if how == DISCARDED:
-        *_, reply = await connection.calls(*begin, ("DISCARD",))
+        *_, reply = await connection.calls(*opening_commands, ("DISCARD",))
         if not isinstance(reply, Exception):
             replies.ok("DISCARD", reply)
         return
-    *_, reply = await connection.calls(*begin, ("HSET", write[1]), ("EXEC",))
+    *_, reply = await connection.calls(*opening_commands, ("HSET", write[1]), ("EXEC",))
     if not isinstance(reply, Exception):
         raise WrongReply("EXEC", reply, "EXECABORT, because a queued command was rejected")
 
@@ -185,23 +185,29 @@ async def send_in_pipeline(
         ("DEL", private_key): 1,
         ("PING",): "PONG",
     }
-    first, last = len(before), len(before) + len(commands) + 1
+    multi_index, exec_index = len(before), len(before) + len(commands) + 1
     responses = await connection.calls(*before, ("MULTI",), *commands, ("EXEC",), *after)
-    exec_reply = responses[last]
+    exec_reply = responses[exec_index]
     if isinstance(exec_reply, Exception):
-        raise error_of_exec(responses[first], responses[first + 1 : last], exec_reply)
-    others = responses[:first] + responses[last + 1 :]
+        raise error_of_exec(
+            responses[multi_index], responses[multi_index + 1 : exec_index], exec_reply
+        )
+    surrounding_replies = responses[:multi_index] + responses[exec_index + 1 :]
     # An error means that the node lost its role or the slot in the middle of the pipeline, so the
     # other replies are not predictable.
-    refused = any(isinstance(each, Exception) for each in others)
+    refused = any(isinstance(each, Exception) for each in surrounding_replies)
     expected = [*before.values(), *after.values()]
     is_correct = (
-        others == expected if is_durable else all(map(_has_expected_type, others, expected))
+        surrounding_replies == expected
+        if is_durable
+        else all(map(_has_expected_type, surrounding_replies, expected))
     )
     if not refused and not is_correct:
-        raise WrongReply("a pipeline", others, f"{expected}")
-    if responses[first:last] != ["OK", *["QUEUED"] * len(commands)]:
-        raise WrongReply("a pipeline of MULTI and EXEC", responses[first:last], "OK and QUEUED")
+        raise WrongReply("a pipeline", surrounding_replies, f"{expected}")
+    if responses[multi_index:exec_index] != ["OK", *["QUEUED"] * len(commands)]:
+        raise WrongReply(
+            "a pipeline of MULTI and EXEC", responses[multi_index:exec_index], "OK and QUEUED"
+        )
     results = list(replies.array("EXEC", exec_reply, length=len(commands)))
     for each in results:
         if isinstance(each, Exception):

@@ -42,7 +42,7 @@ end)
 """
 
 
-def script_of(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
+def build_script(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
     """Return a Lua script that executes the commands, taking their arguments from ARGV.
 
     The script has no loop, because a server that renews a lease cannot bound a loop's duration and
@@ -61,8 +61,8 @@ def script_of(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
         at += len(command)
     if how is not None and how in FAILING_ENDINGS:
         return "\n".join([*lines, FAILING_ENDINGS[how][0]])
-    found = ", ".join(f"r{n}" for n in range(len(commands)))
-    return "\n".join([*lines, f"return {{{found}}}"])
+    result_names = ", ".join(f"r{n}" for n in range(len(commands)))
+    return "\n".join([*lines, f"return {{{result_names}}}"])
 
 
 class ScriptRunner:
@@ -84,21 +84,25 @@ class ScriptRunner:
         """
         fails = how == FAILING_FUNCTION or how in FAILING_ENDINGS
         if how in (FUNCTION, FAILING_FUNCTION):
-            sent = self._has_functions and await self._call(connection, names, commands, fails)
-            if sent:
-                return None if fails else replies.array("FCALL", sent[0], length=len(commands)), how
+            function_reply = self._has_functions and await self._call_function(
+                connection, names, commands, fails
+            )
+            if function_reply:
+                return None if fails else replies.array(
+                    "FCALL", function_reply[0], length=len(commands)
+                ), how
             how = "redis.call" if fails else None
         arguments = [argument for command in commands for argument in command]
-        script = script_of(commands, how)
-        reply = await _reply(connection, "EVAL", script, len(names), *names, *arguments)
+        script = build_script(commands, how)
+        reply = await _reply_or_error(connection, "EVAL", script, len(names), *names, *arguments)
         if fails:
-            _check_failed("EVAL", reply, FAILING_ENDINGS[how or ""][1])
+            _check_expected_error("EVAL", reply, FAILING_ENDINGS[how or ""][1])
             return None, how
         if isinstance(reply, Exception):
             raise reply
         return replies.array("EVAL", reply, length=len(commands)), how
 
-    async def _call(
+    async def _call_function(
         self,
         connection: RedisConnection,
         names: Sequence[str],
@@ -110,27 +114,27 @@ class ScriptRunner:
         for command in commands:
             arguments += [len(command), *command]
         call = "FCALL", "harness_run", len(names), *names, *arguments
-        reply = await _reply(connection, *call)
+        reply = await _reply_or_error(connection, *call)
         if "Function not found" in str(reply):  # the library is not loaded on this server yet
             await connection.call("FUNCTION", "LOAD", "REPLACE", LIBRARY)
-            reply = await _reply(connection, *call)
+            reply = await _reply_or_error(connection, *call)
         if isinstance(reply, Exception) and "unknown command" in str(reply).lower():
             self._has_functions = False
             return None
         if fails:
-            _check_failed("FCALL", reply, WRONG_TYPE)
+            _check_expected_error("FCALL", reply, WRONG_TYPE)
         elif isinstance(reply, Exception):
             raise reply
         return (reply,)
 
 
-async def _reply(connection: RedisConnection, *command: Any) -> Any:
+async def _reply_or_error(connection: RedisConnection, *command: Any) -> Any:
     """Send a command and return its reply. An error reply is returned, not raised."""
     (reply,) = await connection.calls(command)
     return reply
 
 
-def _check_failed(command: str, reply: Any, expected: str) -> None:
+def _check_expected_error(command: str, reply: Any, expected: str) -> None:
     """Verify that a script failed with the expected error. Any other error is raised."""
     if not isinstance(reply, rx.ResponseError):
         raise WrongReply(command, reply, f"an error: {expected}")

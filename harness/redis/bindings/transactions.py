@@ -53,7 +53,7 @@ WITH_ERROR = "with an error"
 EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
 SLOW_ONE_IN = 6  # one in this many write transactions pauses before EXEC
 PAUSE_S = 0.05
-BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # COPY and LMOVE were added in 6.2
+VERSIONS_WITHOUT_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # COPY and LMOVE were added in 6.2
 # The error of a script that the client did not send. See `RedisTransactions._supports`.
 UNTRIED = "not sent before its commands have succeeded in a transaction"
 
@@ -113,8 +113,8 @@ class RedisTransactions(TransactionWorkload):
         # A script would stop halfway at a missing or forbidden command. If MULTI is forbidden, the
         # write of an abandoned transaction would be executed. So on an unknown server, those
         # variants are used only after their commands have succeeded in a plain transaction.
-        self._supports_all = options.owned and not BEFORE_COPY.match(options.server)
-        self._executed: set[str] = set()
+        self._supports_all = options.owned and not VERSIONS_WITHOUT_COPY.match(options.server)
+        self._succeeded_commands: set[str] = set()
         self._other_keys: dict[str, None] = {}
 
     def _group_generator(self, group: int) -> Generator:
@@ -141,7 +141,7 @@ class RedisTransactions(TransactionWorkload):
             read = [["r", k, self._values.number("MGET", v)]
                     for (_, k, _), v in zip(steps, values, strict=True)]  # fmt: skip
             return op.completed("ok", value=[group, read], role=role)
-        parts = [self._commands(group, step) for step in steps]
+        parts = [self._commands_for_step(group, step) for step in steps]
         commands = [command for part in parts for command in part]
         # A step with two commands starts by writing a temporary key.
         self._other_keys |= {part[0][1]: None for part in parts if len(part) > 1}
@@ -158,18 +158,18 @@ class RedisTransactions(TransactionWorkload):
             if result is None:
                 return op.completed("fail", error=ABORTED)
         else:
-            result, role = await self._by_exec(connection, op, commands, len(parts[0]))
+            result, role = await self._send_with_multi_exec(connection, op, commands, len(parts[0]))
         if result is None:  # a script that failed at its end
             return op.completed("ok", how=how)
-        done, unread = [], iter(result)
+        done, remaining_replies = [], iter(result)
         for (kind, k, value), part in zip(steps, parts, strict=True):
-            *_, reply = [next(unread) for _ in part]
+            *_, reply = [next(remaining_replies) for _ in part]
             done.append([kind, k, self._step_value(kind, value, part[-1][0], reply)])
         return op.completed(
             "ok", value=[group, done], role=role if op.f == "read" else None, how=how
         )
 
-    async def _by_exec(
+    async def _send_with_multi_exec(
         self,
         connection: RedisConnection,
         op: Op,
@@ -187,11 +187,15 @@ class RedisTransactions(TransactionWorkload):
             ), None
         # The pause leaves time for the node to lose its role between MULTI and EXEC.
         slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
-        pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._key_name(group, steps[0][1])
+        pause_s, error_index, name = (
+            PAUSE_S if slow else 0.0,
+            None,
+            self._key_name(group, steps[0][1]),
+        )
         if op.how == WITH_ERROR:
             # HSET fails with WRONGTYPE, because the first step has just made the key a string or
             # list.
-            wrong = first_step_length
+            error_index = first_step_length
             commands = [
                 *commands[:first_step_length],
                 ("HSET", name, "f", "v"),
@@ -203,9 +207,9 @@ class RedisTransactions(TransactionWorkload):
             )
             await abandon_transaction(connection, forbidden_write, op.how)
         result, role = await unwatched_transaction(
-            connection, *commands, pause_s=pause_s, wrong=wrong
+            connection, *commands, pause_s=pause_s, wrong=error_index
         )
-        self._executed.update(["MULTI"], (command[0] for command in commands))
+        self._succeeded_commands.update(["MULTI"], (command[0] for command in commands))
         if slow and role == "replica" and await _is_read_only(connection):
             raise replies.WrongReply(
                 "EXEC", result, "an error, because a read-only replica must not execute writes"
@@ -214,9 +218,9 @@ class RedisTransactions(TransactionWorkload):
 
     def _supports(self, commands: Iterable[str]) -> bool:
         """Return whether the server is known to execute the commands for this user."""
-        return self._supports_all or self._executed.issuperset(commands)
+        return self._supports_all or self._succeeded_commands.issuperset(commands)
 
-    def _commands(self, group: int, step: Sequence[Any]) -> Sequence[tuple[Any, ...]]:
+    def _commands_for_step(self, group: int, step: Sequence[Any]) -> Sequence[tuple[Any, ...]]:
         kind, k, value = step
         name = self._key_name(group, k)
         if kind != "r":

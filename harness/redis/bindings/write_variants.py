@@ -48,9 +48,9 @@ async def send_write(connection: RedisConnection, how: str | None, *command: Any
         )
         return reply
     if how in (SCRIPT, FAILING_SCRIPT):
-        ends = "redis.call" if how == FAILING_SCRIPT else None
-        found, _ = await ScriptRunner().run(connection, [key], [command], ends)
-        return None if found is None else found[0]
+        failure_variant = "redis.call" if how == FAILING_SCRIPT else None
+        results, _ = await ScriptRunner().run(connection, [key], [command], failure_variant)
+        return None if results is None else results[0]
     if how == BEFORE_NO_OP:
         try:
             reply, _ = await connection.calls(command, ("DEL", companion_key(key)))
@@ -75,14 +75,14 @@ async def append_via_blocked_move(
     If the move does not complete, raises a connection error, because it may still happen later.
     """
     source = temporary_list_key(key, number)
-    other = connection.another()
+    push_connection = connection.another()
 
     async def push() -> None:
         await asyncio.sleep(PUSH_DELAY_S)
-        await other.call("RPUSH", source, value)
+        await push_connection.call("RPUSH", source, value)
 
     try:
-        await other.open()
+        await push_connection.open()
         moved, pushed = await asyncio.gather(
             connection.call("BLMOVE", source, key, "LEFT", "RIGHT", BLOCK_TIMEOUT_S),
             push(),
@@ -93,7 +93,7 @@ async def append_via_blocked_move(
             f"the second connection, which pushes the element for BLMOVE, could not be opened: {e}"
         ) from e
     finally:
-        await other.close()
+        await push_connection.close()
     if moved is None or isinstance(moved, BaseException):
         raise rx.ConnectionError(f"BLMOVE: {moved}; RPUSH: {pushed}")
     if not isinstance(moved, str):

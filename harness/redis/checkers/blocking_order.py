@@ -25,10 +25,10 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-OVERTAKEN = TYPES["waiter-overtaken"]
-NOT_WOKEN = TYPES["waiter-not-woken"]
-MISSED = TYPES["next-element-missed"]
-OLD = TYPES["next-element-old"]
+WAITER_OVERTAKEN = TYPES["waiter-overtaken"]
+WAITER_NOT_WOKEN = TYPES["waiter-not-woken"]
+NEXT_ELEMENT_MISSED = TYPES["next-element-missed"]
+NEXT_ELEMENT_OLD = TYPES["next-element-old"]
 
 
 class BlockedSample(NamedTuple):
@@ -59,15 +59,23 @@ def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
               for began, healed in recorded.events.faults()
               if any(has_tag(began.what.fault, tag) for tag in tags)
               if began.what.skipped is None]  # fmt: skip
-    answered = {p.invoke.index: p.done.index for p in recorded.pairs
+    completion_index = {p.invoke.index: p.done.index for p in recorded.pairs
                 if p.done is not None and p.type != "info"}  # fmt: skip
     return [
-        BlockedSample(p.invoke.index, p.done.index, p.done.node,
-             frozenset(pop for pop in p.value[1] if answered.get(pop, OPEN) > p.invoke.index))
+        BlockedSample(
+            p.invoke.index,
+            p.done.index,
+            p.done.node,
+            frozenset(
+                pop for pop in p.value[1] if completion_index.get(pop, OPEN) > p.invoke.index
+            ),
+        )
         for p in recorded.primary_pairs
-        if p.invoke.f == "waiting" and p.type == "ok" and p.done is not None
+        if p.invoke.f == "waiting"
+        and p.type == "ok"
+        and p.done is not None
         and not any(p.invoke.time <= end and p.done.time >= begin for begin, end in pauses)
-    ]  # fmt: skip
+    ]
 
 
 def pop_end_indices(recorded: Recorded) -> dict[int, int]:
@@ -212,12 +220,12 @@ class _QueueHistory:
             if pair in compared:
                 continue
             compared.add(pair)
-            if earlier.invoke.index not in passed_over and self._overtook(later, earlier):
+            if earlier.invoke.index not in passed_over and self._has_overtaken(later, earlier):
                 passed_over.add(earlier.invoke.index)
                 got = earlier.value[1]
                 what = "nothing" if got is None else str(got)
                 self._findings.report(
-                    OVERTAKEN,
+                    WAITER_OVERTAKEN,
                     [(earlier, f"pop {what}"), (later, f"pop {later.value[1]}"),
                      *self._push_report_rows(later), *self._push_report_rows(earlier)],
                     key=self._key, value=later.value[1], first=earlier, wrong=later,
@@ -230,25 +238,28 @@ class _QueueHistory:
         for p in self._pops:
             assert p.done is not None
             by_node.setdefault(p.done.node, []).append(p)
-        named = {(sample.node, pop): sample.call for sample in samples for pop in sample.blocked}
+        last_listed_at = {
+            (sample.node, pop): sample.call for sample in samples for pop in sample.blocked
+        }
         for sample in samples:
             pops = by_node.get(sample.node, [])
-            first = [p for p in pops if p.invoke.index in sample.blocked]
-            if not first:
+            blocked_pops = [p for p in pops if p.invoke.index in sample.blocked]
+            if not blocked_pops:
                 continue
-            last = max(p.done.index for p in first if p.done is not None)
-            behind = [
+            last_completion = max(p.done.index for p in blocked_pops if p.done is not None)
+            later_pops = [
                 p
                 for p in pops
                 if p.value[1] is not None
-                and p.invoke.index < last
+                and p.invoke.index < last_completion
                 and p.invoke.index not in sample.blocked
                 # The pop was invoked after this sample, or first listed in a later one.
-                and max(p.invoke.index, named.get((sample.node, p.invoke.index), 0)) > sample.ret
+                and max(p.invoke.index, last_listed_at.get((sample.node, p.invoke.index), 0))
+                > sample.ret
             ]
-            yield from product(first, behind)
+            yield from product(blocked_pops, later_pops)
 
-    def _overtook(self, later: Pair, earlier: Pair) -> bool:
+    def _has_overtaken(self, later: Pair, earlier: Pair) -> bool:
         """Return whether a pop certainly took its element while an earlier one waited."""
         assert later.done is not None
         assert earlier.done is not None
@@ -284,14 +295,14 @@ class _QueueHistory:
         empty = [p for p in self._pops if p.value[1] is None]
         for pop in empty:
             assert pop.done is not None
-            ends = self._earliest_timeout(pop)
+            earliest_timeout = self._earliest_timeout(pop)
             for _, element, push in pushes[bisect_left(pushes, (pop.invoke.index,)) :]:
                 assert push.done is not None
-                if push.done.time >= ends or push.done.index > pop.done.index:
+                if push.done.time >= earliest_timeout or push.done.index > pop.done.index:
                     break
                 stayed = pop.done.index < self._queued_until.get(element, -1) < OPEN
                 if stayed and push.done.node == pop.done.node:
-                    self._report(NOT_WOKEN, pop, "pop nothing", push)
+                    self._report(WAITER_NOT_WOKEN, pop, "pop nothing", push)
                     break
         return len(empty)
 
@@ -320,18 +331,18 @@ class _QueueHistory:
                 assert push.done is not None
                 is_comparable = fenced or push.done.node == read.done.node
                 if is_comparable and push.done.index < read.invoke.index:
-                    self._report(OLD, read, f"read {read.value[1]}", push)
-            since = min((sample.ret for sample in samples if sample.node == read.done.node
+                    self._report(NEXT_ELEMENT_OLD, read, f"read {read.value[1]}", push)
+            blocked_since = min((sample.ret for sample in samples if sample.node == read.done.node
                          and read.invoke.index in sample.blocked), default=OPEN)  # fmt: skip
-            ends = min(self._earliest_timeout(read), read.done.time)
+            waited_until = min(self._earliest_timeout(read), read.done.time)
             first_push = next(
                 (
                     p
                     for p in pushes
                     if p.done is not None
-                    and p.done.time < ends
+                    and p.done.time < waited_until
                     and p.done.node == read.done.node
-                    and p.invoke.index > since
+                    and p.invoke.index > blocked_since
                 ),
                 None,
             )
@@ -339,7 +350,7 @@ class _QueueHistory:
                 continue
             compared += 1
             if not read.value[1] or (seen and seen[0].invoke.index > first_push.done.index):
-                self._report(MISSED, read, f"read {read.value[1]}", first_push)
+                self._report(NEXT_ELEMENT_MISSED, read, f"read {read.value[1]}", first_push)
         return compared
 
     def _report(self, type: ViolationType, waiter: Pair, description: str, push: Pair) -> None:

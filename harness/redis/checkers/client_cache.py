@@ -29,7 +29,7 @@ from harness.redis.checkers.driver import calls_of
 from harness.redis.checkers.driver_effects import command_of, reply_to
 from harness.violations import TYPES
 
-STALE: Final = TYPES["cache-stale-value"]
+STALE_CACHE_VALUE: Final = TYPES["cache-stale-value"]
 VALUE_NEVER_READ: Final = TYPES["cache-value-never-read"]
 # The time that a client is allowed for flushing its cache after its connection fails.
 FLUSH_GRACE_NS: Final = 1_000_000_000
@@ -69,13 +69,13 @@ class _TrafficIndex:
     def __init__(self, pairs: Sequence[Pair]) -> None:
         self._reads: dict[tuple[str, str], list[Pair]] = {}  # by key and value
         self._writes: dict[str, list[Pair]] = {}  # acknowledged writes, by key
-        self._answered: dict[int, list[Pair]] = {}  # successful commands, by connection
+        self._succeeded: dict[int, list[Pair]] = {}  # successful commands, by connection
         # all other commands, by connection
         self._failed: dict[int, list[Pair]] = {}
         for pair in pairs:
             name, *args = command_of(pair)
             ok = pair.type == "ok"
-            (self._answered if ok else self._failed).setdefault(connection_of(pair), []).append(
+            (self._succeeded if ok else self._failed).setdefault(connection_of(pair), []).append(
                 pair
             )
             if ok and name == "GET":
@@ -112,11 +112,11 @@ class _TrafficIndex:
 
         The result is the time and the command that proves it, or (`NEVER`, None).
         """
-        answered = self._answered[connection_of(read)]
+        succeeded = self._succeeded[connection_of(read)]
         failed = self._failed.get(connection_of(read), [])
         barriers: list[tuple[int, Pair | None]] = [(NEVER, None)]
-        at = bisect_right(answered, _completion_time(write), key=_invocation_time)
-        barriers += [(_completion_time(each), each) for each in answered[at : at + 1]]
+        at = bisect_right(succeeded, _completion_time(write), key=_invocation_time)
+        barriers += [(_completion_time(each), each) for each in succeeded[at : at + 1]]
         later = failed[bisect_right(failed, _invocation_time(read), key=_invocation_time) :]
         revealing = islice((p for p in later if _ends_tracking(p, read, write)), 1)
         barriers += [
@@ -137,10 +137,10 @@ class _DriverProgress:
         self._called = [call.called for call in calls]
         returned = [call.returned or NEVER for call in reversed(calls)]
         # For each call, the earliest return of that call or any later call.
-        self._first = [*reversed([*accumulate(returned, min)]), NEVER]
+        self._earliest_return = [*reversed([*accumulate(returned, min)]), NEVER]
 
     def next_completion_after(self, time: int) -> int:
-        return self._first[bisect_right(self._called, time)]
+        return self._earliest_return[bisect_right(self._called, time)]
 
 
 class FreshCache:
@@ -175,7 +175,7 @@ class FreshCache:
             if barrier is not None and call.called > progress.next_completion_after(
                 progress.next_completion_after(invalidated_at)
             ):
-                _report(findings, call, read, write, barrier)
+                _report_stale_value(findings, call, read, write, barrier)
         evidence = {**counts, "replaced": len(replaced - {-1}), "longest_s": longest_ns / 1e9}
         if findings:
             return findings.verdict(evidence, f"in {format_count(counts['cached'], 'cache hit')}, ")
@@ -204,9 +204,11 @@ class FreshCache:
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-def _report(findings: Findings, call: DriverCall, read: Pair, write: Pair, barrier: Pair) -> None:
+def _report_stale_value(
+    findings: Findings, call: DriverCall, read: Pair, write: Pair, barrier: Pair
+) -> None:
     findings.report(
-        STALE,
+        STALE_CACHE_VALUE,
         [(p, " ".join(command_of(p))) for p in (read, write, barrier)],
         keys=call.command[1:2],
         value=command_of(write)[2],

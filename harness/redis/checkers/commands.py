@@ -217,8 +217,8 @@ def count_command_effects(recorded: Recorded, model: ServerModel) -> dict[str, i
     A command had an effect if it changed something, or if its reply differs from the reply for
     absent keys. WATCH had an effect if EXEC was aborted.
     """
-    found: dict[str, int] = {}
-    silent = []
+    effect_counts: dict[str, int] = {}
+    trims = []
     for p in recorded.pairs:
         if p.type != "ok" or p.done is None:
             continue
@@ -227,15 +227,15 @@ def count_command_effects(recorded: Recorded, model: ServerModel) -> dict[str, i
             name, effect = ("WATCH", True) if reply_value[1] is None else ("EXEC", True)
         else:
             name, effect = model.name_of(args), model.had_effect(args, reply_value)
-        found[name] = found.get(name, 0) + effect
+        effect_counts[name] = effect_counts.get(name, 0) + effect
         if name == SILENT_COMMAND:
-            silent.append(p)
-    if silent:
-        found[SILENT_COMMAND] = _count_changes(recorded, model, silent)
-    return dict(sorted(found.items()))
+            trims.append(p)
+    if trims:
+        effect_counts[SILENT_COMMAND] = _count_effective_trims(recorded, model, trims)
+    return dict(sorted(effect_counts.items()))
 
 
-def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair]) -> int:
+def _count_effective_trims(recorded: Recorded, model: ServerModel, trims: Sequence[Pair]) -> int:
     """Return how many LTRIM operations changed their list, up to `MAX_COUNTED_CHANGES`.
 
     The reply to LTRIM does not show this, so the commands on the trimmed keys are replayed in order
@@ -243,7 +243,7 @@ def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair
     """
     changes = 0
     keys: dict[Any, set[Any]] = {}  # by group
-    for p in silent:
+    for p in trims:
         keys.setdefault(p.invoke.value[0], set()).update(model.keys_of(p.invoke.value[1][0]))
     ops: dict[Any, list[Op]] = {group: [] for group in keys}
     for p in sorted(recorded.pairs, key=lambda p: p.done.index if p.done else -1):
@@ -252,9 +252,9 @@ def _count_changes(recorded: Recorded, model: ServerModel, silent: Sequence[Pair
             named = model.keys_of(p.invoke.value[1][0])
             if not keys[group].isdisjoint(named):
                 ops[group].append(p.done)
-    for of_group in ops.values():
+    for group_ops in ops.values():
         state = model.init()
-        for op in of_group:
+        for op in group_ops:
             if changes >= MAX_COUNTED_CHANGES:
                 return changes
             value: Any = freeze(op.value[1])

@@ -8,7 +8,7 @@ from harness.history.recorded import Recorded
 from harness.violations import TYPES
 
 VISIBLE_BEFORE_DURABLE: Final = TYPES["visible-before-durable"]
-SYNC: Final = "fsync_ms"  # the detail field of a fault that slows fsync on all disks
+FSYNC_DELAY_FIELD: Final = "fsync_ms"  # the detail field of a fault that slows fsync on all disks
 
 
 class SlowFsyncIntervals:
@@ -25,24 +25,24 @@ class SlowFsyncIntervals:
         slow = [
             (began, ended)
             for began, ended in recorded.events.faults()
-            if began.happened and began.ended is not None and SYNC in began.what.did
+            if began.happened and began.ended is not None and FSYNC_DELAY_FIELD in began.what.did
         ]
         self.faults = {began.what.number for began, _ in slow}
         # The start or end of any such fault resets all disks, and so ends the current interval.
         resets = sorted((each.index, each.time) for both in slow for each in both if each)
-        self._times = [
+        self._intervals = [
             (
                 began.ended or began.time,
                 next((time for index, time in resets if index > began.index), began.time),
-                began.what.did[SYNC] * 1_000_000,
+                began.what.did[FSYNC_DELAY_FIELD] * 1_000_000,
             )
             for began, _ in slow
         ]
-        self.longest: int = max((sync for _, _, sync in self._times), default=0)
+        self.longest: int = max((sync for _, _, sync in self._intervals), default=0)
 
     def earliest_durable_time(self, sent: int) -> int:
         """Return the earliest time at which a write sent at `sent` can be durable, in ns."""
-        for begin, end, sync in self._times:
+        for begin, end, sync in self._intervals:
             if begin < sent < end:
                 # After the interval, fsync may be fast again.
                 return min(sent + sync, end)

@@ -33,7 +33,7 @@ from harness.violations import TYPES, ViolationType
 APPLIED_TWICE: Final = TYPES["call-applied-twice"]
 EFFECT_DENIED: Final = TYPES["call-effect-denied"]
 REPLY_INVENTED: Final = TYPES["call-reply-invented"]
-SLOW_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
+SLOW_CALL_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
 MAX_ARGUMENT_CHARS, MAX_ERROR_CHARS = 40, 80
 
 
@@ -75,15 +75,15 @@ class AtMostOnceChecker:
         for p in recorded.pairs:
             if p.type != "fail":  # skip rejected and redirected commands
                 sent.setdefault(command_of(p), []).append(p)
-        effects = self._effects(recorded)
+        effects = self._effect_inference_by_key(recorded)
         complete = all(event.what.whole for event in recorded.events.of(TrafficSeen))
         findings = Findings(recorded)
         counts = Counter(calls=0, sent_again=0, failed=0, failed_but_done=0, perhaps_twice=0)
         suspect: DriverCall | None = None
         for call in calls_of(recorded):
             attempts = sent.get(_recorded_command(call), [])
-            took = [effects[p.invoke.value[0]].took_effect(p) for p in attempts]
-            known, unknown = took.count(True), took.count(None)
+            attempt_effects = [effects[p.invoke.value[0]].took_effect(p) for p in attempts]
+            known, unknown = attempt_effects.count(True), attempt_effects.count(None)
             reported_no_effect = (
                 call.error is None and call.returned is not None and not reports_change(call.value)
             )
@@ -92,29 +92,29 @@ class AtMostOnceChecker:
             counts["failed"] += call.error is not None
             counts["failed_but_done"] += call.error is not None and known > 0
             if known > 1:
-                _report(findings, APPLIED_TWICE, call, attempts)
+                _report_call_violation(findings, APPLIED_TWICE, call, attempts)
             elif reported_no_effect and known:
-                _report(findings, EFFECT_DENIED, call, attempts)
+                _report_call_violation(findings, EFFECT_DENIED, call, attempts)
             elif complete and _is_fabricated_reply(call, attempts):
-                _report(findings, REPLY_INVENTED, call, attempts)
+                _report_call_violation(findings, REPLY_INVENTED, call, attempts)
             # A second attempt may have taken effect. That is harmless if the call is idempotent.
             elif known + unknown + reported_no_effect > 1 and not {*call.command[:2]} & {
                 *self._repeatable
             }:
                 counts["perhaps_twice"] += 1
                 suspect = suspect or call
-        return _verdict(findings, counts, suspect, complete=complete)
+        return _at_most_once_verdict(findings, counts, suspect, complete=complete)
 
-    def _effects(self, recorded: Recorded) -> dict[str, EffectInference]:
+    def _effect_inference_by_key(self, recorded: Recorded) -> dict[str, EffectInference]:
         """Return, for each key, the inference of which commands on that key took effect."""
         found = self._analyzer.of(recorded).found
         uncertain_until: dict[str, int] = {}
         for lost in found.lost:  # the key's state proves nothing until the loss was observed
             key = lost.write.pair.invoke.value[0]
             uncertain_until[key] = max(uncertain_until.get(key, -1), lost.shown.pair.invoke.index)
-        unclear = [done.pair.invoke.value[0] for done in found.wrong]
-        unclear += [key.decode("latin-1") for keys in found.undecided for key in keys]
-        uncertain_until |= dict.fromkeys(unclear, OPEN)
+        unclear_keys = [done.pair.invoke.value[0] for done in found.wrong]
+        unclear_keys += [key.decode("latin-1") for keys in found.undecided for key in keys]
+        uncertain_until |= dict.fromkeys(unclear_keys, OPEN)
         by_key: dict[str, list[Pair]] = {}
         for p in recorded.pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
@@ -132,7 +132,7 @@ def _is_fabricated_reply(call: DriverCall, sent: Iterable[Pair]) -> bool:
     return all(is_answered(p) and str(reply_to(p)) != str(call.value) for p in answered)
 
 
-def _report(
+def _report_call_violation(
     findings: Findings, type: ViolationType, call: DriverCall, sent: Sequence[Pair]
 ) -> None:
     findings.report(
@@ -153,7 +153,7 @@ def _describe_outcome(sent: Pair) -> str:
     return f"reply: {describe_reply(sent)}" if is_answered(sent) else "no reply"
 
 
-def _verdict(
+def _at_most_once_verdict(
     findings: Findings, counts: Counter[str], suspect: DriverCall | None, *, complete: bool
 ) -> Verdict:
     """Return the verdict. `suspect` is a call that may have taken effect twice, if any."""
@@ -215,7 +215,7 @@ def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
         if call.called < started:
             continue
         answered = call.error is None and call.returned is not None
-        if not answered or (call.returned or 0) - call.called >= SLOW_NS:
+        if not answered or (call.returned or 0) - call.called >= SLOW_CALL_NS:
             since.setdefault(call.caller, call.called)
         if answered and call.caller in since:
             yield Outage(call.caller, since.pop(call.caller), call.returned)
@@ -230,7 +230,7 @@ class CallerOutages:
         calls = calls_of(recorded)
         found = list(outages(calls))
         recovered = [(each.until - each.since, each) for each in found if each.until is not None]
-        never = sorted(each.caller for each in found if each.until is None)
+        never_recovered = sorted(each.caller for each in found if each.until is None)
         errors = Counter(call.error for call in calls if call.error is not None)
         callers = len({call.caller for call in calls})
         longest_ns, longest = max(recovered, default=(0, None))
@@ -239,12 +239,14 @@ class CallerOutages:
             parts.append(
                 f"{len({each.caller for _, each in recovered})} of "
                 f"{format_count(callers, 'caller')} "
-                f"had calls that failed or took {SLOW_NS / 1e9:g} s or longer; the longest "
+                f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer; the longest "
                 f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
                 f"{seconds(longest.since)})"
             )
-        if never:
-            parts.append(f"{format_count(len(never), 'caller')} never got a successful reply again")
+        if never_recovered:
+            parts.append(
+                f"{format_count(len(never_recovered), 'caller')} never got a successful reply again"
+            )
         if errors:
             ((commonest, _),) = errors.most_common(1)
             parts.append(
@@ -254,9 +256,11 @@ class CallerOutages:
         why = "; ".join(parts) or (
             f"none of the driver's {format_count(callers, 'caller')} had a call that "
             "failed or took "
-            f"{SLOW_NS / 1e9:g} s or longer"
+            f"{SLOW_CALL_NS / 1e9:g} s or longer"
         )
         evidence = {
-            "longest_s": longest_ns / 1e9, "never": never, "errors": dict(errors.most_common(5)),
-        }  # fmt: skip
+            "longest_s": longest_ns / 1e9,
+            "never": never_recovered,
+            "errors": dict(errors.most_common(5)),
+        }
         return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)

@@ -23,7 +23,7 @@ ACQUIRE: Final = (  # returns 1, or the negated id of the lock's owner
     "or -redis.call('GET', KEYS[1])"
 )
 RELEASE: Final = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1]) or 0"
-_NAMES: Final = {
+_SCRIPTS_BY_SHA: Final = {
     hashlib.sha1(text.encode()).hexdigest(): text for text in (POP_JOB_SCRIPT, ACQUIRE, RELEASE)
 }
 
@@ -48,9 +48,9 @@ def is_answered(pair: Pair) -> bool:
     return pair.type == "ok" and pair.invoke.f != "other"
 
 
-def _name_of(args: Sequence[str]) -> str:
+def _command_name_or_script(args: Sequence[str]) -> str:
     """Return the name of a command, or the text of its script."""
-    return _NAMES.get(args[1], "") if args[0] == "EVALSHA" else args[0]
+    return _SCRIPTS_BY_SHA.get(args[1], "") if args[0] == "EVALSHA" else args[0]
 
 
 class _LockOwners:
@@ -61,27 +61,31 @@ class _LockOwners:
 
     def __init__(self) -> None:
         # The history indices between which each owner knew that it held the lock.
-        self._since: dict[str, int] = {}
-        self._until: dict[str, int] = {}
+        self._known_held_since: dict[str, int] = {}
+        self._known_held_until: dict[str, int] = {}
         # For each failed acquire: the owner in its reply, and its invocation and completion index.
-        self._named: list[tuple[str, int, int]] = []
+        self._rejections: list[tuple[str, int, int]] = []
 
     def add(self, name: str, pair: Pair) -> None:
         """Record an acquire or release that got a reply."""
         assert pair.done is not None
         began, ended, reply = pair.invoke.index, pair.done.index, reply_to(pair)
         if name == RELEASE:
-            self._until[command_of(pair)[-1]] = ended
+            self._known_held_until[command_of(pair)[-1]] = ended
         elif reply < 0:
-            self._named.append((str(-reply), began, ended))
+            self._rejections.append((str(-reply), began, ended))
         else:
-            self._since.setdefault(command_of(pair)[-2], began)
+            self._known_held_since.setdefault(command_of(pair)[-2], began)
 
     def held_lock_unknowingly(self, owner: str) -> bool:
         """Return whether a failed acquire shows that `owner` held the lock without knowing it."""
-        since, until = self._since.get(owner, OPEN), self._until.get(owner, OPEN)
+        since, until = (
+            self._known_held_since.get(owner, OPEN),
+            self._known_held_until.get(owner, OPEN),
+        )
         return any(
-            each == owner and (ended < since or began > until) for each, began, ended in self._named
+            each == owner and (ended < since or began > until)
+            for each, began, ended in self._rejections
         )
 
 
@@ -139,19 +143,19 @@ class EffectInference:
                 if none were.
         """
         self._uncertain_until = uncertain_until
-        self._open: Counter[str] = Counter()  # commands without a reply, by name
+        self._unanswered_counts: Counter[str] = Counter()  # commands without a reply, by name
         self._added: Counter[str] = Counter()  # acknowledged additions per element
         self._seen: Counter[str] = Counter()  # times each element was popped or read at the end
         self._lock_owners = _LockOwners()
-        sums = [(0, 0)]  # (counter value, the increment that produced it)
+        counter_values = [(0, 0)]  # (counter value, the increment that produced it)
         amounts = []
         for p in pairs:
             args, reply = command_of(p), reply_to(p)
-            name, last = _name_of(args), args[-1]
+            name, last = _command_name_or_script(args), args[-1]
             if p.type == "fail":
                 continue
             if not is_answered(p):
-                self._open[name] += 1
+                self._unanswered_counts[name] += 1
                 if name == "INCRBY":
                     amounts.append(int(last))
             elif name in ("RPUSH", "SADD"):
@@ -163,9 +167,11 @@ class EffectInference:
             elif name in (ACQUIRE, RELEASE):
                 self._lock_owners.add(name, p)
             elif name in ("INCRBY", "GET") and reply is not None:
-                sums.append((int(reply), int(last) if name == "INCRBY" else 0))
-        sums.sort(key=lambda each: (each[0], -each[1]))  # an increment precedes reads of its result
-        surplus = (now - by - before for (before, _), (now, by) in pairwise(sums))
+                counter_values.append((int(reply), int(last) if name == "INCRBY" else 0))
+        counter_values.sort(
+            key=lambda each: (each[0], -each[1])
+        )  # an increment precedes reads of its result
+        surplus = (now - by - before for (before, _), (now, by) in pairwise(counter_values))
         self._increments = _IndeterminateIncrements(amounts, surplus)
 
     def took_effect(self, pair: Pair) -> bool | None:
@@ -177,15 +183,17 @@ class EffectInference:
         if self._uncertain_until >= 0:
             return None
         args = command_of(pair)
-        name, last = _name_of(args), args[-1]
+        name, last = _command_name_or_script(args), args[-1]
         # Elements that were added but never seen must have been popped by commands without a reply.
-        gone = sum((self._added - self._seen).values())
+        missing_count = sum((self._added - self._seen).values())
         if name == "INCRBY":
             return self._increments.took_effect(int(last))
         if name in ("RPUSH", "SADD"):
             return self._seen[last] > self._added[last] or (
-                None if self._open[POP_JOB_SCRIPT] > gone else False
+                None if self._unanswered_counts[POP_JOB_SCRIPT] > missing_count else False
             )
-        if name == POP_JOB_SCRIPT and (gone == 0 or gone >= self._open[POP_JOB_SCRIPT]):
-            return gone > 0
+        if name == POP_JOB_SCRIPT and (
+            missing_count == 0 or missing_count >= self._unanswered_counts[POP_JOB_SCRIPT]
+        ):
+            return missing_count > 0
         return self._lock_owners.held_lock_unknowingly(args[-2]) if name == ACQUIRE else None

@@ -34,7 +34,7 @@ STATE_DIFFERS: Final = TYPES["state-differs-from-log"]
 
 
 @runtime_checkable
-class Atomic(Protocol):
+class HasAccompanyingEffects(Protocol):
     """A workload whose operations have non-unique effects in addition to a unique effect."""
 
     def beside(self, op: Op) -> list[Effect]:
@@ -62,8 +62,8 @@ class LogAudit:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         log = [entry for event in recorded.events.of(LogRead) for entry in event.what.entries]
-        found = recorded.events.of(Digests)
-        if not found:
+        digest_events = recorded.events.of(Digests)
+        if not digest_events:
             return Verdict(
                 valid=UNKNOWN,
                 why=(
@@ -71,7 +71,7 @@ class LogAudit:
                     "compared with the history"
                 ),
             )
-        shards = [event.what for event in found]
+        shards = [event.what for event in digest_events]
         failed = [digests.error for digests in shards if digests.error is not None]
         if failed:
             return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
@@ -86,7 +86,7 @@ class LogAudit:
         examples += self._check_atomicity(findings, ledger, entries)
         self._check_commit_times(findings, recorded, ledger)
         problems = findings.summary()
-        wrong = findings.counts.total()
+        violation_count = findings.counts.total()
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
         differing = [
             what for digests in shards for what in self._digest_mismatches(digests, damaged)
@@ -96,7 +96,7 @@ class LogAudit:
         evidence: dict[str, Any] = {
             "entries": sum(digests.entries for digests in shards) or len(log),
             "effects": sum(logged.values()),
-            "wrong": wrong,
+            "wrong": violation_count,
             "examples": examples[:MAX_EXAMPLES],
             "digests": msgspec.to_builtins(shards),
         }
@@ -143,19 +143,19 @@ class LogAudit:
             for effect in effects.get(op.index, ()):
                 count = logged[effect]
                 if p.type == "ok" and count == 0:
-                    _report(findings, UNLOGGED, p, p, time=recorded.ended_at)
+                    _report_operation(findings, UNLOGGED, p, p, time=recorded.ended_at)
                     examples.append(_evidence_example(UNLOGGED, op, effect))
                 elif p.type == "fail" and count:
-                    _report(findings, FAILED_WRITE_LOGGED, p)
+                    _report_operation(findings, FAILED_WRITE_LOGGED, p)
                     examples.append(_evidence_example(FAILED_WRITE_LOGGED, op, effect))
                 elif count > 1:
-                    _report(findings, LOGGED_TWICE, p)
+                    _report_operation(findings, LOGGED_TWICE, p)
                     examples.append(_evidence_example(LOGGED_TWICE, op, effect))
             if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
                 observed = self._workload.shown(op)
                 for effect in () if committed.issuperset(observed) else observed:
                     if effect not in committed:
-                        _report(findings, UNCOMMITTED, p)
+                        _report_operation(findings, UNCOMMITTED, p)
                         examples.append(_evidence_example(UNCOMMITTED, op, effect))
         return examples
 
@@ -167,18 +167,20 @@ class LogAudit:
         syncs = SlowFsyncIntervals(recorded)
         if not syncs.faults:
             return
-        due: dict[Effect, tuple[int, Pair]] = {}
+        durable_at: dict[Effect, tuple[int, Pair]] = {}
         for p, _, effects in ledger.writes:
             durable = syncs.earliest_durable_time(p.invoke.time)
             if durable > p.invoke.time and p.type != "fail":
-                due |= dict.fromkeys(effects, (durable, p))
+                durable_at |= dict.fromkeys(effects, (durable, p))
         for p in recorded.pairs:
             if p.type != "ok" or p.done is None:
                 continue
             effects = (*self._workload.effects(p.done), *self._workload.shown(p.done))
-            for durable, write in (due[effect] for effect in effects if effect in due):
+            for durable, write in (
+                durable_at[effect] for effect in effects if effect in durable_at
+            ):
                 if p.done.time < durable:
-                    _report(
+                    _report_operation(
                         findings,
                         VISIBLE_BEFORE_DURABLE,
                         p,
@@ -195,15 +197,15 @@ class LogAudit:
         examples = []
         entry_of = {effect: n for n, effects in enumerate(entries) for effect in effects}
         members = [set(effects) for effects in entries]
-        atomic = self._workload if isinstance(self._workload, Atomic) else None
+        atomic = self._workload if isinstance(self._workload, HasAccompanyingEffects) else None
         for p, op, effects in ledger.writes:
-            found = {entry_of[effect] for effect in effects if effect in entry_of}
+            entry_indices = {entry_of[effect] for effect in effects if effect in entry_of}
             if atomic is not None:
                 effects = [*effects, *atomic.beside(op)]
             if len(effects) < 2 or p.type == "fail":
                 continue
-            if found and not any(members[n].issuperset(effects) for n in found):
-                _report(findings, TORN_ENTRY, p, entries=len(found))
+            if entry_indices and not any(members[n].issuperset(effects) for n in entry_indices):
+                _report_operation(findings, TORN_ENTRY, p, entries=len(entry_indices))
                 examples.append(
                     _evidence_example(TORN_ENTRY, op, [" ".join(effect) for effect in effects])
                 )
@@ -232,7 +234,8 @@ class LogAudit:
             if node in wrong
         }
         problems = [
-            f"{holder} {_key_mismatch(holder, digests) or why}" for holder, why in wrong.items()
+            f"{holder} {_describe_key_mismatch(holder, digests) or why}"
+            for holder, why in wrong.items()
         ]
         if digests.differing:
             problems.append(
@@ -252,30 +255,30 @@ def _evidence_example(type: ViolationType, op: Op, effect: Sequence[str]) -> dic
     return {"what": type.kind, "index": op.index, "effect": list(effect)}
 
 
-def _report(
+def _report_operation(
     findings: Findings, type: ViolationType, pair: Pair, write: Pair | None = None, **fields: Any
 ) -> None:
     """Report a violation. `write` is the operation whose effect the reply of `pair` reflects."""
     pairs = [pair] if write is None or write is pair else [write, pair]
     findings.report(
         type,
-        [(each, _describe(each)) for each in pairs],
+        [(each, _describe_operation(each)) for each in pairs],
         key=pair.invoke.value[0] if _is_keyed(pair.invoke.value) else None,
         first=write,
         wrong=pair,
         noun=noun_of_key([pair.invoke.f]),
-        did=_describe(pair),
+        did=_describe_operation(pair),
         **fields,
     )
 
 
-def _describe(pair: Pair) -> str:
+def _describe_operation(pair: Pair) -> str:
     """Describe an operation for a report, such as `wrote 3`."""
     value = freeze(in_group(*pair.value) if _is_keyed(pair.value) else pair.value)
     return action_text(Entry(pair.invoke.f, value, pair.type == "ok", pair.invoke.index, OPEN))
 
 
-def _key_mismatch(holder: str, digests: Digests) -> str | None:
+def _describe_key_mismatch(holder: str, digests: Digests) -> str | None:
     """Describe a key in which a node or snapshot differs from the log; None if none is known."""
     example = next((key for key in digests.keys if key.holder == holder), None)
     if example is None:

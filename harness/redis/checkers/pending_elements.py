@@ -21,13 +21,13 @@ from harness.history.sentences import format_count
 from harness.redis.checkers.blocking_order import elements_outnumber_pops, pop_end_indices
 from harness.violations import TYPES, ViolationType
 
-MISSING = TYPES["held-element-lost"]
-GONE = TYPES["untaken-element-lost"]
-TWICE = TYPES["held-element-duplicated"]
-ELSEWHERE = TYPES["held-by-wrong-consumer"]
+HELD_ELEMENT_LOST = TYPES["held-element-lost"]
+UNTAKEN_ELEMENT_LOST = TYPES["untaken-element-lost"]
+HELD_ELEMENT_DUPLICATED = TYPES["held-element-duplicated"]
+HELD_BY_WRONG_CONSUMER = TYPES["held-by-wrong-consumer"]
 NEVER_TAKEN = TYPES["held-element-never-taken"]
-ORDER = TYPES["held-elements-reordered"]
-REFUSED = TYPES["ack-refused"]
+HELD_ELEMENTS_REORDERED = TYPES["held-elements-reordered"]
+ACK_REFUSED = TYPES["ack-refused"]
 
 
 class HeldElements:
@@ -65,7 +65,7 @@ class HeldElements:
             if answered:
                 queue = _QueueHistory(key, pairs, answered[-1], self._holder, findings, pop_ends)
                 queue.check()
-                counts["kept"] += len(queue.kept)
+                counts["kept"] += len(queue.held)
                 counts["acknowledged"] += len(queue.acknowledged)
             else:
                 counts["unread"] += any(
@@ -166,7 +166,7 @@ class _QueueHistory:
     """Checks the pops and acknowledgements of one queue against the elements held at the end.
 
     Args:
-        read: The last successful read of the held elements (the operation `kept`).
+        read: The last successful read of the held elements (the operation `held`).
         pop_ends: The history index by which each indeterminate pop had ended, where that is known.
     """
 
@@ -180,14 +180,14 @@ class _QueueHistory:
         pop_ends: Mapping[int, int],
     ) -> None:
         self._key, self._read, self._findings = key, read, findings
-        self.kept = [(element, owner) for owner, elements in read.value[1] for element in elements]
+        self.held = [(element, owner) for owner, elements in read.value[1] for element in elements]
         self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
-        self._taken: dict[Any, list[tuple[Pair, str | None]]] = {}
+        self._pops_by_element: dict[Any, list[tuple[Pair, str | None]]] = {}
         # The end indices of the indeterminate pops, by the list or consumer that holds what they
         # pop.
-        self._open: dict[str | None, list[int]] = {}
-        self._left: set[Any] | None = None  # the result of the last read of the queue
-        self._left_from = 0  # the invocation index of the last read of the queue
+        self._indeterminate_pop_ends: dict[str | None, list[int]] = {}
+        self._still_queued: set[Any] | None = None  # the result of the last read of the queue
+        self._queue_read_index = 0  # the invocation index of the last read of the queue
         acks: dict[Any, Pair] = {}
         for p in pairs:
             if p.invoke.f == "pop" and p.type != "fail":
@@ -197,32 +197,32 @@ class _QueueHistory:
                     until = (
                         OPEN if p.done and p.done.redirected else pop_ends.get(p.invoke.index, OPEN)
                     )
-                    self._open.setdefault(owner, []).append(until)
+                    self._indeterminate_pop_ends.setdefault(owner, []).append(until)
                 elif p.value[1] is not None:
-                    self._taken.setdefault(p.value[1], []).append((p, owner))
+                    self._pops_by_element.setdefault(p.value[1], []).append((p, owner))
             elif p.invoke.f == "ack" and p.type != "fail":
                 acks[p.invoke.value[1]] = p
             elif p.invoke.f == "read" and p.type == "ok":
-                self._left, self._left_from = set(p.value[1]), p.invoke.index
+                self._still_queued, self._queue_read_index = set(p.value[1]), p.invoke.index
         self.acknowledged = {v: p for v, p in acks.items() if p.type == "ok"}
         self._maybe_acked = acks.keys() - self.acknowledged.keys()
         self._claimed = _claimed_elements(pairs)
 
     def check(self) -> None:
-        for element, times in Counter(element for element, _ in self.kept).items():
+        for element, times in Counter(element for element, _ in self.held).items():
             if times > 1:
-                self._report(TWICE, value=element, times=times)
+                self._report(HELD_ELEMENT_DUPLICATED, value=element, times=times)
         self._check_popped_elements()
         self._check_unpopped_elements()
         self._check_order()
         for element, p in self.acknowledged.items():
             if not p.value[1][1]:
-                self._report(REFUSED, (p, f"acknowledge {element}"), value=element, wrong=p)
+                self._report(ACK_REFUSED, (p, f"acknowledge {element}"), value=element, wrong=p)
 
     def _check_popped_elements(self) -> None:
         """Report popped elements that are missing, or held by the wrong consumer."""
-        holders = dict(self.kept)
-        for element, pops in self._taken.items():
+        holders = dict(self.held)
+        for element, pops in self._pops_by_element.items():
             if len(pops) > 1 or element in self._claimed:
                 continue  # duplicate pops and claimed elements are covered by other checkers
             ((pop, owner),) = pops
@@ -232,43 +232,62 @@ class _QueueHistory:
             if actual_owner is None:
                 if owner is not None and ack is None and element not in self._maybe_acked:
                     self._report(
-                        MISSING, *rows, value=element, first=pop, holder=_format_holder(owner)
+                        HELD_ELEMENT_LOST,
+                        *rows,
+                        value=element,
+                        first=pop,
+                        holder=_format_holder(owner),
                     )
             elif ack is not None:
                 rows.append((ack, f"acknowledge {element}"))
-                self._report(ELSEWHERE, *rows, value=element, first=ack)
+                self._report(HELD_BY_WRONG_CONSUMER, *rows, value=element, first=ack)
             elif actual_owner != owner:
                 self._report(
-                    ELSEWHERE, *rows, value=element, first=pop, holder=_format_holder(actual_owner)
+                    HELD_BY_WRONG_CONSUMER,
+                    *rows,
+                    value=element,
+                    first=pop,
+                    holder=_format_holder(actual_owner),
                 )
 
     def _check_unpopped_elements(self) -> None:
         """Report elements that left the queue if there are too few indeterminate pops for them."""
         by_holder: dict[str, list[Any]] = {}
-        for element, owner in self.kept:
-            if element not in self._taken and element not in self._claimed:
+        for element, owner in self.held:
+            if element not in self._pops_by_element and element not in self._claimed:
                 by_holder.setdefault(owner, []).append(element)
         for owner, elements in by_holder.items():
-            opened = self._open.get(owner, [])
-            if elements_outnumber_pops([self._earliest_push_index(v) for v in elements], opened):
+            pop_ends = self._indeterminate_pop_ends.get(owner, [])
+            if elements_outnumber_pops([self._earliest_push_index(v) for v in elements], pop_ends):
                 self._report(
                     NEVER_TAKEN,
                     value=elements[0],
                     holder=owner,
                     held=len(elements),
-                    open_pops=len(opened),
+                    open_pops=len(pop_ends),
                 )
-        kept = {element for element, _ in self.kept}
-        if self._left is not None:
-            gone = [v for v, p in self._pushes.items()
-                    if p.type == "ok" and p.done is not None and p.done.index < self._left_from
-                    and v not in self._left and v not in kept and v not in self._taken
-                    and v not in self.acknowledged and v not in self._maybe_acked]  # fmt: skip
+        held_elements = {element for element, _ in self.held}
+        if self._still_queued is not None:
+            gone = [
+                v
+                for v, p in self._pushes.items()
+                if p.type == "ok"
+                and p.done is not None
+                and p.done.index < self._queue_read_index
+                and v not in self._still_queued
+                and v not in held_elements
+                and v not in self._pops_by_element
+                and v not in self.acknowledged
+                and v not in self._maybe_acked
+            ]
             if elements_outnumber_pops(
-                [self._earliest_push_index(v) for v in gone], self._open.get(None, [])
+                [self._earliest_push_index(v) for v in gone],
+                self._indeterminate_pop_ends.get(None, []),
             ):
                 push = self._pushes[gone[0]]
-                self._report(GONE, (push, f"push {gone[0]}"), value=gone[0], first=push)
+                self._report(
+                    UNTAKEN_ELEMENT_LOST, (push, f"push {gone[0]}"), value=gone[0], first=push
+                )
 
     def _earliest_push_index(self, element: Any) -> int:
         """Return the earliest history index at which an element may have been queued."""
@@ -278,8 +297,8 @@ class _QueueHistory:
     def _check_order(self) -> None:
         """Report held elements that are in a different order than their pops."""
         last: dict[str, tuple[Any, Pair]] = {}  # by holder: the element with the latest pop
-        for element, owner in self.kept:
-            pops = self._taken.get(element, [])
+        for element, owner in self.held:
+            pops = self._pops_by_element.get(element, [])
             if len(pops) != 1:
                 continue
             pop = pops[0][0]
@@ -287,14 +306,14 @@ class _QueueHistory:
             assert pop.done is not None
             if before is not None and pop.done.index < before[1].invoke.index:
                 rows = (pop, f"pop {element}"), (before[1], f"pop {before[0]}")
-                self._report(ORDER, *rows, value=element, before=before[0])
+                self._report(HELD_ELEMENTS_REORDERED, *rows, value=element, before=before[0])
             elif before is None or pop.invoke.index > before[1].invoke.index:
                 last[owner] = element, pop
 
     def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
         rows = [
             *involved,
-            (self._read, f"read {format_count(len(self.kept), 'in-progress element')}"),
+            (self._read, f"read {format_count(len(self.held), 'in-progress element')}"),
         ]
         fields.setdefault("wrong", self._read)
         self._findings.report(type, rows, key=self._key, **fields)

@@ -37,8 +37,12 @@ REDELIVERED: Final = TYPES["message-redelivered"]
 # each key has one channel per letter; each message goes to one of the channels
 CHANNELS: Final = "ab"
 ALL_CHANNELS: Final = "*"  # the pattern for all channels of a key
-PUBLISHES: Final = {"SUBSCRIBE": "PUBLISH", "PSUBSCRIBE": "PUBLISH", "SSUBSCRIBE": "SPUBLISH"}
-WITH_ELEMENT: Final = ("publish-exec", "publish-script")
+PUBLISH_COMMAND_FOR: Final = {
+    "SUBSCRIBE": "PUBLISH",
+    "PSUBSCRIBE": "PUBLISH",
+    "SSUBSCRIBE": "SPUBLISH",
+}
+PUBLISHES_WITH_LIST_ELEMENT: Final = ("publish-exec", "publish-script")
 ABORTED_PUBLISH: Final = "publish-in-vain"
 
 
@@ -66,7 +70,7 @@ class SubscriptionResult(msgspec.Struct, kw_only=True, omit_defaults=True):
     kept: bool = False
 
 
-class _Message(NamedTuple):
+class _PublishedMessage(NamedTuple):
     number: int
     pair: Pair
 
@@ -103,13 +107,13 @@ class _Subscription(NamedTuple):
     until: int
     what: SubscriptionResult
 
-    def matches(self, message: _Message) -> bool:
+    def matches(self, message: _PublishedMessage) -> bool:
         """Return whether a message matches this subscription."""
         command, _, channel = self.name.partition(" ")
         return (
             message.key == self.pair.invoke.value[0]
             and channel in (ALL_CHANNELS, channel_of(message.number))
-            and PUBLISHES[command] in (message.pair.invoke.how or "").split()
+            and PUBLISH_COMMAND_FOR[command] in (message.pair.invoke.how or "").split()
         )
 
     @property
@@ -129,7 +133,7 @@ class _Subscription(NamedTuple):
         )
 
     def report(
-        self, findings: Findings, type: ViolationType, *messages: _Message, **fields: Any
+        self, findings: Findings, type: ViolationType, *messages: _PublishedMessage, **fields: Any
     ) -> None:
         """Report a violation of this subscription that concerns the first of `messages`, if any."""
         if messages:
@@ -164,9 +168,11 @@ class MessageDelivery:
             if each.what.kept:
                 each.report(log_findings, OUTLIVED_SLOT)
         order = _list_positions(recorded)
-        read = recorded.final_values or {}
-        of_lists = [each for each in subscriptions if each.pair.invoke.value[0] in read]
-        _check_against_log_order(log_findings, of_lists, messages, order, shards)
+        final_lists = recorded.final_values or {}
+        with_final_list = [
+            each for each in subscriptions if each.pair.invoke.value[0] in final_lists
+        ]
+        _check_against_log_order(log_findings, with_final_list, messages, order, shards)
         _DeliveryTimes(log_findings, subscriptions, shards).check(messages, order)
         received = sum(len(each.what.heard) for each in subscriptions)
         evidence: dict[str, Any] = {"subscriptions": len(subscriptions), "heard": received}
@@ -193,13 +199,13 @@ class MessageDelivery:
         self,
         findings: Findings,
         subscription: _Subscription,
-        messages: Mapping[int, _Message],
+        messages: Mapping[int, _PublishedMessage],
         shards: _ShardMap,
     ) -> None:
         """Check the messages of one subscription in isolation."""
         seen: set[int] = set()
         # The latest message of each group whose delivery order is guaranteed.
-        last: dict[Any, _Message] = {}
+        last: dict[Any, _PublishedMessage] = {}
         for number in subscription.what.heard:
             message = messages.get(number)
             if message is None or not subscription.matches(message):
@@ -221,10 +227,10 @@ class MessageDelivery:
             subscription.report(findings, AFTER_UNSUBSCRIBE, value=number)
 
 
-def _published_messages(recorded: Recorded) -> Iterator[_Message]:
+def _published_messages(recorded: Recorded) -> Iterator[_PublishedMessage]:
     for p in recorded.pairs:
         if p.invoke.f.startswith("publish"):
-            yield _Message(p.invoke.value[1], p)
+            yield _PublishedMessage(p.invoke.value[1], p)
 
 
 def _subscriptions(recorded: Recorded) -> Iterator[_Subscription]:
@@ -258,27 +264,31 @@ class _ShardMap:
 
     def __init__(self, recorded: Recorded) -> None:
         found = None if recorded.record is None else recorded.record.found
-        self._of = {node: s.name for s in (found.shards if found else ()) for node in s.nodes}
+        self._shard_by_node = {
+            node: s.name for s in (found.shards if found else ()) for node in s.nodes
+        }
         for event in recorded.events.of(Primaries):
             for _, shard, node in event.what.changes:
-                self._of.setdefault(node or "", shard)
+                self._shard_by_node.setdefault(node or "", shard)
         for began, _ in recorded.events.faults():
             if "left" in began.what.did:
-                self._of[str(began.what.did.get("node"))] = str(began.what.did.get("node"))
-        self._one = len(set(self._of.values())) <= 1
+                self._shard_by_node[str(began.what.did.get("node"))] = str(
+                    began.what.did.get("node")
+                )
+        self._has_single_shard = len(set(self._shard_by_node.values())) <= 1
 
     def shard_of(self, node: str | None) -> str | None:
         """Return the shard of a node; None if it is not known."""
-        return self._of.get(node or "")
+        return self._shard_by_node.get(node or "")
 
-    def reaches(self, message: _Message, node: str) -> bool:
+    def reaches(self, message: _PublishedMessage, node: str) -> bool:
         """Return whether a node receives a message through its own shard's log or primary."""
         home = self.shard_of(node)
         return message.node is not None and (
             message.node == node or (home is not None and self.shard_of(message.node) == home)
         )
 
-    def ordering_domain(self, message: _Message, node: str, *, logged: bool) -> Any:
+    def ordering_domain(self, message: _PublishedMessage, node: str, *, logged: bool) -> Any:
         """Return a group key: `node` must deliver the messages of a group in publication order.
 
         Returns None if no order is guaranteed for the message.
@@ -286,23 +296,25 @@ class _ShardMap:
         if logged:
             return self.shard_of(node) if self.reaches(message, node) else None
         invoke = message.pair.invoke
-        ordered = self._one or message.node == node
+        ordered = self._has_single_shard or message.node == node
         return (invoke.process, message.node) if ordered and message.node else None
 
 
 def _check_against_log_order(
     findings: Findings,
     subscriptions: Sequence[_Subscription],
-    messages: Mapping[int, _Message],
+    messages: Mapping[int, _PublishedMessage],
     order: Mapping[int, int],
     shards: _ShardMap,
 ) -> None:
     """Check the messages of each subscription against the final lists, which are in log order."""
-    together = [m for m in messages.values() if m.pair.invoke.f in WITH_ELEMENT]
+    with_list_element = [
+        m for m in messages.values() if m.pair.invoke.f in PUBLISHES_WITH_LIST_ELEMENT
+    ]
     for subscription in subscriptions:
         matching = {
             m.number: m
-            for m in together
+            for m in with_list_element
             if subscription.matches(m) and shards.reaches(m, subscription.node)
         }
         received = [number for number in subscription.what.heard if number in matching]
@@ -331,38 +343,43 @@ class _DeliveryTimes:
     ) -> None:
         self._findings = findings
         self._shards = shards
-        self._at: dict[tuple[str, Any], list[_Subscription]] = {}
+        self._subscriptions_by_node_and_key: dict[tuple[str, Any], list[_Subscription]] = {}
         for each in subscriptions:
-            self._at.setdefault((each.node, each.pair.invoke.value[0]), []).append(each)
+            self._subscriptions_by_node_and_key.setdefault(
+                (each.node, each.pair.invoke.value[0]), []
+            ).append(each)
 
-    def check(self, messages: Mapping[int, _Message], order: Mapping[int, int]) -> None:
+    def check(self, messages: Mapping[int, _PublishedMessage], order: Mapping[int, int]) -> None:
         """Check all deliveries.
 
         Args:
             order: The position in the final list of each message that was published with a list
                 element.
         """
-        by_key: dict[Any, list[_Message]] = {}
+        by_key: dict[Any, list[_PublishedMessage]] = {}
         for message in messages.values():
             if message.pair.type != "fail" and message.pair.invoke.f != ABORTED_PUBLISH:
                 by_key.setdefault(message.key, []).append(message)
-        for (node, key), subscriptions in self._at.items():
+        for (node, key), subscriptions in self._subscriptions_by_node_and_key.items():
             reachable = [m for m in by_key.get(key, ()) if self._shards.reaches(m, node)]
             ordered = sorted(
                 (m for m in reachable if m.number in order), key=lambda m: order[m.number]
             )
             self._check_sequence(node, subscriptions, ordered)
             for message in reachable:
-                if message.pair.invoke.f not in WITH_ELEMENT:
+                if message.pair.invoke.f not in PUBLISHES_WITH_LIST_ELEMENT:
                     self._check_sequence(node, subscriptions, [message])
 
     def _check_sequence(
-        self, node: str, subscriptions: Sequence[_Subscription], sequence: Sequence[_Message]
+        self,
+        node: str,
+        subscriptions: Sequence[_Subscription],
+        sequence: Sequence[_PublishedMessage],
     ) -> None:
         """Greedily assign each message of a sequence its earliest possible delivery time."""
         earliest = 0
         # The message and subscription that last postponed the delivery time, for the report.
-        late: tuple[_Message, _Subscription] | None = None
+        delaying_miss: tuple[_PublishedMessage, _Subscription] | None = None
         for message in sequence:
             matching = [each for each in subscriptions if each.matches(message)]
             receivers = [each for each in matching if message.number in each.what.heard]
@@ -373,23 +390,23 @@ class _DeliveryTimes:
                 end = done.time if end is None else min(end, done.time)
             moment = max(earliest, begin)
             if moment == begin:
-                late = None
+                delaying_miss = None
             # Postpone the delivery past every subscription that did not receive the message.
             for each in sorted(matching, key=lambda each: each.since):
                 if each not in receivers and each.since < moment < each.until:
-                    moment, late = each.until, (message, each)
+                    moment, delaying_miss = each.until, (message, each)
             if end is None or moment <= end:
                 earliest = moment
                 continue
-            self._report(node, message, receivers, late, begin, end)
-            earliest, late = 0, None
+            self._report(node, message, receivers, delaying_miss, begin, end)
+            earliest, delaying_miss = 0, None
 
     def _report(
         self,
         node: str,
-        message: _Message,
+        message: _PublishedMessage,
         receivers: Sequence[_Subscription],
-        late: tuple[_Message, _Subscription] | None,
+        delaying_miss: tuple[_PublishedMessage, _Subscription] | None,
         begin: int,
         end: int,
     ) -> None:
@@ -398,8 +415,8 @@ class _DeliveryTimes:
         fields: dict[str, Any] = {"nodes": [node], "time": end, "value": message.number}
         if begin > end:
             self._findings.report(REDELIVERED, rows, subscribed=begin, **fields)
-        elif late is not None:
-            missed, subscription = late
+        elif delaying_miss is not None:
+            missed, subscription = delaying_miss
             subscription.report(
                 self._findings, MISSED, missed, window=(subscription.since, subscription.until)
             )

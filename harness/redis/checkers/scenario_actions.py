@@ -73,21 +73,23 @@ def actions_of(
     steps: Sequence[Step], exchanges: Sequence[StepResult | None]
 ) -> dict[str, list[Action]]:
     """Return the actions of each connection, in order. Raises `ImpossibleReply`."""
-    connections: dict[str, _Connection] = {}
-    for index, (step, exchange) in enumerate(zip(steps, exchanges, strict=True)):
-        if exchange is not None and step.name != "ROLE":
-            connections.setdefault(step.line, _Connection()).add_step(index, step, exchange)
+    connections: dict[str, _ConnectionActions] = {}
+    for index, (step, step_result) in enumerate(zip(steps, exchanges, strict=True)):
+        if step_result is not None and step.name != "ROLE":
+            connections.setdefault(step.line, _ConnectionActions()).add_step(
+                index, step, step_result
+            )
     return {name: connection.actions for name, connection in connections.items()}
 
 
-def _script_replies(reply: Any) -> Any:
+def _mask_rounded_integers(reply: Any) -> Any:
     """Return a script's replies, masking integers so large that Lua may have rounded them."""
     if not isinstance(reply, dict):
         return reply
     return {"of": [UNKNOWN if type(r) is int and abs(r) >= 2**53 else r for r in reply["of"]]}
 
 
-class _Connection:
+class _ConnectionActions:
     """Tracks the MULTI state of one connection, and collects its actions."""
 
     def __init__(self) -> None:
@@ -95,26 +97,28 @@ class _Connection:
         self._queued: list[Words] | None = None
         self._is_aborted = False  # a command failed to queue
 
-    def add_step(self, index: int, step: Step, exchange: StepResult) -> None:
-        known = exchange.answered is not None
-        error = error_in(exchange.reply) if known else None
-        action = Action("do", index, exchange.sent, exchange.answered, is_late=step.line == REPLICA)
+    def add_step(self, index: int, step: Step, step_result: StepResult) -> None:
+        has_reply = step_result.answered is not None
+        error = error_in(step_result.reply) if has_reply else None
+        action = Action(
+            "do", index, step_result.sent, step_result.answered, is_late=step.line == REPLICA
+        )
         name = step.name
         if name == HANG_UP:
-            self.actions = [each._replace(left=exchange.sent) for each in self.actions]
+            self.actions = [each._replace(left=step_result.sent) for each in self.actions]
         elif name in ("EXEC", "DISCARD"):
-            self._end_transaction(action, name, exchange.reply, error)
+            self._end_transaction(action, name, step_result.reply, error)
         elif self._queued is not None:
-            if known and error is None and exchange.reply != "QUEUED":
+            if has_reply and error is None and step_result.reply != "QUEUED":
                 raise ImpossibleReply(index, "QUEUED, or an error")
             self._is_aborted = self._is_aborted or error is not None
             self._queued.append(step.commands[0])
         elif name in ("MULTI", "WATCH", "UNWATCH"):
-            if known and error != REFUSED and exchange.reply != "OK":
+            if has_reply and error != REFUSED and step_result.reply != "OK":
                 raise ImpossibleReply(index, "OK")
             if name == "MULTI":
                 self._queued, self._is_aborted = None if error else [], False
-            elif known:
+            elif has_reply:
                 kind: Any = "doubt" if error else name.lower()
                 self.actions.append(action._replace(kind=kind, commands=(*step.commands[0][1:],)))
         elif error == REFUSED:
@@ -124,11 +128,13 @@ class _Connection:
                 raise ImpossibleReply(
                     index, "an array, because the script catches the errors of its commands"
                 )
-            self._add(
-                action._replace(is_script=True), step.commands, _script_replies(exchange.reply)
+            self._add_executed_commands(
+                action._replace(is_script=True),
+                step.commands,
+                _mask_rounded_integers(step_result.reply),
             )
         else:
-            self._add(action, step.commands, {"of": [exchange.reply]})
+            self._add_executed_commands(action, step.commands, {"of": [step_result.reply]})
 
     def _end_transaction(self, action: Action, name: str, reply: Any, error: str | None) -> None:
         queued, self._queued = self._queued, None
@@ -142,17 +148,17 @@ class _Connection:
         elif reply is None and action.answered is not None:
             self.actions.append(action._replace(kind="nil"))
         else:
-            self._add(action._replace(kind="exec"), queued, reply)
+            self._add_executed_commands(action._replace(kind="exec"), queued, reply)
 
-    def _add(self, action: Action, commands: Sequence[Words], reply: Any) -> None:
+    def _add_executed_commands(self, action: Action, commands: Sequence[Words], reply: Any) -> None:
         """Add an action that consists of the commands that the server did not reject."""
         if action.answered is not None and not isinstance(reply, dict):
             raise ImpossibleReply(action.step, "an array")
         replies = [UNKNOWN] * len(commands) if action.answered is None else reply["of"]
-        done = [
+        accepted = [
             (freeze(list(args)), freeze(each))
             for args, each in zip(commands, replies, strict=True)
             if error_in(each) != REFUSED
         ]
-        executed, seen = zip(*done, strict=True) if done else ((), ())
-        self.actions.append(action._replace(commands=executed, replies=seen))
+        executed, executed_replies = zip(*accepted, strict=True) if accepted else ((), ())
+        self.actions.append(action._replace(commands=executed, replies=executed_replies))

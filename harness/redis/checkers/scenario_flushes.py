@@ -36,8 +36,8 @@ class Flushes:
     """
 
     def __init__(self, recorded: Recorded) -> None:
-        self._all = [flush for pair in recorded.pairs for flush in _flushes(pair)]
-        self._terms = terms_of_primaries(recorded) if self._all else []
+        self._flushes = [flush for pair in recorded.pairs for flush in _flushes_in_scenario(pair)]
+        self._terms = terms_of_primaries(recorded) if self._flushes else []
 
     def overlapping(self, pair: Pair, transcript: Transcript) -> list[Action]:
         """Return the flushes of other scenarios that may have deleted the keys of `pair`.
@@ -46,22 +46,22 @@ class Flushes:
         reply may take effect at any later time, but only while its node is the primary.
         """
         assert pair.done is not None
-        earliest, end = pair.invoke.time, pair.done.time
-        latest = end - transcript.took * 1000
+        earliest_start, end = pair.invoke.time, pair.done.time
+        latest_start = end - transcript.took * 1000
         nodes: set[str | None] = {None, *transcript.nodes.values()}
-        nodes.update(node for since, _, node in self._terms if earliest <= since <= end)
+        nodes.update(node for since, _, node in self._terms if earliest_start <= since <= end)
         return [
-            Action("do", -1, (each.sent - latest) // 1000 - 1,
-                   None if each.answered is None else (each.answered - earliest) // 1000 + 2,
+            Action("do", -1, (each.sent - latest_start) // 1000 - 1,
+                   None if each.answered is None else (each.answered - earliest_start) // 1000 + 2,
                    ((FLUSHES[0],),), (UNKNOWN,))
-            for each in self._all
+            for each in self._flushes
             if each.by != pair.invoke.index and each.sent <= end
             if (each.node in nodes or transcript.several if each.answered is None
-                else each.answered >= earliest)
+                else each.answered >= earliest_start)
         ]  # fmt: skip
 
 
-def _flushes(pair: Pair) -> Iterator[Flush]:
+def _flushes_in_scenario(pair: Pair) -> Iterator[Flush]:
     steps = [] if pair.type == "fail" else steps_of(pair.invoke.value)
     for at in (at for at, step in enumerate(steps) if step.commands and step.name in FLUSHES):
         if pair.type != "ok" or pair.done is None:
@@ -69,15 +69,17 @@ def _flushes(pair: Pair) -> Iterator[Flush]:
             continue
         transcript = transcript_of(pair.value)
         # A flush that is queued in a transaction runs at EXEC, so use the times of that step.
-        exchange = transcript.heard[
+        step_result = transcript.heard[
             next(n for n in range(at, len(steps)) if not _is_queued(steps, n))
         ]
-        if exchange is not None:
-            latest = pair.done.time - transcript.took * 1000
+        if step_result is not None:
+            latest_start = pair.done.time - transcript.took * 1000
             yield Flush(
                 pair.invoke.index,
-                pair.invoke.time + exchange.sent * 1000,
-                None if exchange.answered is None else latest + exchange.answered * 1000,
+                pair.invoke.time + step_result.sent * 1000,
+                None
+                if step_result.answered is None
+                else latest_start + step_result.answered * 1000,
                 transcript.nodes[steps[at].line],
             )
 

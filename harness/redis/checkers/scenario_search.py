@@ -31,13 +31,13 @@ MAX_STATES: Final = 20_000
 FOREVER: Final = 1 << 60
 # A blocking command that times out is assumed to have waited at least this fraction of its timeout,
 # which allows for clock error.
-MIN_TIMEOUT_SHARE: Final = 0.7
+MIN_TIMEOUT_FRACTION: Final = 0.7
 # The time within which a responsive server notices that a client has disconnected.
 DISCONNECT_NOTICE_US: Final = 25_000
-CLEAN, MAYBE, TOUCHED = range(3)  # whether a watched key was changed
+UNMODIFIED, MAYBE_MODIFIED, MODIFIED = range(3)  # whether a watched key was changed
 # Redis does not count these commands as modifications of a watched key.
 _IGNORED_BY_WATCH: Final = ("XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "XGROUP", "XSETID")
-_BLOCKING: Final = ("BLPOP", "BRPOP", "BLMOVE", "BZPOPMIN", "BZPOPMAX")
+_BLOCKING_POPS: Final = ("BLPOP", "BRPOP", "BLMOVE", "BZPOPMIN", "BZPOPMAX")
 
 
 class ScenarioConditions(NamedTuple):
@@ -65,7 +65,7 @@ class WatchState(NamedTuple):
     """The keys that a connection watches, and whether any of them was modified."""
 
     keys: frozenset[bytes] = frozenset()
-    state: int = CLEAN
+    state: int = UNMODIFIED
 
 
 class SearchState(NamedTuple):
@@ -88,7 +88,7 @@ class SearchTooLarge(Exception):
     """The search exceeded `MAX_STATES`."""
 
 
-class Search:
+class LinearizationSearch:
     """The search for a linearization of one scenario.
 
     Attributes:
@@ -114,22 +114,26 @@ class Search:
                 taint their keys, and replies about tainted keys are not checked.
         """
         self.unexplained_writes = dict.fromkeys(tainting)
-        self._taints = bool(self.unexplained_writes)
+        self._tracks_taint = bool(self.unexplained_writes)
         self.expected: dict[int, dict[Any, None]] = {}
         self.unexplained: dict[int, None] = {}
         self.wrote = False
         self._model = model
-        self._is_possible: dict[tuple[Any, Any], bool] = {}
-        self._own = len(lines)
+        self._possible_reply_cache: dict[tuple[Any, Any], bool] = {}
+        self._own_connection_count = len(lines)
         # Flushes without a reply differ only in when they were sent, so they can be tried in that
         # order, as if on one connection.
         unanswered = sorted((a for a in others if a.answered is None), key=lambda a: a.sent)
-        self._lines = [*lines, unanswered, *([a] for a in others if a.answered is not None)]
+        self._actions_by_connection = [
+            *lines,
+            unanswered,
+            *([a] for a in others if a.answered is not None),
+        ]
         self._conditions = circumstances
 
     def finds_linearization(self) -> bool:
         """Return whether a linearization exists. Raises `SearchTooLarge`."""
-        count = len(self._lines)
+        count = len(self._actions_by_connection)
         stack = [(SearchState((0,) * count, self._model.init(), (WatchState(),) * count), -FOREVER)]
         reached: dict[SearchState, int] = {}  # the earliest time that each state was reached
         while stack:
@@ -141,68 +145,77 @@ class Search:
             if len(reached) > MAX_STATES:
                 raise SearchTooLarge
             next_actions = [
-                (line, actions[done])
-                for line, (actions, done) in enumerate(zip(self._lines, state.done, strict=True))
+                (connection, actions[done])
+                for connection, (actions, done) in enumerate(
+                    zip(self._actions_by_connection, state.done, strict=True)
+                )
                 if done < len(actions)
             ]
             reply_times = [
                 a.answered
-                for line, a in next_actions
-                if line < self._own and a.answered is not None
+                for connection, a in next_actions
+                if connection < self._own_connection_count and a.answered is not None
             ]
             # The remaining actions have no reply or belong to other scenarios, so they need not
             # run.
             if not reply_times:
                 return True
             # The action with the earliest reply is tried first, so it is pushed last.
-            for line, action in sorted(
+            for connection, action in sorted(
                 next_actions, key=lambda each: -(each[1].answered or FOREVER)
             ):
                 latest = min(*reply_times, FOREVER if action.answered is None else action.answered)
                 if action.sent <= latest or action.is_late:
-                    steps = self._successors(state, moment, line, action)
+                    steps = self._successors(state, moment, connection, action)
                     stack += [(after, at) for after, at in steps if at <= latest]
         return False
 
     def _successors(
-        self, state: SearchState, moment: int, line: int, action: Action
+        self, state: SearchState, moment: int, connection: int, action: Action
     ) -> Iterator[tuple[SearchState, int]]:
         """Yield the states that may follow an action, each with its earliest possible time."""
-        done = (*state.done[:line], state.done[line] + 1, *state.done[line + 1 :])
+        done = (*state.done[:connection], state.done[connection] + 1, *state.done[connection + 1 :])
         state = state._replace(done=done)
         # An action without a reply may never have taken effect.
-        if action.answered is None and line < self._own:
+        if action.answered is None and connection < self._own_connection_count:
             yield state, moment
         moment = moment if action.is_late else max(moment, action.sent)
         # The flush may have gone to another shard.
         if action.kind == "do" and action.flushes and self._conditions.several:
             yield state, moment
-        for before, at in self._states_after_expiry(state, moment, line, action):
-            watch_state = before.guards[line]
+        for before, at in self._states_after_expiry(state, moment, connection, action):
+            watch_state = before.guards[connection]
             if action.kind == "watch":
                 keys = watch_state.keys | {key.encode() for key in action.commands}
                 # Before Redis 7.0, the deletion of an already expired key counts as a modification.
-                unswept = before.data != state.data and not self._model.is_engine
-                unsure = unswept or not before.tainted.isdisjoint(keys)
+                has_expired_key = before.data != state.data and not self._model.is_engine
+                may_be_modified = has_expired_key or not before.tainted.isdisjoint(keys)
                 yield (
                     _with_watch_state(
-                        before, line, WatchState(keys, max(watch_state.state, MAYBE * unsure))
+                        before,
+                        connection,
+                        WatchState(keys, max(watch_state.state, MAYBE_MODIFIED * may_be_modified)),
                     ),
                     at,
                 )
             elif action.kind in ("unwatch", "doubt"):
-                yield _with_watch_state(before, line, WatchState(state=action.kind == "doubt")), at
+                yield (
+                    _with_watch_state(before, connection, WatchState(state=action.kind == "doubt")),
+                    at,
+                )
             elif action.kind == "nil":
-                if watch_state.state != CLEAN or (
+                if watch_state.state != UNMODIFIED or (
                     watch_state.keys and not self._conditions.is_calm
                 ):
-                    yield _with_watch_state(before, line, WatchState()), at
+                    yield _with_watch_state(before, connection, WatchState()), at
                 else:
                     self._record_expected_reply(action, "the replies of its commands")
             elif action.kind == "do":
-                yield from self._execute(before, at, action)
-            elif watch_state.state != TOUCHED or action.answered is None:
-                yield from self._execute(_with_watch_state(before, line, WatchState()), at, action)
+                yield from self._execute_action(before, at, action)
+            elif watch_state.state != MODIFIED or action.answered is None:
+                yield from self._execute_action(
+                    _with_watch_state(before, connection, WatchState()), at, action
+                )
             else:
                 self._record_expected_reply(action, "nil, because a watched key was modified")
 
@@ -211,15 +224,15 @@ class Search:
 
     # --- keys that expire
 
-    def _keys_used(self, state: SearchState, line: int, action: Action) -> set[bytes]:
+    def _keys_used(self, state: SearchState, connection: int, action: Action) -> set[bytes]:
         """Return the keys on which the reply of an action may depend."""
         if action.kind == "watch":
             return {key.encode() for key in action.commands}
         keys = {key.encode() for args in action.commands for key in self._model.keys_of(args)}
-        return keys | state.guards[line].keys if action.kind in ("exec", "nil") else keys
+        return keys | state.guards[connection].keys if action.kind in ("exec", "nil") else keys
 
     def _states_after_expiry(
-        self, state: SearchState, moment: int, line: int, action: Action
+        self, state: SearchState, moment: int, connection: int, action: Action
     ) -> list[tuple[SearchState, int]]:
         """Return the states in which some subset of an action's keys expired before the action.
 
@@ -230,9 +243,9 @@ class Search:
         not read every key that it names: BLMOVE with an absent source ignores its destination.
         `_execute_action` rejects such a state if a command does read the key.
         """
-        found = [(state, moment)]
-        keys = self._keys_used(state, line, action)
-        watched = {"watch": keys, "do": set()}.get(action.kind, state.guards[line].keys)
+        states = [(state, moment)]
+        keys = self._keys_used(state, connection, action)
+        watched = {"watch": keys, "do": set()}.get(action.kind, state.guards[connection].keys)
         for item in state.data:
             if item.deadline is None or item.key not in keys or item.key in state.tainted:
                 continue
@@ -249,13 +262,13 @@ class Search:
                         earliest if action.kind == "watch" else self._conditions.durable(earliest),
                     ),
                 )
-                for before, at in found
+                for before, at in states
             ]
-            is_required = item.key in watched and self._is_overdue(item, action)
-            found = expired if is_required else expired + found
-        return found
+            is_required = item.key in watched and self._is_certainly_expired(item, action)
+            states = expired if is_required else expired + states
+        return states
 
-    def _is_overdue(self, item: Any, action: Action) -> bool:
+    def _is_certainly_expired(self, item: Any, action: Action) -> bool:
         """Return whether a key had certainly expired when an action was sent."""
         if item.deadline is None or action.is_late:
             return False
@@ -276,24 +289,26 @@ class Search:
 
     # --- commands
 
-    def _execute(
+    def _execute_action(
         self, state: SearchState, moment: int, action: Action
     ) -> Iterator[tuple[SearchState, int]]:
         """Yield the states after an action's commands, each with its earliest possible time."""
         states = [state]
-        overdue = {item for item in state.data if self._is_overdue(item, action)}
+        expired_items = {item for item in state.data if self._is_certainly_expired(item, action)}
         for args, reply in zip(action.commands, action.replies, strict=True):
             states = [
-                each for each in states if not self._reads_any_key(each, action, args, overdue)
+                each
+                for each in states
+                if not self._reads_any_key(each, action, args, expired_items)
             ]
             states = [
                 after
                 for each in states
                 for after in self._execute_command(each, action, args, reply)
             ]
-            waits = _timeout_us(args) if action.kind == "do" and reply is None else None
-            if waits is not None:
-                moment = max(moment, action.sent + self._waited_us(action, waits))
+            timeout_us = _timeout_us(args) if action.kind == "do" and reply is None else None
+            if timeout_us is not None:
+                moment = max(moment, action.sent + self._min_blocked_us(action, timeout_us))
         if self._is_abandoned(action, moment):
             return
         for after in states:
@@ -301,12 +316,12 @@ class Search:
             self.wrote |= wrote and action.answered is not None and not action.flushes
             yield after, max(moment, self._conditions.durable(action.sent)) if wrote else moment
 
-    def _waited_us(self, action: Action, waits_us: float) -> int:
+    def _min_blocked_us(self, action: Action, timeout_us: float) -> int:
         """Return the minimum time for which a blocking command that timed out found no element."""
         if self._conditions.is_calm and not action.is_late:
-            return round(waits_us * MIN_TIMEOUT_SHARE)
+            return round(timeout_us * MIN_TIMEOUT_FRACTION)
         lag_us = self._conditions.lag_us
-        return -FOREVER if lag_us is None or waits_us <= lag_us else round(waits_us) - lag_us
+        return -FOREVER if lag_us is None or timeout_us <= lag_us else round(timeout_us) - lag_us
 
     def _is_abandoned(self, action: Action, moment: int) -> bool:
         """Return whether a command can no longer execute, because its client has disconnected."""
@@ -324,7 +339,7 @@ class Search:
             yield _with_data(state, model.init(), known)._replace(tainted=frozenset())
             return
         if (
-            self._taints
+            self._tracks_taint
             and (after_taint := self._state_after_unknown_effect(state, action, args)) is not None
         ):
             yield after_taint
@@ -332,17 +347,17 @@ class Search:
         # A replica keeps a key until the primary deletes it, regardless of the time.
         called = began_ms - model.slack_ms if action.is_late else began_ms + action.sent // 1000
         returned = None if action.answered is None else began_ms + action.answered // 1000 + 2
-        fits = False
+        is_consistent = False
         for variant in _single_key_variants(args, reply) if action.kind == "do" else [args]:
             after = model.step(
                 state.data, "write", (variant, reply, called, returned), reply != UNKNOWN
             )
             for data in () if after is INCONSISTENT else getattr(after, "states", [after]):
-                fits = True
-                yield self._after_write(state, data, args)
-        if fits:
+                is_consistent = True
+                yield self._state_after_command(state, data, args)
+        if is_consistent:
             return
-        expected = model.answer(state.data, args, (called,))
+        expected = model.expected_reply(state.data, args, (called,))
         if reply is None and _timeout_us(args) is not None and error_in(expected):
             yield state  # the key's type changed while the command was blocked
         elif action.is_script and error_in(reply) == "ERR" and not model.is_engine:
@@ -365,17 +380,21 @@ class Search:
             return None
         if self._model.reads("read", (args,)):
             return state
-        return _with_data(state, state.data, keys, MAYBE)._replace(tainted=state.tainted | keys)
+        return _with_data(state, state.data, keys, MAYBE_MODIFIED)._replace(
+            tainted=state.tainted | keys
+        )
 
     def _is_unexplained(self, action: Action, args: Any, reply: Any) -> bool:
         """Return whether the model never returns this type of reply, and if so record the step."""
-        if (args, reply) not in self._is_possible:
-            self._is_possible[args, reply] = self._model.is_possible_reply_kind(args, reply)
-        if not self._is_possible[args, reply]:
+        if (args, reply) not in self._possible_reply_cache:
+            self._possible_reply_cache[args, reply] = self._model.is_possible_reply_kind(
+                args, reply
+            )
+        if not self._possible_reply_cache[args, reply]:
             self.unexplained[action.step] = None
-        return not self._is_possible[args, reply]
+        return not self._possible_reply_cache[args, reply]
 
-    def _after_write(self, state: SearchState, data: Any, args: Any) -> SearchState:
+    def _state_after_command(self, state: SearchState, data: Any, args: Any) -> SearchState:
         """Return the state after a command, with the WATCH states updated.
 
         A write command may count as a modification of its keys even if it changed nothing.
@@ -385,15 +404,19 @@ class Search:
         )
         if not self._model.reads("read", (args,)):
             named = {key.encode() for key in self._model.keys_of(args)}
-            state = _with_data(state, data, named | changed, MAYBE)
+            state = _with_data(state, data, named | changed, MAYBE_MODIFIED)
         return _with_data(state, data, set() if args[0] in _IGNORED_BY_WATCH else changed)
 
 
-def _with_watch_state(state: SearchState, line: int, watch_state: WatchState) -> SearchState:
-    return state._replace(guards=(*state.guards[:line], watch_state, *state.guards[line + 1 :]))
+def _with_watch_state(state: SearchState, connection: int, watch_state: WatchState) -> SearchState:
+    return state._replace(
+        guards=(*state.guards[:connection], watch_state, *state.guards[connection + 1 :])
+    )
 
 
-def _with_data(state: SearchState, data: Any, keys: set[bytes], mark: int = TOUCHED) -> SearchState:
+def _with_data(
+    state: SearchState, data: Any, keys: set[bytes], mark: int = MODIFIED
+) -> SearchState:
     """Return a state with new data, in which watchers of `keys` have at least the state `mark`."""
     guards = tuple(
         watch_state._replace(state=mark)
@@ -406,7 +429,7 @@ def _with_data(state: SearchState, data: Any, keys: set[bytes], mark: int = TOUC
 
 def _timeout_us(args: Any) -> float | None:
     """Return the timeout of a blocking command in µs; None for other commands."""
-    if args[0] in _BLOCKING:
+    if args[0] in _BLOCKING_POPS:
         return float(args[-1]) * 1e6
     return int(args[2]) * 1e3 if args[:2] == ("XREAD", "BLOCK") else None
 
@@ -417,8 +440,8 @@ def _single_key_variants(args: Any, reply: Any) -> list[Any]:
     A command blocked on several keys is served from the key that was written first, not from the
     first key that it names.
     """
-    if args[0] in _BLOCKING and isinstance(reply, tuple) and reply[0] in args[2:-1]:
+    if args[0] in _BLOCKING_POPS and isinstance(reply, tuple) and reply[0] in args[2:-1]:
         return [(args[0], reply[0], args[-1])]
-    if args[0] in _BLOCKING and args[0] != "BLMOVE" and reply == UNKNOWN:
+    if args[0] in _BLOCKING_POPS and args[0] != "BLMOVE" and reply == UNKNOWN:
         return [(args[0], key, args[-1]) for key in args[1:-1]]
     return [args]

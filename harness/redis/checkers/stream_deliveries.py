@@ -18,11 +18,11 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
 
-AGAIN = TYPES["entry-pending-again"]
-GONE = TYPES["entry-not-pending"]
-ELSEWHERE = TYPES["entry-wrong-consumer"]
-TIMES = TYPES["entry-wrong-delivery-count"]
-REFUSED = TYPES["claim-refused"]
+ENTRY_PENDING_AGAIN = TYPES["entry-pending-again"]
+ENTRY_NOT_PENDING = TYPES["entry-not-pending"]
+WRONG_CONSUMER = TYPES["entry-wrong-consumer"]
+WRONG_DELIVERY_COUNT = TYPES["entry-wrong-delivery-count"]
+CLAIM_REFUSED = TYPES["claim-refused"]
 
 
 class _OwnerChange(NamedTuple):
@@ -94,39 +94,41 @@ class PendingEntries:
     @staticmethod
     def _operations_by_entry(recorded: Recorded) -> dict[tuple[Hashable, Any], list[Pair]]:
         """Return the operations on each entry that exactly one successful pop returned."""
-        found: dict[tuple[Hashable, Any], list[Pair]] = {}
-        kept: dict[Hashable, list[Pair]] = {}
+        by_entry: dict[tuple[Hashable, Any], list[Pair]] = {}
+        final_reads: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
             key, value = p.value
             if p.invoke.f == "pop" and p.type == "ok" and value is not None:
-                found.setdefault((key, value), []).append(p)
+                by_entry.setdefault((key, value), []).append(p)
             elif p.invoke.f == "kept" and p.type == "ok":
-                kept.setdefault(key, []).append(p)
-        found = {entry: pops for entry, pops in found.items() if len(pops) == 1}
+                final_reads.setdefault(key, []).append(p)
+        by_entry = {entry: pops for entry, pops in by_entry.items() if len(pops) == 1}
         for p in recorded.primary_pairs:
             if p.invoke.f in ("ack", "claim", "look") and p.type != "fail":
                 key, value = p.value
-                of_entry = found.get((key, value[0] if isinstance(value, list) else value))
-                if of_entry is not None:
-                    of_entry.append(p)
-        for (key, _), of_entry in found.items():
-            of_entry += kept.get(key, [])
-        return found
+                entry_ops = by_entry.get((key, value[0] if isinstance(value, list) else value))
+                if entry_ops is not None:
+                    entry_ops.append(p)
+        for (key, _), entry_ops in by_entry.items():
+            entry_ops += final_reads.get(key, [])
+        return by_entry
 
     def _owner_changes(self, pairs: list[Pair]) -> list[_OwnerChange]:
         changes: list[_OwnerChange] = []
-        times = 1
+        delivery_count = 1
         for p in sorted(pairs, key=lambda p: p.invoke.index):
             if p.invoke.f == "pop":
                 consumer = self._holder(p.invoke.how or "")
                 what = "received it" if consumer else "received it with NOACK"
-                changes.append(_OwnerChange(p, consumer, times, what))
+                changes.append(_OwnerChange(p, consumer, delivery_count, what))
             elif p.invoke.f == "claim":
-                times += 1
+                delivery_count += 1
                 consumer = p.invoke.value[1][1]
-                changes.append(_OwnerChange(p, consumer, times, f"claimed it for {consumer}"))
+                changes.append(
+                    _OwnerChange(p, consumer, delivery_count, f"claimed it for {consumer}")
+                )
             elif p.invoke.f == "ack":
-                changes.append(_OwnerChange(p, None, times, "acknowledged it"))
+                changes.append(_OwnerChange(p, None, delivery_count, "acknowledged it"))
         return changes
 
 
@@ -136,7 +138,7 @@ def _check_reply(entry: Any, pair: Pair, changes: list[_OwnerChange], findings: 
         return
     if pair.invoke.f == "claim":
         if not pair.value[1][2]:
-            _report(findings, REFUSED, entry, pair, changes, None)
+            _report_pending_violation(findings, CLAIM_REFUSED, entry, pair, changes, None)
         return
     times = None
     if pair.invoke.f == "look":
@@ -152,16 +154,31 @@ def _check_reply(entry: Any, pair: Pair, changes: list[_OwnerChange], findings: 
     possible = [c for c in changes[before[-1] :] if c.pair.invoke.index < pair.done.index]
     holders = {change.consumer for change in possible}
     if consumer not in holders:
-        kind = GONE if consumer is None else AGAIN if holders == {None} else ELSEWHERE
-        _report(findings, kind, entry, pair, possible, consumer)
+        kind = (
+            ENTRY_NOT_PENDING
+            if consumer is None
+            else ENTRY_PENDING_AGAIN
+            if holders == {None}
+            else WRONG_CONSUMER
+        )
+        _report_pending_violation(findings, kind, entry, pair, possible, consumer)
     elif times is not None and consumer is not None and not any(
         change.consumer == consumer and change.times == times for change in possible
     ):  # fmt: skip
         expected = possible[-1].times
-        _report(findings, TIMES, entry, pair, possible, consumer, times=times, expected=expected)
+        _report_pending_violation(
+            findings,
+            WRONG_DELIVERY_COUNT,
+            entry,
+            pair,
+            possible,
+            consumer,
+            times=times,
+            expected=expected,
+        )
 
 
-def _report(
+def _report_pending_violation(
     findings: Findings,
     type: ViolationType,
     entry: Any,

@@ -37,14 +37,14 @@ from harness.history.sentences import format_count, format_duration_ms
 from harness.models.register import Expiring
 from harness.violations import TYPES, ViolationType
 
-EARLY = TYPES["key-expired-early"]
-STALE = TYPES["expiring-key-stale-read"]
-LATE = TYPES["key-expired-late"]
-BACK = TYPES["key-reappeared"]
-WRONG = TYPES["key-never-set"]
-MOVED = TYPES["ttl-changed"]
-MS = 1_000_000
-LONG_MS = 10_000  # longer TTLs are shown in seconds or minutes
+EXPIRED_EARLY = TYPES["key-expired-early"]
+STALE_READ = TYPES["expiring-key-stale-read"]
+EXPIRED_LATE = TYPES["key-expired-late"]
+KEY_REAPPEARED = TYPES["key-reappeared"]
+KEY_NEVER_SET = TYPES["key-never-set"]
+TTL_CHANGED = TYPES["ttl-changed"]
+NS_PER_MS = 1_000_000
+LONG_TTL_MS = 10_000  # longer TTLs are shown in seconds or minutes
 MIN_EXPIRED_KEYS = 5  # a verdict needs this many keys that were seen to expire
 
 
@@ -85,16 +85,18 @@ class ExpiryTimes:
             for read in key_reads:
                 self._check_value(key, written, read, findings)
             if written is not None and written.type != "fail":
-                first = _first_presence(written, key_reads)
-                timed = [(p, _expiry_interval_for(p, written, clocks, first)) for p in key_reads]
-                expired += self._check_expiry_times(written, timed, findings)
+                first_presence = _first_proof_of_existence(written, key_reads)
+                reads_with_expiry = [
+                    (p, _expiry_interval_for(p, written, clocks, first_presence)) for p in key_reads
+                ]
+                expired += self._check_expiry_times(written, reads_with_expiry, findings)
                 read_before += any(
                     _observed_value(p) is not None and _end_time(p) < deadline.earliest
-                    for p, deadline in timed
+                    for p, deadline in reads_with_expiry
                 )
                 read_after += any(
                     _observed_value(p) is None and _is_after_expiry(p, deadline)
-                    for p, deadline in timed
+                    for p, deadline in reads_with_expiry
                 )
         consistent: dict[Hashable, list[Pair]] = {}
         for p in ttl_queries:
@@ -107,16 +109,13 @@ class ExpiryTimes:
                                     "seen_absent": expired, "read_before_deadline": read_before,
                                     "read_after_deadline": read_after}  # fmt: skip
         if findings:
-            return findings.verdict(evidence, _version_note(recorded, findings))
+            return findings.verdict(evidence, _relative_ttl_note(recorded, findings))
         if not present:
-            return Verdict(
-                valid=UNKNOWN,
-                why=(
-                    "no read found a key before it expired, so it is unknown whether keys last "
-                    "until their expiry time"
-                ),
-                evidence=evidence,
+            why = (
+                "no read found a key before it expired, so it is unknown whether keys last "
+                "until their expiry time"
             )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if expired < MIN_EXPIRED_KEYS:
             why = (
                 f"only {format_count(expired, 'key was', 'keys were')} seen to "
@@ -150,9 +149,14 @@ class ExpiryTimes:
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
         findings.report(
-            MOVED, [*_set_report_rows(written), (query, f"read a TTL of {left_ms} ms")], key=key,
-            first=written, wrong=query, ttl=_format_ttl_and_time(written), later_ms=None,
-        )  # fmt: skip
+            TTL_CHANGED,
+            [*_set_report_rows(written), (query, f"read a TTL of {left_ms} ms")],
+            key=key,
+            first=written,
+            wrong=query,
+            ttl=_format_ttl_and_time(written),
+            later_ms=None,
+        )
         return False
 
     @staticmethod
@@ -171,7 +175,7 @@ class ExpiryTimes:
         ):
             return
         findings.report(
-            MOVED,
+            TTL_CHANGED,
             [
                 *_set_report_rows(written),
                 (early, _describe_read(early)),
@@ -180,7 +184,7 @@ class ExpiryTimes:
             key=written.invoke.value[0],
             first=early,
             wrong=late,
-            later_ms=round(apart / MS),
+            later_ms=round(apart / NS_PER_MS),
         )
 
     @staticmethod
@@ -197,7 +201,7 @@ class ExpiryTimes:
         ):
             return
         findings.report(
-            WRONG,
+            KEY_NEVER_SET,
             [*_set_report_rows(written), (read, _describe_read(read))],
             key=key,
             value=value,
@@ -207,7 +211,7 @@ class ExpiryTimes:
         )
 
     def _check_expiry_times(
-        self, written: Pair, timed: Sequence[tuple[Pair, Deadline]], findings: Findings
+        self, written: Pair, reads_with_expiry: Sequence[tuple[Pair, Deadline]], findings: Findings
     ) -> int:
         """Report reads that show an early or late expiry. Return 1 if the key was seen to expire.
 
@@ -215,14 +219,16 @@ class ExpiryTimes:
             reads_with_expiry: The reads of the key, each with the expiry interval that applies to
                 that read.
         """
-        reads = [read for read, _ in timed]
-        existed = _first_presence(written, reads)
+        reads = [read for read, _ in reads_with_expiry]
+        existed = _first_proof_of_existence(written, reads)
         absent: Pair | None = None  # the first read to complete that saw the key expired
-        for read, deadline in timed:
+        for read, deadline in reads_with_expiry:
             assert read.done is not None
             if _observed_value(read) is not None:
                 if _is_after_expiry(read, deadline):
-                    _report(findings, LATE, written, read, existed, deadline=deadline.latest)
+                    _report_expiry_violation(
+                        findings, EXPIRED_LATE, written, read, existed, deadline=deadline.latest
+                    )
                 continue
             # The key may not have been set yet, so its absence proves nothing.
             if existed is None or read.invoke.index < _end_index(existed):
@@ -234,15 +240,19 @@ class ExpiryTimes:
                     _observed_value(p) is not None and p.invoke.index > _end_index(read)
                     for p in reads
                 )
-                type = STALE if is_stale else EARLY
-                _report(findings, type, written, read, existed, deadline=deadline.earliest)
+                type = STALE_READ if is_stale else EXPIRED_EARLY
+                _report_expiry_violation(
+                    findings, type, written, read, existed, deadline=deadline.earliest
+                )
             if absent is None or read.done.index < _end_index(absent):
                 absent = read
         if absent is None:
             return 0
         for read in reads:
             if _observed_value(read) is not None and read.invoke.index > _end_index(absent):
-                _report(findings, BACK, written, read, absent, absent=absent)
+                _report_expiry_violation(
+                    findings, KEY_REAPPEARED, written, read, absent, absent=absent
+                )
                 break
         return 1
 
@@ -258,7 +268,7 @@ def _is_after_expiry(read: Pair, deadline: Deadline) -> bool:
     return deadline.latest is not None and read.invoke.time > deadline.latest
 
 
-def _report(
+def _report_expiry_violation(
     findings: Findings,
     type: ViolationType,
     written: Pair,
@@ -278,7 +288,7 @@ def _report(
         wrong=read,
         saw=_describe_read(read),
         ttl=_format_ttl_and_time(written),
-        age_ms=(read.invoke.time - written.invoke.time) / MS,
+        age_ms=(read.invoke.time - written.invoke.time) / NS_PER_MS,
         **fields,
     )
 
@@ -306,11 +316,13 @@ class LinearizableExpiry:
         )
 
 
-def _version_note(recorded: Recorded, findings: Findings) -> str:
+def _relative_ttl_note(recorded: Recorded, findings: Findings) -> str:
     """Return a note if the violations fit the relative TTLs that Redis replicated before 7.0."""
     version = recorded.record.target.version if recorded.record is not None else ""
     primaries = {p.done.node for p in recorded.primary_pairs if p.done is not None and p.done.node}
-    explains = findings.counts.keys() <= {LATE, BACK, MOVED} and len(primaries) > 1
+    explains = (
+        findings.counts.keys() <= {EXPIRED_LATE, KEY_REAPPEARED, TTL_CHANGED} and len(primaries) > 1
+    )
     return f"{RELATIVE_TTL_NOTE}: " if explains and re.match(r"Redis [0-6]\.", version) else ""
 
 
@@ -331,7 +343,7 @@ def _implied_expiry(query: Pair) -> tuple[int, int]:
     assert query.done is not None
     left_ms = query.done.value[1]
     # The TTL is reported in whole milliseconds, so allow for one more.
-    return query.invoke.time + left_ms * MS, query.done.time + (left_ms + 1) * MS
+    return query.invoke.time + left_ms * NS_PER_MS, query.done.time + (left_ms + 1) * NS_PER_MS
 
 
 def _observed_value(p: Pair) -> Any:
@@ -364,7 +376,7 @@ def _end_time(p: Pair) -> int:
     return p.done.time
 
 
-def _first_presence(written: Pair, reads: list[Pair]) -> Pair | None:
+def _first_proof_of_existence(written: Pair, reads: list[Pair]) -> Pair | None:
     """Return the first operation to complete that shows that the key existed."""
     showing = [p for p in reads if _observed_value(p) is not None]
     if written.type == "ok":
@@ -383,7 +395,7 @@ def _format_ttl_and_time(written: Pair) -> str:
 def _format_ttl(written: Pair) -> str:
     """Format a key's TTL: `657 ms`, `18 min`."""
     ms = written.invoke.value[1]
-    return f"{ms} ms" if ms < LONG_MS else format_duration_ms(ms)
+    return f"{ms} ms" if ms < LONG_TTL_MS else format_duration_ms(ms)
 
 
 def _set_report_rows(written: Pair | None) -> list[tuple[Pair, str]]:

@@ -12,7 +12,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES
 
-NEEDLESS = TYPES["needless-abort"]
+NEEDLESS_ABORT = TYPES["needless-abort"]
 
 
 class JustifiedAborts:
@@ -32,24 +32,26 @@ class JustifiedAborts:
         self._error = error
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        first = min(_fault_and_failover_times(recorded), default=None)
+        first_fault_time = min(_fault_and_failover_times(recorded), default=None)
         aborted, writes = [], dict[tuple[Hashable, Hashable], list[Pair]]()
         for p in recorded.pairs:
             if p.type != "fail":
-                for key in _keys(p, reads=False):
+                for key in _accessed_keys(p, reads=False):
                     writes.setdefault(key, []).append(p)
             elif (
                 p.done is not None
                 and p.done.error == self._error
-                and (first is None or p.done.time < first)
+                and (first_fault_time is None or p.done.time < first_fault_time)
             ):
                 aborted.append(p)
         findings = Findings(recorded)
         for p in aborted:
-            keys = _keys(p, reads=True)
-            if not any(_overlaps(p, write) for key in keys for write in writes.get(key, ())):
+            keys = _accessed_keys(p, reads=True)
+            if not any(
+                _may_have_caused_abort(p, write) for key in keys for write in writes.get(key, ())
+            ):
                 rows = [(p, "WATCH, then an EXEC that was aborted")]
-                findings.report(NEEDLESS, rows, key=p.invoke.value[0], wrong=p)
+                findings.report(NEEDLESS_ABORT, rows, key=p.invoke.value[0], wrong=p)
         evidence = {"aborted": len(aborted)}
         if findings:
             return findings.verdict(evidence)
@@ -71,21 +73,21 @@ def _fault_and_failover_times(recorded: Recorded) -> Iterator[int]:
     """Yield the start times of faults, and the times at which a shard lost its first primary."""
     yield from (began.time for began, _ in recorded.events.faults())
     for event in recorded.events.of(Primaries):
-        first: dict[str, str] = {}
+        first_primary: dict[str, str] = {}
         for time, shard, node in event.what.changes:
-            if shard in first and node != first[shard]:
+            if shard in first_primary and node != first_primary[shard]:
                 yield time
             elif node is not None:
-                first[shard] = node
+                first_primary[shard] = node
 
 
-def _keys(p: Pair, *, reads: bool) -> Sequence[tuple[Hashable, Hashable]]:
+def _accessed_keys(p: Pair, *, reads: bool) -> Sequence[tuple[Hashable, Hashable]]:
     """Return (group, key) for the keys that a transaction reads or, without `reads`, writes."""
     group, steps = p.invoke.value
     return [(group, k) for action, k, _ in steps or () if (action == "r") is reads]
 
 
-def _overlaps(aborted: Pair, write: Pair) -> bool:
+def _may_have_caused_abort(aborted: Pair, write: Pair) -> bool:
     """Return whether a write may have taken effect while the keys were watched."""
     assert aborted.done is not None
     indeterminate = write.type == "info" or write.done is None

@@ -33,11 +33,11 @@ from harness.redis.client.parsers import ASYNC_PARSER
 from harness.redis.client.tls import tls_arguments
 from harness.topology import Topology
 
-_pack: Callable[[tuple[Any, ...]], bytes] | None = None
+_hiredis_pack_command: Callable[[tuple[Any, ...]], bytes] | None = None
 with contextlib.suppress(ImportError):  # hiredis is an optional dependency of redis-py
     import hiredis
 
-    _pack = hiredis.pack_command
+    _hiredis_pack_command = hiredis.pack_command
 
 
 class ConnectionProvider(Protocol):
@@ -103,23 +103,23 @@ class RedisConnection:
         # whether to send ASKING before each command, to follow an ASK redirection
         self.asking = False
         self._in_multi = False  # whether the server is queueing commands, between MULTI and EXEC
-        self._of_primary = of_primary
+        self._requires_primary = of_primary
         self._readonly = readonly
         self.fenced = fenced
         self._timeout_s = timeout_s
         self._credentials = credentials
         self._certified_as = certified_as
-        kind: Callable[..., AbstractConnection] = Connection
-        where: dict[str, Any] = {"host": address[0], "port": address[1]}
+        connection_class: Callable[..., AbstractConnection] = Connection
+        endpoint_options: dict[str, Any] = {"host": address[0], "port": address[1]}
         self._tls = credentials.tls
         if is_socket(address):
-            kind, where = UnixDomainSocketConnection, {"path": address[0]}
+            connection_class, endpoint_options = UnixDomainSocketConnection, {"path": address[0]}
         elif credentials.tls:
-            kind = partial(_NamedSSLConnection, certified_as or address[0])
-            where |= tls_arguments(credentials)
+            connection_class = partial(_NamedSSLConnection, certified_as or address[0])
+            endpoint_options |= tls_arguments(credentials)
         username, password = credentials.encoded()
-        self._connection: Any = kind(
-            **where,
+        self._connection: Any = connection_class(
+            **endpoint_options,
             username=username,
             password=password,
             protocol=2,
@@ -141,7 +141,7 @@ class RedisConnection:
             self._timeout_s,
             readonly=self._readonly,
             fenced=self.fenced,
-            of_primary=self._of_primary,
+            of_primary=self._requires_primary,
             certified_as=self._certified_as,
         )
         connection.asking = self.asking
@@ -174,7 +174,7 @@ class RedisConnection:
             reply = await self.call("PING", text)
             if reply != text:
                 raise WrongReply("PING", reply, repr(text))
-        if self._of_primary and replies.role(await self.call("ROLE")) != "primary":
+        if self._requires_primary and replies.role(await self.call("ROLE")) != "primary":
             raise rx.ResponseError("the node is not the primary")
         if self._readonly:
             with contextlib.suppress(rx.ResponseError):
@@ -230,12 +230,12 @@ class RedisConnection:
         connection = self._connection
         if not connection.is_connected:
             raise rx.ConnectionError("connection is closed")
-        if _pack is None:
+        if _hiredis_pack_command is None:
             encoded = [[w.encode() if isinstance(w, str) else w for w in c] for c in commands]
             packed = b"".join(connection.pack_commands(encoded))
         # Prefer hiredis: redis-py's pure-Python packing takes a tenth of an operation's time.
         else:
-            packed = b"".join([_pack(tuple(c)) for c in commands])
+            packed = b"".join([_hiredis_pack_command(tuple(c)) for c in commands])
         await connection.send_packed_command(packed, check_health=False)
 
     async def _calls_with_asking(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
@@ -307,13 +307,13 @@ async def with_roles(
     """
     if not connection.fenced:
         *results, after = await connection.calls(*commands, ("ROLE",))
-        return results, _role_of(after)
+        return results, _role_from_reply(after)
     before, *results, after = await connection.calls(("ROLE",), *commands, ("ROLE",))
-    roles = _role_of(before), _role_of(after)
+    roles = _role_from_reply(before), _role_from_reply(after)
     return results, "primary" if "primary" in roles else roles[1]
 
 
-def _role_of(reply: Any) -> str | None:
+def _role_from_reply(reply: Any) -> str | None:
     return None if isinstance(reply, Exception) else replies.role(reply)
 
 

@@ -95,11 +95,15 @@ def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple
         label = "timeout"
     elif code is not None:
         label = text if text.startswith(code) else f"{code} {text}"
-        arity = "wrong number of arguments" in text
+        is_arity_error = "wrong number of arguments" in text
         # Redis 5 and 6.0 report this for queued writes on a primary that was demoted before EXEC.
-        demoted = "EXEC aborted" in text
-        definite = code in DEFINITE_CODES[form] or (arity and form == "command") or demoted
-        if code not in _KNOWN_CODES and not arity and not demoted:
+        is_demotion_abort = "EXEC aborted" in text
+        definite = (
+            code in DEFINITE_CODES[form]
+            or (is_arity_error and form == "command")
+            or is_demotion_abort
+        )
+        if code not in _KNOWN_CODES and not is_arity_error and not is_demotion_abort:
             label = unclassified(label)
     elif isinstance(error, rx.ConnectionError | OSError | EOFError):
         label = f"connection: {text}"

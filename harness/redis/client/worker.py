@@ -129,16 +129,16 @@ class RedisWorker(Worker):
         form = forms.get(op.how or "", forms.get(op.f, "command"))
         type, text = outcome_of(error, read=op.f in self._workload.reads, form=form)
         # Follow at most one redirection, and none for an operation that targets a specific node.
-        follows = type == "fail" and op.node is None and not self._redirecting
-        if follows and self._discovery is not None and isinstance(error, rx.AskError):
+        may_redirect = type == "fail" and op.node is None and not self._redirecting
+        if may_redirect and self._discovery is not None and isinstance(error, rx.AskError):
             destination = self._discovery.redirected(error)
             if destination is not None:
-                return await self._redirect(
+                return await self._follow_redirection(
                     op, destination, asking=not isinstance(error, rx.MovedError)
                 )
         return op.completed(type, error=text, node=node)
 
-    async def _redirect(self, op: Op, node: str, *, asking: bool) -> Op:
+    async def _follow_redirection(self, op: Op, node: str, *, asking: bool) -> Op:
         """Send an operation to the destination of a MOVED or ASK redirection."""
         try:
             client = await self._get_open_client(node, readonly=False)

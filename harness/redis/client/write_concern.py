@@ -62,10 +62,10 @@ def parse_concern(text: str) -> WriteConcern | None:
             f"--write-concern {text}: expected none, wait=REPLICAS (as in wait=1) or "
             "waitaof=LOCAL,REPLICAS (as in waitaof=1,1)"
         )
-    replicas, local, files = found.groups()
+    replicas, local, replica_aofs = found.groups()
     if replicas is not None:
         return WriteConcern(replicas=int(replicas))
-    return WriteConcern(replicas=int(files), local=int(local))
+    return WriteConcern(replicas=int(replica_aofs), local=int(local))
 
 
 def with_write_concern(apply: Apply, concern: WriteConcern, reads: frozenset[str]) -> Apply:

@@ -17,7 +17,7 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.redis.binaries import find_server
-from harness.redis.demo.outcome import SIDES, DemoRun, Outcome, execute_demo_run, panels_of
+from harness.redis.demo.outcome import DEMO_RUNS, DemoRun, Outcome, execute_demo_run, panels_of
 from harness.redis.demo.page import write_page
 from harness.redis.demo.terminal import print_run, print_summary
 from harness.redis.demo.transcript import Transcript
@@ -25,7 +25,7 @@ from harness.results import plan_run
 from harness.running.progress import Notify
 from harness.verdicts import FAILED, PASSED
 
-__all__ = ["PAGE", "SIDES", "DemoRun", "run"]
+__all__ = ["DEMO_RUNS", "PAGE", "DemoRun", "run"]
 
 PAGE: Final = "demo.html"
 
@@ -46,9 +46,9 @@ def run(
         progress: Opens the progress line of a run.
     """
     outcomes = []
-    for side in SIDES:
+    for demo_run in DEMO_RUNS:
         with progress() as notify:
-            outcomes.append(_run_one(side, results_dir, binary, notify))
+            outcomes.append(_execute_run_if_installed(demo_run, results_dir, binary, notify))
         print_run(outcomes[-1])
     write_page(results_dir / PAGE, outcomes)
     print_summary(outcomes, results_dir / PAGE)
@@ -58,12 +58,14 @@ def run(
     return PASSED if all(panel.as_expected for panel in panels_of(outcomes)) else FAILED
 
 
-def _run_one(side: DemoRun, results_dir: Path, binary: str | None, notify: Notify) -> Outcome:
-    folder = plan_run(results_dir, side.name)
+def _execute_run_if_installed(
+    demo_run: DemoRun, results_dir: Path, binary: str | None, notify: Notify
+) -> Outcome:
+    folder = plan_run(results_dir, demo_run.name)
     # an invalid --binary is not caught, so it ends the demo at once
-    if side.target == "redis" and binary is None:
+    if demo_run.target == "redis" and binary is None:
         try:
             find_server("redis")
         except UsageError as e:
-            return Outcome(side, folder, Transcript(), error=e)
-    return execute_demo_run(side, side.spec(binary), folder, notify)
+            return Outcome(demo_run, folder, Transcript(), error=e)
+    return execute_demo_run(demo_run, demo_run.spec(binary), folder, notify)

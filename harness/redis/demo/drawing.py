@@ -22,16 +22,23 @@ from harness.report.template import render_fragment
 TEMPLATE: Final = Path(__file__).with_name("drawing.svg.j2")
 # All sizes are in px. Two panels and their margins fill the 830 px width of a GitHub README.
 WIDTH, MARGIN, PADDING = 400, 10, 12
-COLUMN, BETWEEN = 184, 8
-TOP, LINE, REMARK, BLOCKED, GAP, NOTICE = 66, 26, 15, 60, 4, 32
-INSIDE = COLUMN - 16  # the width available for text in a command's box
-MONO = 7.55  # commands are drawn in a monospace font
-BOLD = 1.12  # The width of bold text, relative to regular text.
+COLUMN_WIDTH, COLUMN_GAP = 184, 8
+HEADER_HEIGHT, LINE_HEIGHT, REMARK_HEIGHT, BLOCKED_LABEL_HEIGHT, BOX_GAP, NOTICE_HEIGHT = (
+    66,
+    26,
+    15,
+    60,
+    4,
+    32,
+)
+BOX_TEXT_WIDTH = COLUMN_WIDTH - 16  # the width available for text in a command's box
+MONOSPACE_CHAR_WIDTH = 7.55  # commands are drawn in a monospace font
+BOLD_WIDTH_FACTOR = 1.12  # The width of bold text, relative to regular text.
 CONCLUSION_SIZE, CONCLUSION_LINE = 13.5, 19
 
 
 @dataclass
-class Box:
+class CommandBox:
     """The box that represents a command, from when it was sent until its reply.
 
     Attributes:
@@ -54,18 +61,27 @@ class Box:
 
     @property
     def reply(self) -> str:
-        reply, max_width = self.command.reply, int(INSIDE / MONO) - len(self.before_reply)
+        reply, max_width = (
+            self.command.reply,
+            int(BOX_TEXT_WIDTH / MONOSPACE_CHAR_WIDTH) - len(self.before_reply),
+        )
         return reply if len(reply) <= max_width else f"{reply[: max_width - 1]}…"
 
     @property
     def remark_fits(self) -> bool:
         """Whether the remark fits on the line of the reply."""
-        remark = text_metrics.width(self.command.remark) * (BOLD if "wrong" in self.kind else 1)
-        return not remark or len(f"{self.before_reply}{self.reply} ") * MONO + remark <= INSIDE
+        remark = text_metrics.width(self.command.remark) * (
+            BOLD_WIDTH_FACTOR if "wrong" in self.kind else 1
+        )
+        return (
+            not remark
+            or len(f"{self.before_reply}{self.reply} ") * MONOSPACE_CHAR_WIDTH + remark
+            <= BOX_TEXT_WIDTH
+        )
 
     @property
     def reply_height(self) -> int:
-        return LINE if self.remark_fits else LINE + REMARK
+        return LINE_HEIGHT if self.remark_fits else LINE_HEIGHT + REMARK_HEIGHT
 
 
 @dataclass
@@ -79,10 +95,10 @@ class Layout:
     """
 
     panel: Panel
-    boxes: list[Box] = field(default_factory=list)
+    boxes: list[CommandBox] = field(default_factory=list)
     notices: list[tuple[int, Notice]] = field(default_factory=list)
     sections: list[int] = field(default_factory=list)
-    bottom: int = TOP
+    bottom: int = HEADER_HEIGHT
 
     def end_section(self, start: int, end: int, heights: Sequence[int]) -> int:
         """Record a section's height; return its end after stretching it to the height in
@@ -94,7 +110,9 @@ class Layout:
     @property
     def conclusion(self) -> list[str]:
         """The panel's conclusion, wrapped into lines that fit the panel."""
-        max_width = (WIDTH - 2 * PADDING) * text_metrics.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD
+        max_width = (
+            (WIDTH - 2 * PADDING) * text_metrics.FONT_SIZE_PX / CONCLUSION_SIZE / BOLD_WIDTH_FACTOR
+        )
         lines: list[str] = []
         for word in self.panel.conclusion.split():
             if lines and text_metrics.width(f"{lines[-1]} {word}") <= max_width:
@@ -128,63 +146,63 @@ def _render_svg(
     svg = render_fragment(
         TEMPLATE, layouts=layouts, width=width, height=height, alone=alone,
         style=style() if alone else "", text_width=text_metrics.width,
-        WIDTH=WIDTH, MARGIN=MARGIN if alone else 0, PADDING=PADDING, COLUMN=COLUMN,
-        BETWEEN=BETWEEN, CONCLUSION_LINE=CONCLUSION_LINE,
+        WIDTH=WIDTH, MARGIN=MARGIN if alone else 0, PADDING=PADDING, COLUMN=COLUMN_WIDTH,
+        BETWEEN=COLUMN_GAP, CONCLUSION_LINE=CONCLUSION_LINE,
     )  # fmt: skip
     return Markup(svg)
 
 
 def _align_layouts(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
     """Return layouts whose sections are equally high, and the height of a panel."""
-    natural = [_layout(panel, []).sections for panel in panels]
+    natural = [_lay_out_panel(panel, []).sections for panel in panels]
     heights = [max(each) for each in zip_longest(*natural, fillvalue=0)]
-    layouts = [_layout(panel, heights) for panel in panels]
+    layouts = [_lay_out_panel(panel, heights) for panel in panels]
     ends = [each.bottom + len(each.conclusion) * CONCLUSION_LINE for each in layouts]
     return layouts, max(ends) + 24
 
 
-def _layout(panel: Panel, heights: Sequence[int]) -> Layout:
+def _lay_out_panel(panel: Panel, heights: Sequence[int]) -> Layout:
     """Position the commands and notices of a panel, one below the other.
 
     Args:
         heights: The minimum height of each section between notices.
     """
     layout, clients = Layout(panel), [*panel.view.clients]
-    in_flight: dict[int, Box] = {}
-    y = start = TOP
+    in_flight: dict[int, CommandBox] = {}
+    y = start = HEADER_HEIGHT
     # the top of the previous step, if that step was the reply to a blocked command
     row: int | None = None
     for step, ends in panel.outcome.transcript.steps(clients):
         if isinstance(step, Notice):
             y = layout.end_section(start, _y_below_labels(y, in_flight), heights)
             layout.notices.append((y, step))
-            y = start = y + NOTICE
+            y = start = y + NOTICE_HEIGHT
             row = None
         elif ends:
             # Clients that are disconnected together notice it in any order: use one row for both.
             row = _y_below_labels(y, in_flight) if row is None else row
             box = in_flight.pop(step.sent)
             box.bottom = row + box.reply_height
-            y = max(y, box.bottom + GAP)
+            y = max(y, box.bottom + BOX_GAP)
         else:
-            x = PADDING + clients.index(step.client) * (COLUMN + BETWEEN)
-            box = Box(step, x, y, _css_classes(panel, step))
-            box.bottom = y + (LINE if step.blocked else box.reply_height)
+            x = PADDING + clients.index(step.client) * (COLUMN_WIDTH + COLUMN_GAP)
+            box = CommandBox(step, x, y, _css_classes(panel, step))
+            box.bottom = y + (LINE_HEIGHT if step.blocked else box.reply_height)
             layout.boxes.append(box)
             if step.blocked:
                 in_flight[step.sent] = box
-            y, row = box.bottom + GAP, None
+            y, row = box.bottom + BOX_GAP, None
     if in_flight:  # the script ended while these commands were still blocked
-        y = _y_below_labels(y, in_flight) + LINE + GAP
+        y = _y_below_labels(y, in_flight) + LINE_HEIGHT + BOX_GAP
     layout.bottom = layout.end_section(start, y, heights)
     for box in in_flight.values():
-        box.bottom = layout.bottom - GAP
+        box.bottom = layout.bottom - BOX_GAP
     return layout
 
 
-def _y_below_labels(y: int, in_flight: Mapping[int, Box]) -> int:
+def _y_below_labels(y: int, in_flight: Mapping[int, CommandBox]) -> int:
     """Return the first position from `y` down that is below the labels of blocked commands."""
-    return max([y, *(box.top + BLOCKED for box in in_flight.values())])
+    return max([y, *(box.top + BLOCKED_LABEL_HEIGHT for box in in_flight.values())])
 
 
 def _css_classes(panel: Panel, command: Command) -> str:

@@ -77,7 +77,7 @@ class LostRead(Script):
 
 
 async def _write_and_wait(
-    story: ScriptRecorder,
+    recorder: ScriptRecorder,
     client: Client,
     value: int,
     replicas: int,
@@ -89,21 +89,21 @@ async def _write_and_wait(
     Args:
         executed: An event that is set between the two commands.
     """
-    op = story.invoke(client, "write", KEY, value)
-    reply = await story.send(client, op, "SET", KEY, value)
+    op = recorder.invoke(client, "write", KEY, value)
+    reply = await recorder.send(client, op, "SET", KEY, value)
     executed.set()
     if isinstance(reply, Exception):
         return
-    reached = await story.send(client, op, "WAIT", replicas, wait_ms)
+    reached = await recorder.send(client, op, "WAIT", replicas, wait_ms)
     if isinstance(reached, Exception):
         return
     # A bare number could be mistaken for a value of the key.
-    story.remark(client, f"{format_count(reached, 'replica')} confirmed")
+    recorder.remark(client, f"{format_count(reached, 'replica')} confirmed")
     if reached >= replicas:
-        story.complete(client, op, "ok")
+        recorder.complete(client, op, "ok")
     else:
         error = f"WAIT reached {reached} of {format_count(replicas, 'replica')}"
-        story.complete(client, op, "info", error=error)
+        recorder.complete(client, op, "info", error=error)
 
 
 # The steps of the lost read on the reference MemoryDB, where the read blocks instead.
@@ -125,14 +125,14 @@ class NoLostRead(Script):
         (primary,) = target.topology().primaries
         a, b = await story.connect("A", primary), await story.connect("B", primary)
         observer = (await story.connect("C", primary, any_role=True)).connection
-        if await _write(story, a, 1):
+        if await _set_key(story, a, 1):
             story.remark(a, "committed to the log")
 
         azs = frozenset(target.features.azs)
         story.began("partition-log", kind=f"{primary} from the log")
         await env.network.apply({primary: azs} | {az: frozenset({primary}) for az in azs})
         story.announce("Partition", "the primary cannot reach the log")
-        writing = story.start(_write(story, a, 2))
+        writing = story.start(_set_key(story, a, 2))
         await _wait_for_held_replies(observer, 1, writing)
         story.waiting(a, "waits for the log")
         reading = story.start(story.get(b))
@@ -147,12 +147,12 @@ class NoLostRead(Script):
         await story.get(await story.connect("B", new))
 
 
-async def _write(story: ScriptRecorder, client: Client, value: int) -> bool:
+async def _set_key(recorder: ScriptRecorder, client: Client, value: int) -> bool:
     """Send SET; return whether it was acknowledged."""
-    op = story.invoke(client, "write", KEY, value)
-    if isinstance(await story.send(client, op, "SET", KEY, value), Exception):
+    op = recorder.invoke(client, "write", KEY, value)
+    if isinstance(await recorder.send(client, op, "SET", KEY, value), Exception):
         return False
-    story.complete(client, op, "ok")
+    recorder.complete(client, op, "ok")
     return True
 
 
@@ -218,19 +218,19 @@ class StaleReplica(Script):
         a, b = await story.connect("A", primary), await story.connect("B", primary)
         c = await story.connect("C", replica, any_role=True)
 
-        await _append(story, a, 1)
+        await _append_to_list(story, a, 1)
         await _wait_until_caught_up(target, replicas)
-        await _read(story, b)
-        await _read(story, c, "replica")
+        await _read_list(story, b)
+        await _read_list(story, c, "replica")
 
         azs = frozenset(target.features.azs)
         story.began("partition-log", kind=f"{replica} from the log")
         await env.network.apply({replica: azs} | {az: frozenset({replica}) for az in azs})
         story.announce("Partition", "a replica cannot reach the log")
-        await _append(story, a, 2)
-        if await _read(story, b) == [1, 2]:
+        await _append_to_list(story, a, 2)
+        if await _read_list(story, b) == [1, 2]:
             story.remark(b, "up to date")
-        if await _read(story, c, "replica") == [1]:
+        if await _read_list(story, c, "replica") == [1]:
             story.remark(c, STALE)
         # The log's message to the replica may not have reached the partition yet.
         while not await held_bytes(env):  # noqa: ASYNC110
@@ -242,34 +242,36 @@ class StaleReplica(Script):
         await _wait_until_caught_up(target, replicas)
         story.announce("Healed", "the replica catches up with the log", is_fault=False)
         story.record_event(FinalBegan())
-        latest = await _read(story, b)
-        if await _read(story, c, "replica") == latest and latest:
+        latest = await _read_list(story, b)
+        if await _read_list(story, c, "replica") == latest and latest:
             story.remark(c, "converged")
         for node in env.nodes:  # convergence is a property of all nodes
             if node != replica:
                 d = await story.connect("D", node, any_role=True)
-                await _read(story, d, "primary" if node == primary else "replica")
+                await _read_list(story, d, "primary" if node == primary else "replica")
 
 
-async def _append(story: ScriptRecorder, client: Client, value: int) -> None:
-    op = story.invoke(client, "append", LIST, value)
-    length = await story.send(client, op, "RPUSH", LIST, value)
+async def _append_to_list(recorder: ScriptRecorder, client: Client, value: int) -> None:
+    op = recorder.invoke(client, "append", LIST, value)
+    length = await recorder.send(client, op, "RPUSH", LIST, value)
     if not isinstance(length, Exception):
-        story.complete(client, op, "ok", value=[LIST, [value, length]])
+        recorder.complete(client, op, "ok", value=[LIST, [value, length]])
 
 
-async def _read(story: ScriptRecorder, client: Client, role: str | None = None) -> list[int] | None:
+async def _read_list(
+    recorder: ScriptRecorder, client: Client, role: str | None = None
+) -> list[int] | None:
     """Read the list; return None if the read failed.
 
     Args:
         role: The role of the client's node, to record with the operation.
     """
-    op = story.invoke(client, "read", LIST)
-    reply = await story.send(client, op, "LRANGE", LIST, 0, -1)
+    op = recorder.invoke(client, "read", LIST)
+    reply = await recorder.send(client, op, "LRANGE", LIST, 0, -1)
     if isinstance(reply, Exception):
         return None
     values = [int(each) for each in reply]
-    story.complete(client, op, "ok", value=[LIST, values], role=role)
+    recorder.complete(client, op, "ok", value=[LIST, values], role=role)
     return values
 
 

@@ -47,15 +47,15 @@ class ScriptRecorder:
 
     def __init__(self, stage: ScriptContext) -> None:
         self.transcript = Transcript()
-        self._stage = stage
+        self._context = stage
         self._positions = itertools.count()
         self._clients: list[Client] = []
         self._tasks: list[asyncio.Task[Any]] = []
-        self._numbers: dict[str, int] = {}  # The sequence number of each fault, by kind.
+        self._fault_numbers: dict[str, int] = {}  # The sequence number of each fault, by kind.
 
     async def connect(self, name: str, node: str, *, any_role: bool = False) -> Client:
         host = "c1" if name == "A" else "c2"
-        target = self._stage.target
+        target = self._context.target
         assert isinstance(target, RedisDatabase)
         client = Client(name, node, target.open_to(node, host, readonly=any_role),
                         any_role)  # fmt: skip
@@ -79,15 +79,15 @@ class ScriptRecorder:
 
     def invoke(self, client: Client, f: str, key: str, value: Any = None) -> Op:
         """Record the invocation of an operation."""
-        recorder, process = self._stage.recorder, CLIENTS.index(client.name)
+        recorder, process = self._context.recorder, CLIENTS.index(client.name)
         node = client.node if client.any_role else None
-        op = Op(recorder.index, self._stage.now(), "invoke", process, f, [key, value], node=node)
+        op = Op(recorder.index, self._context.now(), "invoke", process, f, [key, value], node=node)
         recorder(op)
         return op
 
     def complete(self, client: Client, op: Op, type: OpType, **fields: Any) -> None:
         """Record the completion of an operation."""
-        recorder, now = self._stage.recorder, self._stage.now()
+        recorder, now = self._context.recorder, self._context.now()
         recorder(op.completed(type, index=recorder.index, time=now, node=client.node, **fields))
 
     async def send(self, client: Client, op: Op, *arguments: str | int) -> Any:
@@ -98,7 +98,7 @@ class ScriptRecorder:
         """
         command = Command(
             client=client.name, node=client.node, text=" ".join(map(str, arguments)),
-            operation=op.index, sent=next(self._positions), sent_ns=self._stage.now(),
+            operation=op.index, sent=next(self._positions), sent_ns=self._context.now(),
         )  # fmt: skip
         self.transcript.commands.append(command)
         try:
@@ -109,8 +109,8 @@ class ScriptRecorder:
             type: OpType = "fail" if op.f == "read" else "info"
             self.complete(client, op, type, error=str(e) if refused else NO_REPLY)
         else:
-            command.reply = _as_text(reply)
-        command.ended, command.ended_ns = next(self._positions), self._stage.now()
+            command.reply = _format_reply(reply)
+        command.ended, command.ended_ns = next(self._positions), self._context.now()
         return reply
 
     async def get(self, client: Client) -> int | None:
@@ -141,12 +141,12 @@ class ScriptRecorder:
         """Add a notice to the transcript."""
         self.transcript.notices.append(
             Notice(title=title, text=text, position=next(self._positions),
-                   time_ns=self._stage.now(), is_fault=is_fault)
+                   time_ns=self._context.now(), is_fault=is_fault)
         )  # fmt: skip
 
     def record_event(self, what: EventPayload) -> None:
         """Record an event in the history."""
-        self._stage.recorder.note(what, self._stage.now())
+        self._context.recorder.note(what, self._context.now())
 
     def began(self, fault: str, **did: Any) -> None:
         """Record that a fault began. A script may inject each kind of fault only once.
@@ -154,20 +154,20 @@ class ScriptRecorder:
         Args:
             did: The details of the fault, such as the affected node.
         """
-        number = self._numbers[fault] = len(self._numbers) + 1
+        number = self._fault_numbers[fault] = len(self._fault_numbers) + 1
         self.record_event(FaultBegan(fault=fault, number=number, did=did))
 
     def ended(self, fault: str, *, effective: bool, **effect: Any) -> None:
         """Record that a fault ended, with its measured effect."""
-        number = self._numbers[fault]
+        number = self._fault_numbers[fault]
         self.record_event(
             FaultEnded(fault=fault, number=number, effective=effective, effect=effect)
         )
 
 
-def _as_text(reply: Any) -> str:
+def _format_reply(reply: Any) -> str:
     if isinstance(reply, list):
-        return f"[{', '.join(map(_as_text, reply))}]"
+        return f"[{', '.join(map(_format_reply, reply))}]"
     return "(nil)" if reply is None else str(reply)
 
 
@@ -202,18 +202,18 @@ class Script:
         return {"linearizable": Linearizable(Register())}
 
     async def play(self, stage: ScriptContext) -> None:
-        story = ScriptRecorder(stage)
+        script_recorder = ScriptRecorder(stage)
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                await self.steps(stage, story)
+                await self.steps(stage, script_recorder)
         except TimeoutError as e:
             raise EnvironmentFailed(f"the demo's script timed out after {TIMEOUT_S:.0f} s") from e
         except (ConnectFailed, rx.RedisError, OSError) as e:
             raise EnvironmentFailed(f"the demo's script failed: {type(e).__name__}: {e}") from e
         finally:
-            await story.close()
+            await script_recorder.close()
             if stage.folder is not None:
-                story.transcript.write(stage.folder)
+                script_recorder.transcript.write(stage.folder)
 
     async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
         """Perform the commands and faults of the script. Subclasses implement this."""

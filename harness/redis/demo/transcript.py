@@ -75,15 +75,15 @@ class Transcript(msgspec.Struct):
         A blocked command is yielded a second time, with the flag True, at the position of its
         reply.
         """
-        at: dict[int, tuple[Command | Notice, bool]] = {
+        by_position: dict[int, tuple[Command | Notice, bool]] = {
             each.position: (each, False) for each in self.notices
         }
         for command in self.commands:
             if command.client in clients:
-                at[command.sent] = command, False
+                by_position[command.sent] = command, False
                 if command.blocked and command.ended is not None:
-                    at[command.ended] = command, True
-        return (at[position] for position in sorted(at))
+                    by_position[command.ended] = command, True
+        return (by_position[position] for position in sorted(by_position))
 
     def write(self, folder: Path) -> None:
         write_json(folder / FILE, self)

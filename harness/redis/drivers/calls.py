@@ -14,7 +14,7 @@ from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEA
 
 # after this many calls in the run, callers move to new keys, so sets and lists stay short
 CALLS_PER_KEY: Final = 2000
-LEASE_MS: Final = 500
+LOCK_TTL_MS: Final = 500
 CACHE: Final = "cache"
 CACHED_KEYS: Final = 16  # how many keys each writer of the `cache` workload writes
 # Calls that a driver may safely retry. They are idempotent because every set element and lock owner
@@ -63,25 +63,25 @@ def _push_or_pop_command(context: CallContext) -> list[str]:
     )
 
 
-def _lock_or_release(context: CallContext) -> list[str]:
+def _acquire_or_release_command(context: CallContext) -> list[str]:
     """Release the lock if the previous call acquired it, otherwise try to acquire it."""
     before = context.before
     if before is not None and before.command[1] == ACQUIRE and before.value == 1:
         return ["EVAL", RELEASE, "1", *before.command[3:5]]
     lock = context.key("lock", shared=2)
-    return ["EVAL", ACQUIRE, "1", lock, str(context.number), str(LEASE_MS)]
+    return ["EVAL", ACQUIRE, "1", lock, str(context.number), str(LOCK_TTL_MS)]
 
 
-def _write_or_read(context: CallContext) -> list[str]:
+def _cache_write_or_read_command(context: CallContext) -> list[str]:
     """Return a SET for every fourth caller, and a read through the cache for the other callers.
 
     A writer sets its keys in turn. One read in eight is a STRLEN, which the cache does not serve.
     """
     # Knuth's multiplicative hash spreads consecutive call numbers over the keys.
-    writer, mixed = context.caller // 4, context.number * 2654435761 >> 16
+    writer, hashed = context.caller // 4, context.number * 2654435761 >> 16
     if context.caller % 4:
-        name = "GET" if mixed // CACHED_KEYS % 8 else "STRLEN"
-        return [name, f"{context.prefix}cached{writer}:{mixed % CACHED_KEYS}"]
+        name = "GET" if hashed // CACHED_KEYS % 8 else "STRLEN"
+        return [name, f"{context.prefix}cached{writer}:{hashed % CACHED_KEYS}"]
     last = -1 if context.before is None else int(context.before.command[1].rpartition(":")[2])
     return [
         "SET",
@@ -94,8 +94,8 @@ COMMANDS: Final[Mapping[str, Callable[[CallContext], list[str]]]] = {
     "set": _set_add_command,
     "queue": _push_or_pop_command,
     "counter": _increment_command,
-    "lock": _lock_or_release,
-    CACHE: _write_or_read,
+    "lock": _acquire_or_release_command,
+    CACHE: _cache_write_or_read_command,
 }
 
 

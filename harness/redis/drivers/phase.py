@@ -31,7 +31,7 @@ from harness.redis.drivers.protocol import Driver
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 
-FLAG: Final = "--driver"
+DRIVER_FLAG: Final = "--driver"
 FIRST_REPLY_TIMEOUT_S: Final = 30.0
 RECOVERY_TIMEOUT_S: Final = 15.0  # how long every caller has to succeed again after healing
 DRAIN_TIMEOUT_S: Final = 5.0  # how long to wait for the calls that are in flight at the end
@@ -49,13 +49,13 @@ class _Callers:
 
     def __init__(self, run: RunContext, driver: Driver) -> None:
         self._run, self._driver = run, driver
-        self._command = COMMANDS[run.workload.name]
+        self._build_command = COMMANDS[run.workload.name]
         self._prefix = key_prefix(run.env, run.folder.path)
         self._numbers = itertools.count(1)
         self._healed_at: int | None = None
         self._recovered: set[int] = set()  # callers with a successful call since healing
-        self.answered = asyncio.Event()
-        self.over = asyncio.Event()
+        self.first_success = asyncio.Event()
+        self.stop = asyncio.Event()
         self.calls: dict[int, DriverCall] = {}
 
     async def run_caller(self, caller: int) -> None:
@@ -63,9 +63,9 @@ class _Callers:
         run, spec = self._run, self._run.spec
         pause_s = spec.concurrency / spec.rate if spec.rate else 0.0
         previous_call: DriverCall | None = None
-        while not self.over.is_set():
+        while not self.stop.is_set():
             number, called = next(self._numbers), run.now()
-            command = self._command(CallContext(self._prefix, caller, number, previous_call))
+            command = self._build_command(CallContext(self._prefix, caller, number, previous_call))
             # Record the call before it is made, so that a call that never returns is recorded too.
             self.calls[number] = DriverCall(caller, called, command)
             reply = await self._driver.call(number, command)
@@ -73,18 +73,18 @@ class _Callers:
                 self.calls[number], returned=run.now(), value=reply.value, error=reply.error
             )
             if reply.error is None:
-                self.answered.set()
+                self.first_success.set()
                 if self._healed_at is not None and called > self._healed_at:
                     self._recovered.add(caller)
-            await wait(pause_s - (run.now() - called) / 1e9, self.over)
+            await wait(pause_s - (run.now() - called) / 1e9, self.stop)
 
     async def await_recovery(self) -> None:
         """Wait until each caller has completed a new call successfully, or until a timeout."""
         self._healed_at = self._run.now()
         for _ in range(round(RECOVERY_TIMEOUT_S / POLL_INTERVAL_S)):
-            if len(self._recovered) == self._run.spec.concurrency or self.over.is_set():
+            if len(self._recovered) == self._run.spec.concurrency or self.stop.is_set():
                 return
-            await wait(POLL_INTERVAL_S, self.over)
+            await wait(POLL_INTERVAL_S, self.stop)
 
 
 async def run_driver_phase(run: RunContext) -> None:
@@ -101,9 +101,12 @@ async def _run_driver(run: RunContext) -> None:
     assert run.spec.driver is not None
     env = environment_of(run)
     program = Program(
-        command_of(run.spec.driver), run.folder.path / "logs" / "driver.log",
-        variables(env, run.target), lambda pid, guard: env.guard_group(pid, guard=guard), FLAG,
-    )  # fmt: skip
+        command_of(run.spec.driver),
+        run.folder.path / "logs" / "driver.log",
+        variables(env, run.target),
+        lambda pid, guard: env.guard_group(pid, guard=guard),
+        DRIVER_FLAG,
+    )
     run.begin("call", "running the workload through the driver")
     async with recorded(run, env):
         async with program.started(talks=True) as process:
@@ -111,14 +114,14 @@ async def _run_driver(run: RunContext) -> None:
             callers = _Callers(run, driver)
             await _run_with_faults(run, driver, callers)
         calls = list(callers.calls.values())
-        if not callers.answered.is_set():
+        if not callers.first_success.is_set():
             why = (
                 driver.error
                 or f"no call to the driver succeeded within {FIRST_REPLY_TIMEOUT_S:g} s"
             )
             errors = [each.error for each in calls if each.error is not None]
             last = (errors or program.output_tail())[-1:]
-            raise UsageError(": ".join([f"{FLAG} {run.spec.driver}", why, *last]))
+            raise UsageError(": ".join([f"{DRIVER_FLAG} {run.spec.driver}", why, *last]))
     _record_calls(run, calls)
     if driver.error is not None:
         run.note(Doubt(what=f"the driver failed before the end of the run: {driver.error}"))
@@ -126,27 +129,29 @@ async def _run_driver(run: RunContext) -> None:
 
 async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -> None:
     """Run the callers during the faults, and afterwards until they have recovered."""
-    over = callers.over
+    stop = callers.stop
     listening = asyncio.create_task(driver.listen())
-    listening.add_done_callback(lambda _: over.set())
-    progress = asyncio.create_task(report_progress(run, environment_of(run), over))
+    listening.add_done_callback(lambda _: stop.set())
+    progress = asyncio.create_task(report_progress(run, environment_of(run), stop))
     calling = [asyncio.create_task(callers.run_caller(n)) for n in range(run.spec.concurrency)]
-    first = asyncio.create_task(callers.answered.wait())
+    first_success = asyncio.create_task(callers.first_success.wait())
     try:
         await asyncio.wait(
-            [first, listening], timeout=FIRST_REPLY_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
+            [first_success, listening],
+            timeout=FIRST_REPLY_TIMEOUT_S,
+            return_when=asyncio.FIRST_COMPLETED,
         )
         # The time limit and the faults start only once the driver works.
-        if callers.answered.is_set():
+        if callers.first_success.is_set():
             ends_at = run.now() + round(run.spec.time_limit_s * 1e9)
-            await inject(run, schedule_faults(run.parts.plan.faults), over)
-            await wait((ends_at - run.now()) / 1e9, over)
+            await inject(run, schedule_faults(run.parts.plan.faults), stop)
+            await wait((ends_at - run.now()) / 1e9, stop)
             await callers.await_recovery()
-        over.set()
+        stop.set()
         await asyncio.wait(calling, timeout=DRAIN_TIMEOUT_S)
     finally:
-        over.set()
-        tasks = [first, listening, progress, *calling]
+        stop.set()
+        tasks = [first_success, listening, progress, *calling]
         for task in tasks:
             task.cancel()
         for ended in await asyncio.gather(*tasks, return_exceptions=True):

@@ -13,7 +13,7 @@ import msgspec
 from harness.redis.drivers.calls import is_cached, key_of
 from harness.running.redaction import Redactor
 
-ENDED: Final = "the driver program exited"
+DRIVER_EXITED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes
 # Ordinary replies, which cannot contain a password.
 SAFE_VALUE: Final = re.compile(r'null|"OK"|"?-?\d+"?')
@@ -72,8 +72,8 @@ class Driver:
         assert process.stdin is not None
         assert process.stdout is not None
         self._input, self._output = process.stdin, process.stdout
-        self._log, self._hide = log, hide
-        self._waiting: dict[int, asyncio.Future[DriverReply]] = {}
+        self._log, self._redactor = log, hide
+        self._pending_calls: dict[int, asyncio.Future[DriverReply]] = {}
         self.error: str | None = None
 
     async def listen(self) -> None:
@@ -83,27 +83,27 @@ class Driver:
             while line := await self._output.readline():
                 if line.startswith(b"{"):
                     for reply in parse_replies(line):
-                        self._waiting.pop(reply.id).set_result(self._without_password(reply))
+                        self._pending_calls.pop(reply.id).set_result(self._without_password(reply))
                 elif line.strip():
                     self._log(line)
-            self.error = ENDED
+            self.error = DRIVER_EXITED
         # ValueError also covers an overlong line.
         except (msgspec.MsgspecError, ValueError, KeyError):
-            text = self._hide(line).decode(errors="replace").strip()
+            text = self._redactor(line).decode(errors="replace").strip()
             self.error = (
                 f"the driver program printed {text[:MAX_SHOWN_CHARS]!r}, which is not a reply to "
                 "a pending call"
             )
-        for future in self._waiting.values():
+        for future in self._pending_calls.values():
             future.cancel()
 
     def _without_password(self, reply: DriverReply) -> DriverReply:
         if reply.error is not None:
-            return DriverReply(reply.id, error=self._hide.redact_text(reply.error))
+            return DriverReply(reply.id, error=self._redactor.redact_text(reply.error))
         text = json.dumps(reply.value)
         if SAFE_VALUE.fullmatch(text):
             return reply
-        hidden = self._hide.redact_text(text)
+        hidden = self._redactor.redact_text(text)
         return reply if hidden == text else DriverReply(reply.id, value=hidden)
 
     async def call(self, number: int, command: list[str]) -> DriverReply:
@@ -112,7 +112,7 @@ class Driver:
         if self.error is not None or self._input.is_closing():
             future.cancel()
         else:
-            self._waiting[number] = future
+            self._pending_calls[number] = future
             request = _Request(number, key_of(command), command, is_cached(command))
             self._input.write(msgspec.json.encode(request) + b"\n")
         return await future

@@ -32,7 +32,7 @@ from harness.nemesis.definition import (
     integer,
     one_of,
 )
-from harness.nemesis.process import STALLING
+from harness.nemesis.process import PAUSE_TRAITS
 from harness.nemesis.protocol import (
     Arguments,
     Effect,
@@ -55,9 +55,9 @@ ADMIN_COMMANDS = target_has(
     "does not accept administrative commands from the harness",
 )
 FAILOVER_TIMEOUT_S = 10.0  # The time allowed for a planned failover or an election.
-HELLO_S = 3.0  # Sentinels exchange hello messages every 2 s.
-HELLO = "__sentinel__:hello"
-PAUSE_MS = 20_000  # A paused server resumes after this time, even if the harness was killed.
+SENTINEL_HELLO_TIMEOUT_S = 3.0  # Sentinels exchange hello messages every 2 s.
+SENTINEL_HELLO_CHANNEL = "__sentinel__:hello"
+MAX_PAUSE_MS = 20_000  # A paused server resumes after this time, even if the harness was killed.
 PAUSE_PROBE_TIMEOUT_S = 0.3  # A write that takes longer than this counts as paused.
 
 
@@ -169,15 +169,17 @@ async def _find_sentinel(
 
     Sentinels publish both in their hello messages on the primary.
     """
-    names = str(await system.target.ask(primary, "CLIENT", "LIST"))
-    if "name=sentinel-" not in names:
+    client_list = str(await system.target.ask(primary, "CLIENT", "LIST"))
+    if "name=sentinel-" not in client_list:
         return None
     address = system.env.control_address(primary)
-    connection = RedisConnection(address, system.target.options.credentials, HELLO_S)
+    connection = RedisConnection(
+        address, system.target.options.credentials, SENTINEL_HELLO_TIMEOUT_S
+    )
     await connection.open()
     try:
-        await connection.call("SUBSCRIBE", HELLO)
-        async with asyncio.timeout(HELLO_S):
+        await connection.call("SUBSCRIBE", SENTINEL_HELLO_CHANNEL)
+        async with asyncio.timeout(SENTINEL_HELLO_TIMEOUT_S):
             _, _, text = await connection.receive()
     finally:
         await connection.close()
@@ -207,14 +209,14 @@ async def _replica_address_at_primary(
 ) -> tuple[str, int]:
     """Return the address under which a primary lists one of its replicas."""
     reply = await system.target.ask(primary, "ROLE")
-    known = [(str(host), int(port)) for host, port, _ in reply[2]]
+    listed = [(str(host), int(port)) for host, port, _ in reply[2]]
     host, port = system.env.control_address(replica)
-    same = [each for each in known if each == (host, port)]
+    exact_matches = [each for each in listed if each == (host, port)]
     # The primary may see the replica under another host address, so accept a unique port.
-    of_port = [each for each in known if each[1] == port]
-    if not same and len(of_port) != 1:
-        raise Skipped(f"{primary} does not list {host}:{port} among its replicas: {known}")
-    return (same or of_port)[0]
+    port_matches = [each for each in listed if each[1] == port]
+    if not exact_matches and len(port_matches) != 1:
+        raise Skipped(f"{primary} does not list {host}:{port} among its replicas: {listed}")
+    return (exact_matches or port_matches)[0]
 
 
 async def _wait_for_new_primary(
@@ -234,7 +236,7 @@ class ClientPause(Definition):
     """Suspend a server's writes with CLIENT PAUSE WRITE until the fault is healed, or for 20 s."""
 
     name = "client-pause"
-    traits = replace(STALLING, in_all=False)
+    traits = replace(PAUSE_TRAITS, in_all=False)
     tags = frozenset({"lasting", "holds-writes"})
     requires = (ADMIN_COMMANDS,)
     parameters = {"victim": ANY_NODE}
@@ -260,7 +262,7 @@ class ClientPause(Definition):
 
         paused = Injection({"node": node}, heal)
         async with rolled_back_on_failure(paused):
-            await send_admin_command(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+            await send_admin_command(system, node, "CLIENT", "PAUSE", MAX_PAUSE_MS, "WRITE")
         return paused
 
 
@@ -268,7 +270,7 @@ class DebugSleep(Definition):
     """Block a server for a while with DEBUG SLEEP, as if it were swapped out."""
 
     name = "debug-sleep"
-    traits = replace(STALLING, in_all=False)
+    traits = replace(PAUSE_TRAITS, in_all=False)
     requires = (ADMIN_COMMANDS,)
     parameters = {
         "ms": Parameter(

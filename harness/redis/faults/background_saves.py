@@ -29,13 +29,13 @@ from harness.nemesis.system import System
 from harness.redis.database import TakesCommands
 from harness.redis.faults.admin_commands import ADMIN_COMMANDS, send_admin_command
 
-DELAY = "rdb-key-save-delay"
+SAVE_DELAY_SETTING = "rdb-key-save-delay"
 # The delay per key is capped, because keys may be added between counting them and the fork.
 MAX_KEY_DELAY_US = 100_000
 # How long to wait for a replica to reconnect. A replica retries once a second.
 RESYNC_START_TIMEOUT_NS = 3 * 10**9
-Asking = System[Environment, TakesCommands]
-DURATION = Parameter(
+SystemWithCommands = System[Environment, TakesCommands]
+DURATION_PARAMETER = Parameter(
     integer(0, 20_000), "the approximate run time of the child; 0.5 to 3 s", uniform(500, 3000)
 )
 
@@ -46,13 +46,13 @@ class Rewrite(Definition):
     name = "rewrite"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, widens=True)
     requires = (STARTS, ADMIN_COMMANDS)
-    parameters = {"victim": ANY_NODE, "ms": DURATION}
+    parameters = {"victim": ANY_NODE, "ms": DURATION_PARAMETER}
     records = ("node", "ms")
     measures = ("node",)
     effective_if = "a rewrite began"
     sentence = "{node} rewrote its append-only file"
 
-    async def inject(self, system: Asking, arguments: Arguments) -> CompletedFault:
+    async def inject(self, system: SystemWithCommands, arguments: Arguments) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
         async with _slow_background_saves(system, node, arguments["ms"]):
             began = "started" in str(await send_admin_command(system, node, "BGREWRITEAOF"))
@@ -66,13 +66,13 @@ class Resync(Definition):
     name = "resync"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
     requires = (STARTS, ADMIN_COMMANDS, min_nodes(2))
-    parameters = {"victim": PRIMARY, "ms": DURATION}
+    parameters = {"victim": PRIMARY, "ms": DURATION_PARAMETER}
     records = ("node", "ms")
     measures = ("node", "full_syncs")
     effective_if = "a full synchronization began"
     sentence = "the replicas of {node} were forced to resynchronize"
 
-    async def inject(self, system: Asking, arguments: Arguments) -> CompletedFault:
+    async def inject(self, system: SystemWithCommands, arguments: Arguments) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
         if not system.target.topology().is_primary(node):
             raise Skipped(f"{node} is not a primary")
@@ -93,23 +93,25 @@ class Resync(Definition):
         )
 
 
-async def _full_sync_status(system: Asking, node: str) -> tuple[int, bool]:
+async def _full_sync_status(system: SystemWithCommands, node: str) -> tuple[int, bool]:
     """Return how many full syncs a node has started, and whether a background save is running."""
     info = str(await send_admin_command(system, node, "INFO"))
     found = re.search(r"sync_full:(\d+)", info)
     return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
 
 
-async def _set_save_delay(system: Asking, node: str, ms: int) -> None:
+async def _set_save_delay(system: SystemWithCommands, node: str, ms: int) -> None:
     """Set the delay per key so that a background save takes about `ms`."""
     keys = max(1, int(await send_admin_command(system, node, "DBSIZE")))
     await send_admin_command(
-        system, node, "CONFIG", "SET", DELAY, min(ms * 1000 // keys, MAX_KEY_DELAY_US)
+        system, node, "CONFIG", "SET", SAVE_DELAY_SETTING, min(ms * 1000 // keys, MAX_KEY_DELAY_US)
     )
 
 
 @contextlib.asynccontextmanager
-async def _slow_background_saves(system: Asking, node: str, ms: int) -> AsyncIterator[None]:
+async def _slow_background_saves(
+    system: SystemWithCommands, node: str, ms: int
+) -> AsyncIterator[None]:
     """Make each background save that starts inside the block take about `ms`."""
     try:
         await _set_save_delay(system, node, ms)
@@ -117,4 +119,4 @@ async def _slow_background_saves(system: Asking, node: str, ms: int) -> AsyncIte
     finally:
         # A server that has exited has lost the setting anyway.
         with contextlib.suppress(EnvironmentFailed):
-            await system.target.ask(node, "CONFIG", "SET", DELAY, 0)
+            await system.target.ask(node, "CONFIG", "SET", SAVE_DELAY_SETTING, 0)

@@ -31,14 +31,16 @@ from harness.redis.client import ConnectFailed, RedisConnection
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
 MAX_REPORTED_CLIENTS: Final = 20
-SCRIPTS: Final = frozenset({"eval", "evalsha", "fcall"})
+SCRIPT_COMMANDS: Final = frozenset({"eval", "evalsha", "fcall"})
 SENTINEL_NAME_PREFIX: Final = "sentinel-"
-_CALLS: Final = re.compile(r"^cmdstat_([^:]+):calls=(\d+)(?:.*?failed_calls=(\d+))?", re.MULTILINE)
-_FIELD: Final = re.compile(r"^(run_id|role|master_replid):(\S+)", re.MULTILINE)
+_COMMAND_STATS_LINE: Final = re.compile(
+    r"^cmdstat_([^:]+):calls=(\d+)(?:.*?failed_calls=(\d+))?", re.MULTILINE
+)
+_IDENTITY_FIELD: Final = re.compile(r"^(run_id|role|master_replid):(\S+)", re.MULTILINE)
 _WORD: Final = re.compile(r"[a-z_]+")
 _REPLICATION_FLAGS: Final = frozenset("SM")  # CLIENT LIST flags of replica and primary links
 
-Calls = Counter[str]  # by command name
+CallCounts = Counter[str]  # by command name
 RecordedCalls = Mapping[tuple[str, bytes], int]  # by node and command name
 
 
@@ -50,8 +52,8 @@ class _PrimaryPeriod(msgspec.Struct):
         last: The command counts at the latest poll.
     """
 
-    first: Calls
-    last: Calls
+    first: CallCounts
+    last: CallCounts
 
 
 class _ForeignClient(msgspec.Struct):
@@ -86,8 +88,8 @@ class BypassProbe:
         self._periods: dict[str, dict[tuple[str, ...], _PrimaryPeriod]] = {
             node: {} for node in nodes
         }
-        self._foreign: dict[tuple[str, str], _ForeignClient] = {}
-        self._unavailable: str | None = None
+        self._foreign_clients: dict[tuple[str, str], _ForeignClient] = {}
+        self._unavailable_reason: str | None = None
         self._poller: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
@@ -98,11 +100,11 @@ class BypassProbe:
         try:
             yield
         finally:
-            await self._stop()
+            await self._stop_polling()
             for connection in self._connections.values():
                 await connection.close()
 
-    async def _stop(self) -> None:
+    async def _stop_polling(self) -> None:
         if self._poller is not None:
             self._poller.cancel()
             await asyncio.gather(self._poller, return_exceptions=True)
@@ -123,11 +125,11 @@ class BypassProbe:
         info, clients = replies
         if isinstance(info, Exception) or "cmdstat_" not in str(info):
             why = f": {info}" if isinstance(info, Exception) else ""
-            self._unavailable = (
+            self._unavailable_reason = (
                 f"{node} does not report command statistics (INFO commandstats){why}"
             )
             return
-        identity = dict(_FIELD.findall(info))
+        identity = dict(_IDENTITY_FIELD.findall(info))
         if identity.get("role") == "master":
             calls = _parse_command_counts(info)
             period = self._periods[node].setdefault(
@@ -135,7 +137,7 @@ class BypassProbe:
             )
             period.last = calls
         if not isinstance(clients, Exception):
-            await self._note_foreign_clients(node, str(clients))
+            await self._record_foreign_clients(node, str(clients))
 
     async def _query(self, node: str, *commands: tuple[str, ...]) -> list[Any]:
         """Return a node's replies, with errors as exceptions; empty if it does not respond."""
@@ -151,7 +153,7 @@ class BypassProbe:
                 await connection.close()
             return []
 
-    async def _note_foreign_clients(self, node: str, listed: str) -> None:
+    async def _record_foreign_clients(self, node: str, listed: str) -> None:
         """Record the connections of other programs, from the reply to CLIENT LIST."""
         own = _own_addresses()
         clients = [dict(f.split("=", 1) for f in line.split() if "=" in f)
@@ -166,7 +168,9 @@ class BypassProbe:
                 continue
             if client.get("name", "").startswith(SENTINEL_NAME_PREFIX):
                 continue
-            foreign = self._foreign.setdefault((node, client["id"]), _ForeignClient(address, {}))
+            foreign = self._foreign_clients.setdefault(
+                (node, client["id"]), _ForeignClient(address, {})
+            )
             foreign.polls += 1
             foreign.sent.setdefault(_command_name(client.get("cmd", "")))
 
@@ -181,16 +185,18 @@ class BypassProbe:
                 executed.
             scripts: The source of the recorded scripts.
         """
-        await self._stop()
+        await self._stop_polling()
         await self._poll()
         surplus = {node: self._unrecorded_commands(node, executed) for node in self._periods}
         names = {name for calls in surplus.values() for name in calls}
-        names |= {name for foreign in self._foreign.values() for name in foreign.sent}
-        writing = await self._write_commands(sorted(names))
-        if writing is None:
+        names |= {name for foreign in self._foreign_clients.values() for name in foreign.sent}
+        write_commands = await self._write_commands(sorted(names))
+        if write_commands is None:
             return UnrecordedTrafficSeen(untold="no server reports which commands are writes")
-        writers = [m for m in self._foreign.values() if not writing.isdisjoint(m.sent)]
-        readers = [m for m in self._foreign.values() if m not in writers and m.polls > 1]
+        writers = [
+            m for m in self._foreign_clients.values() if not write_commands.isdisjoint(m.sent)
+        ]
+        readers = [m for m in self._foreign_clients.values() if m not in writers and m.polls > 1]
         recorded = Counter(executed)
         # Attribute surplus writes to the application's unanswered commands only if no foreign
         # writer could have sent them.
@@ -200,27 +206,34 @@ class BypassProbe:
         may_be_from_script = _script_may_call({*executed, *unanswered}, scripts)
         written, uncertain = {}, set[str]()
         for node, calls in surplus.items():
-            found = {name: n for name, n in calls.items() if name in writing - SCRIPTS}
+            surplus_writes = {
+                name: n for name, n in calls.items() if name in write_commands - SCRIPT_COMMANDS
+            }
             # The statistics include commands inside scripts, which may be the application's own.
             certain = {
                 name: n
                 for name, n in calls.items()
-                if name in SCRIPTS or (name in found and not may_be_from_script(name))
+                if name in SCRIPT_COMMANDS
+                or (name in surplus_writes and not may_be_from_script(name))
             }
-            if found and (certain or writers):
-                written[node] = certain or found
-                uncertain.update(() if certain else found)
+            if surplus_writes and (certain or writers):
+                written[node] = certain or surplus_writes
+                uncertain.update(() if certain else surplus_writes)
         return UnrecordedTrafficSeen(
             written=written,
             of_scripts=sorted(uncertain),
-            writers=[_describe(foreign) for foreign in writers[:MAX_REPORTED_CLIENTS]],
-            readers=[_describe(foreign) for foreign in readers[:MAX_REPORTED_CLIENTS]],
-            untold=self._unavailable,
+            writers=[
+                _describe_foreign_client(foreign) for foreign in writers[:MAX_REPORTED_CLIENTS]
+            ],
+            readers=[
+                _describe_foreign_client(foreign) for foreign in readers[:MAX_REPORTED_CLIENTS]
+            ],
+            untold=self._unavailable_reason,
         )
 
-    def _unrecorded_commands(self, node: str, recorded: RecordedCalls) -> Calls:
+    def _unrecorded_commands(self, node: str, recorded: RecordedCalls) -> CallCounts:
         """Return the commands that a node executed in excess of the recorded counts."""
-        surplus: Calls = Counter()
+        surplus: CallCounts = Counter()
         for period in self._periods[node].values():
             surplus += period.last - period.first
         for (at, name), count in recorded.items():
@@ -234,7 +247,7 @@ class BypassProbe:
             for reply in await self._query(node, ("COMMAND", "INFO", *names, "set")):
                 if isinstance(reply, list):
                     known = [each for each in reply if each]
-                    return {str(each[0]) for each in known if "write" in each[2]} | SCRIPTS
+                    return {str(each[0]) for each in known if "write" in each[2]} | SCRIPT_COMMANDS
         return None
 
 
@@ -253,10 +266,10 @@ def _own_addresses() -> set[str]:
     return found
 
 
-def _parse_command_counts(info: str) -> Calls:
+def _parse_command_counts(info: str) -> CallCounts:
     """Return the successful calls of each command, summed over its subcommands."""
-    found: Calls = Counter()
-    for name, calls, failed in _CALLS.findall(info):
+    found: CallCounts = Counter()
+    for name, calls, failed in _COMMAND_STATS_LINE.findall(info):
         found[_command_name(name)] += int(calls) - int(failed or 0)
     return found
 
@@ -269,12 +282,12 @@ def _script_may_call(
     recorded: Collection[tuple[str, bytes]], scripts: Iterable[str]
 ) -> Callable[[str], bool]:
     """Return a predicate: whether a recorded script may have called a given command."""
-    names = {name.decode("latin-1").lower() for _, name in recorded} & SCRIPTS
+    names = {name.decode("latin-1").lower() for _, name in recorded} & SCRIPT_COMMANDS
     words = {word for text in scripts for word in _WORD.findall(text.lower())}
     # If the source of a script is unknown, as for any function, it may call every command.
-    unseen = bool(names) and (not words or "fcall" in names)
-    return lambda name: unseen or name in words
+    has_unknown_source = bool(names) and (not words or "fcall" in names)
+    return lambda name: has_unknown_source or name in words
 
 
-def _describe(foreign: _ForeignClient) -> str:
+def _describe_foreign_client(foreign: _ForeignClient) -> str:
     return f"{foreign.address} ({', '.join(foreign.sent)})"

@@ -22,14 +22,16 @@ POLL_INTERVAL_S: Final = 0.1
 TIMEOUT_S: Final = 2.0
 JITTER_NS: Final = 5_000_000  # samples within this margin of the fastest round trip count as fast
 
-Open = Callable[[str], RedisConnection]
-Bounds = tuple[int, int]  # lower and upper bound of a clock's offset, in ns
+ConnectionFactory = Callable[[str], RedisConnection]
+OffsetBounds = tuple[int, int]  # lower and upper bound of a clock's offset, in ns
 
 
 class ClockProbe:
     """Polls TIME on the given nodes, and bounds the offset of each node's clock."""
 
-    def __init__(self, nodes: Sequence[str], open_to: Open, now: Callable[[], int]) -> None:
+    def __init__(
+        self, nodes: Sequence[str], open_to: ConnectionFactory, now: Callable[[], int]
+    ) -> None:
         """Create the probe.
 
         Args:
@@ -38,7 +40,7 @@ class ClockProbe:
         """
         self._open_to = open_to
         self._now = now
-        self._samples: dict[str, list[Bounds]] = {node: [] for node in nodes}
+        self._samples: dict[str, list[OffsetBounds]] = {node: [] for node in nodes}
 
     @contextlib.asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
@@ -86,7 +88,7 @@ class ClockProbe:
         )
 
 
-def offset_bounds(samples: Sequence[Bounds]) -> Bounds:
+def offset_bounds(samples: Sequence[OffsetBounds]) -> OffsetBounds:
     """Combine a node's samples into bounds on its clock offset for the whole run.
 
     Samples with a fast round trip give the tightest bounds. A slow sample widens them only if it

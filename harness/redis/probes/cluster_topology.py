@@ -17,7 +17,7 @@ import redis.exceptions as rx
 from harness.history.events import RoutesSeen
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import is_malformed_redirection
-from harness.redis.probes.slot_owners import AGREE_S
+from harness.redis.probes.slot_owners import SLOT_AGREEMENT_TIMEOUT_S
 from harness.topology import SLOTS, slot_of
 
 POLL_INTERVAL_S: Final = 0.25
@@ -43,7 +43,7 @@ class _NodeReport(NamedTuple):
     """
 
     id: str
-    views: Mapping[str, View | None]  # by the command that reported the view
+    views: Mapping[str, SlotView | None]  # by the command that reported the view
     addresses: Sequence[tuple[str, tuple[str, int]]]  # (node id, address)
     role: Any
     info: Any
@@ -91,11 +91,11 @@ async def check_reported_topology(
         silent = [node for node, report in responses.items() if report is None]
         problems = list(_topology_problems(reports, all_replied=not silent))
         elapsed = now() - began
-        if not silent and elapsed > AGREE_S * 1e9 / 2:
+        if not silent and elapsed > SLOT_AGREEMENT_TIMEOUT_S * 1e9 / 2:
             late_polls.append(
                 ([node for node, report in reports.items() if report.is_primary], set(problems))
             )
-        if not (problems or silent) or elapsed > AGREE_S * 1e9:
+        if not (problems or silent) or elapsed > SLOT_AGREEMENT_TIMEOUT_S * 1e9:
             return RoutesSeen(
                 nodes=list(reports), silent=silent, wrong=problems[:MAX_REPORTED_PROBLEMS],
                 count=len(problems), after_ms=elapsed // 1_000_000,
@@ -115,11 +115,13 @@ async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _Node
     try:
         async with asyncio.timeout(QUERY_TIMEOUT_S):
             await connection.open()
-            id, slots, shards, nodes, role, info, writes = await connection.calls(*_QUERIES)
+            id, slots, shards, nodes, role, info, readwrite_reply = await connection.calls(
+                *_QUERIES
+            )
             # Without READWRITE, replicas would seem to serve the keys.
-            if isinstance(writes, Exception):
+            if isinstance(readwrite_reply, Exception):
                 keys = ()
-            found = [(await connection.calls(("EXISTS", key)))[0] for key in keys]
+            exists_replies = [(await connection.calls(("EXISTS", key)))[0] for key in keys]
             await connection.calls(("READONLY",))  # fails without cluster mode
             read = [key for key in keys if await _serves_read(connection, key)]
         if not isinstance(role, Exception):
@@ -129,7 +131,7 @@ async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _Node
             "CLUSTER SHARDS": _parse_shards(shards),
             "CLUSTER NODES": _parse_nodes(nodes),
         }
-        addresses = list(_addresses(slots))
+        addresses = list(_parse_node_addresses(slots))
     except (ConnectFailed, rx.RedisError, OSError, EOFError, TimeoutError, WrongReply):
         return None
     except (ValueError, TypeError, LookupError):  # a malformed reply
@@ -139,7 +141,7 @@ async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _Node
     # Ignore other errors: the server may lack the command, or deny it to this user.
     refusals = {
         key: reply if _is_not_served_error(reply) else None
-        for key, reply in zip(keys, found, strict=True)
+        for key, reply in zip(keys, exists_replies, strict=True)
         if not isinstance(reply, Exception)
         or _is_not_served_error(reply)
         or isinstance(reply, _MIGRATION_ERRORS)
@@ -191,10 +193,10 @@ def _topology_problems(reports: Mapping[str, _NodeReport], *, all_replied: bool)
 
 # --- cluster views: lists of (first slot, last slot, primary id, replica ids)
 
-View = list[tuple[int, int, str, list[str]]]
+SlotView = list[tuple[int, int, str, list[str]]]
 
 
-def _parse_slots(reply: Any) -> View | None:
+def _parse_slots(reply: Any) -> SlotView | None:
     if isinstance(reply, Exception):
         return None
     return [
@@ -203,15 +205,15 @@ def _parse_slots(reply: Any) -> View | None:
     ]
 
 
-def _addresses(reply: Any) -> Iterator[tuple[str, tuple[str, int]]]:
+def _parse_node_addresses(reply: Any) -> Iterator[tuple[str, tuple[str, int]]]:
     for _, _, *members in () if isinstance(reply, Exception) else reply:
         yield from ((str(id), (str(host or ""), int(port))) for host, port, id, *_ in members)
 
 
-def _parse_shards(reply: Any) -> View | None:
+def _parse_shards(reply: Any) -> SlotView | None:
     if isinstance(reply, Exception):  # before Redis 7.0
         return None
-    view: View = []
+    view: SlotView = []
     for shard in map(_pairs_to_dict, reply):
         members = [_pairs_to_dict(each) for each in shard["nodes"]]
         # A failed primary is still listed as a master, alongside its successor.
@@ -228,11 +230,11 @@ def _pairs_to_dict(flat: Sequence[Any]) -> dict[str, Any]:
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
-def _parse_nodes(reply: Any) -> View | None:
+def _parse_nodes(reply: Any) -> SlotView | None:
     if isinstance(reply, Exception):
         return None
     lines = [line.split() for line in str(reply).splitlines()]
-    view: View = []
+    view: SlotView = []
     for id, _, _, _, _, _, _, _, *slots in lines:
         replicas = [line[0] for line in lines if line[3] == id and "fail" not in line[2]]
         # An entry in brackets marks a slot that is being imported or migrated.
@@ -242,7 +244,7 @@ def _parse_nodes(reply: Any) -> View | None:
 
 
 def _view_problems(
-    view: View | None,
+    view: SlotView | None,
     by_id: Mapping[str, str],
     primaries: set[str],
     owner: Mapping[int, str],

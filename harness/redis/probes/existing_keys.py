@@ -13,7 +13,7 @@ from harness.redis.client import RedisConnection, replies
 
 MAX_EXISTING_KEYS: Final = 1_000_000  # listing more takes too much time and memory
 SCAN_COUNT: Final = 2000
-_DATABASE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
+_KEYSPACE_LINE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
 
 ExistingKeys = dict[int, set[str]]  # key names in Latin-1, by database; a set may be empty
 
@@ -23,10 +23,10 @@ async def collect_existing_keys(connection: RedisConnection, to: ExistingKeys) -
 
     Raises `RedisError` or `WrongReply`.
     """
-    found = _DATABASE.findall(str(await connection.call("INFO", "keyspace")))
-    if sum(int(count) for _, count in found) > MAX_EXISTING_KEYS:
+    key_counts = _KEYSPACE_LINE.findall(str(await connection.call("INFO", "keyspace")))
+    if sum(int(count) for _, count in key_counts) > MAX_EXISTING_KEYS:
         return False
-    for database, _ in found:
+    for database, _ in key_counts:
         keys = to.setdefault(int(database), set())
         if database != "0":
             await connection.call("SELECT", database)

@@ -41,7 +41,7 @@ from harness.topology import Shard
 
 STABLE_ROUNDS: Final = 3
 MAX_ROUNDS: Final = 10  # give up after this many rounds if the differences keep changing
-PAUSE_S: Final = 1.0
+ROUND_INTERVAL_S: Final = 1.0
 CATCH_UP_TIMEOUT_S: Final = 30.0
 POLL_S: Final = 0.02
 TIMEOUT_S: Final = 10.0  # per batch of commands
@@ -62,13 +62,17 @@ READ_COMMANDS: Final[dict[str, Callable[[str], tuple[Any, ...]]]] = {
     "set": lambda key: ("SMEMBERS", key),
     "hash": lambda key: ("HGETALL", key),
     "zset": lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"),
-    "stream": lambda key: (*copied_streams.READ[0], key, *copied_streams.READ[1]),
+    "stream": lambda key: (
+        *copied_streams.FULL_READ_COMMAND[0],
+        key,
+        *copied_streams.FULL_READ_COMMAND[1],
+    ),
     # These types are not read with DUMP, because equal values can have different dumps: a vector
     # set's graph is random.
     "array": lambda key: ("ARSCAN", key, 0, 2**64 - 2),
     "vectorset": lambda key: ("VRANDMEMBER", key, 2**31 - 1),  # all elements
 }
-_EMPTY: Final[dict[str, Any]] = {
+_REPLY_FOR_MISSING_KEY: Final[dict[str, Any]] = {
     "string": None,
     "zset": [],
     "list": [],
@@ -83,7 +87,7 @@ class CannotCompare(Exception):
     """The nodes could not be compared; the message gives the reason."""
 
 
-Open = Callable[[str], RedisConnection]
+ConnectionFactory = Callable[[str], RedisConnection]
 # By (node, key): descriptions of the value on the primary and on that node.
 _Differences = dict[tuple[str, str], tuple[str, str]]
 
@@ -126,19 +130,19 @@ class _KeyState:
         return text + ("" if self.deadline_ms is None else f", expires at {self.deadline_ms} ms")
 
     def _full_text(self) -> str:
-        fields = f" whose fields expire at {_format(self.fields)} ms" if self.fields else ""
-        return f"{self.type} {_format(self.value)}{fields}"
+        fields = f" whose fields expire at {_format_value(self.fields)} ms" if self.fields else ""
+        return f"{self.type} {_format_value(self.value)}{fields}"
 
 
 class _NodeReader:
     """Reads the replication state and the data of one node."""
 
-    def __init__(self, name: str, open_to: Open) -> None:
+    def __init__(self, name: str, open_to: ConnectionFactory) -> None:
         self.name = name
         self._open_to = open_to
         self._connection: RedisConnection | None = None
         self._has_command: dict[str, bool] = {}  # by command name
-        self._relative: bool | None = None
+        self._has_relative_ttls: bool | None = None
 
     @property
     def has_absolute_expiry(self) -> bool:
@@ -150,11 +154,11 @@ class _NodeReader:
 
         A replica that receives a TTL late then keeps the key longer.
         """
-        if self._relative is None:
+        if self._has_relative_ttls is None:
             (info,) = await self.calls(("INFO", "server"))
             found = re.search(r"^redis_version:[0-6]\.", str(info), re.MULTILINE)
-            self._relative = found is not None
-        return self._relative
+            self._has_relative_ttls = found is not None
+        return self._has_relative_ttls
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
         """Return the replies to commands, error replies as exceptions; raises `CannotCompare`."""
@@ -168,7 +172,7 @@ class _NodeReader:
             await self.close()
             raise CannotCompare(f"{self.name} could not be queried: {e}") from e
 
-    async def in_batches(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
+    async def call_in_batches(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
         found: list[Any] = []
         for start in range(0, len(commands), BATCH_SIZE):
             found += await self.calls(*commands[start : start + BATCH_SIZE])
@@ -200,7 +204,7 @@ class _NodeReader:
         if len(role) <= offset_index:
             raise CannotCompare(f"{self.name} returned a malformed reply to ROLE: {role}")
         connected = name == "primary" or role[3] == "connected"
-        offset = self._integer("ROLE", role[offset_index]) if connected else -1
+        offset = self._parse_integer_reply("ROLE", role[offset_index]) if connected else -1
         return name, replid[1] if replid else "", offset
 
     async def time_ms(self) -> int:
@@ -214,7 +218,7 @@ class _NodeReader:
 
     async def read_key_states(self, keys: Sequence[str]) -> dict[str, _KeyState]:
         """Return the state of those `keys` that exist on this node."""
-        types = await self.in_batches([("TYPE", key) for key in keys])
+        types = await self.call_in_batches([("TYPE", key) for key in keys])
         for key, type in zip(keys, types, strict=True):
             self._raise_if_error(f"TYPE {key}", type)
         existing = {k: str(t) for k, t in zip(keys, types, strict=True) if t != "none"}
@@ -222,7 +226,7 @@ class _NodeReader:
         reads = [
             READ_COMMANDS[t](k) if t in READ_COMMANDS else ("DUMP", k) for k, t in existing.items()
         ]
-        values = await self.in_batches(reads)
+        values = await self.call_in_batches(reads)
         fields = await self._field_expiry_times([k for k, t in existing.items() if t == "hash"])
         states = {}
         for (key, type), read, value in zip(existing.items(), reads, values, strict=True):
@@ -231,7 +235,7 @@ class _NodeReader:
             if type == "stream" and "unknown subcommand" in str(value).lower():
                 value = await read_in_parts(key, self._call_for_arrays)  # before Redis 6.0
             self._raise_if_error(" ".join(map(str, read)), value)
-            if value == _EMPTY.get(type, ...) or value is None:
+            if value == _REPLY_FOR_MISSING_KEY.get(type, ...) or value is None:
                 continue  # the key expired after its TYPE was read
             try:
                 comparable, consumers = (
@@ -253,16 +257,16 @@ class _NodeReader:
         if not keys:
             return {}
         if await self._supports_command("PEXPIRETIME", keys[0]):
-            found = await self.in_batches([("PEXPIRETIME", key) for key in keys])
-            expiry_times = [self._integer("PEXPIRETIME", each) for each in found]
+            found = await self.call_in_batches([("PEXPIRETIME", key) for key in keys])
+            expiry_times = [self._parse_integer_reply("PEXPIRETIME", each) for each in found]
             return {k: d if d >= 0 else None for k, d in zip(keys, expiry_times, strict=True)}
         # Before Redis 7.0 there is no PEXPIRETIME, so derive approximate expiry times from TTLs.
-        found = await self.in_batches([("PTTL", key) for key in keys])
+        found = await self.call_in_batches([("PTTL", key) for key in keys])
         now = await self.time_ms()
-        ttls = [self._integer("PTTL", each) for each in found]
+        ttls = [self._parse_integer_reply("PTTL", each) for each in found]
         return {k: now + d if d >= 0 else None for k, d in zip(keys, ttls, strict=True)}
 
-    def _integer(self, command: str, reply: Any) -> int:
+    def _parse_integer_reply(self, command: str, reply: Any) -> int:
         self._raise_if_error(command, reply)
         try:
             return replies.integer(command, reply)
@@ -288,7 +292,7 @@ class _NodeReader:
 
     async def _call_for_arrays(self, commands: Sequence[Sequence[Any]]) -> list[list[Any]]:
         """Send commands that return arrays; nil becomes []. Raises `CannotCompare`."""
-        found = await self.in_batches(commands)
+        found = await self.call_in_batches(commands)
         for command, reply in zip(commands, found, strict=True):
             self._raise_if_error(f"{command[0]} {command[1]}", reply)
             if not isinstance(reply, (list, NoneType)):
@@ -311,7 +315,7 @@ class _NodeReader:
 async def compare(
     shard: Shard,
     keys: Sequence[str],
-    open_to: Open,
+    open_to: ConnectionFactory,
     now_s: Callable[[], float],
     *,
     gone: Container[str] = (),
@@ -380,23 +384,33 @@ async def _compare_until_stable(
     nodes: dict[str, _NodeReader], primary: str, replicas: Sequence[str], keys: Sequence[str]
 ) -> ReplicasCompared:
     """Compare in rounds until the nodes agree, or the differences are stable."""
-    stable, before = 0, None
+    stable_rounds, previous_differences = 0, None
     suspect_keys = keys
-    first: _ComparisonRound | None = None
+    first_round: _ComparisonRound | None = None
     for round_number in range(1, MAX_ROUNDS + 1):
-        seen = await _compare_once(nodes, primary, replicas, suspect_keys)
-        first, differences = first or seen, seen.lingering | seen.differences
-        stable = stable + 1 if differences == before else 1
-        before = differences
-        if not differences or stable >= STABLE_ROUNDS or seen.lingering:
+        this_round = await _compare_once(nodes, primary, replicas, suspect_keys)
+        first_round, differences = (
+            first_round or this_round,
+            this_round.lingering | this_round.differences,
+        )
+        stable_rounds = stable_rounds + 1 if differences == previous_differences else 1
+        previous_differences = differences
+        if not differences or stable_rounds >= STABLE_ROUNDS or this_round.lingering:
             return ReplicasCompared(
-                keys=len(keys), held=first.held, primary=primary, replicas=list(replicas),
-                looks=round_number, differences=_differences_to_report(primary, differences),
-                count=len(differences), groups=first.groups,
-                consumers=_differences_to_report(primary, first.consumers)[:1],
-                consumers_count=len(first.consumers), late=first.late, late_ms=first.late_ms,
-            )  # fmt: skip
-        await asyncio.sleep(PAUSE_S)
+                keys=len(keys),
+                held=first_round.held,
+                primary=primary,
+                replicas=list(replicas),
+                looks=round_number,
+                differences=_differences_to_report(primary, differences),
+                count=len(differences),
+                groups=first_round.groups,
+                consumers=_differences_to_report(primary, first_round.consumers)[:1],
+                consumers_count=len(first_round.consumers),
+                late=first_round.late,
+                late_ms=first_round.late_ms,
+            )
+        await asyncio.sleep(ROUND_INTERVAL_S)
         suspect_keys = list(dict.fromkeys(key for _, key in differences))
     raise CannotCompare(f"the data on the nodes was still changing after {MAX_ROUNDS} comparisons")
 
@@ -458,17 +472,17 @@ async def _compare_once(
     for name in replicas:
         for key in keys:
             on_primary, on_replica = by_node[primary].get(key), by_node[name].get(key)
-            if _expired(on_primary, now_ms) or _expired(on_replica, now_ms):
+            if _is_expired(on_primary, now_ms) or _is_expired(on_replica, now_ms):
                 continue
             if relative and (lag_ms := _expiry_lag_ms(on_primary, on_replica)) > TTL_TOLERANCE_MS:
                 late.append(lag_ms)
                 on_replica = (
                     on_primary and on_replica and on_replica.with_expiry(on_primary.deadline_ms)
                 )
-            if not _is_equal(on_primary, on_replica, exact=exact):
+            if not _key_states_match(on_primary, on_replica, exact=exact):
                 differences[name, key] = (
-                    _describe(on_primary, on_replica),
-                    _describe(on_replica, on_primary),
+                    _describe_key_state(on_primary, on_replica),
+                    _describe_key_state(on_replica, on_primary),
                 )
             elif (
                 on_primary is not None
@@ -476,8 +490,8 @@ async def _compare_once(
                 and on_primary.consumers != on_replica.consumers
             ):
                 consumers[name, key] = (
-                    _format(on_primary.consumers),
-                    _format(on_replica.consumers),
+                    _format_value(on_primary.consumers),
+                    _format_value(on_replica.consumers),
                 )
     groups = sum(len(held.consumers) for held in by_node[primary].values())
     held = len(by_node[primary])
@@ -496,41 +510,48 @@ async def _compare_once(
 
 
 async def _lingering_expired_keys(
-    replica: _NodeReader, held: dict[str, _KeyState]
+    replica: _NodeReader, key_states: dict[str, _KeyState]
 ) -> dict[str, _KeyState] | None:
     """Return the expired keys that a replica still returns after `STABLE_ROUNDS` unchanged rounds.
 
     Returns None, without waiting, if no key has been expired for `EXPIRY_GRACE_MS`.
     """
-    now_ms = await replica.time_ms() if held else 0
+    now_ms = await replica.time_ms() if key_states else 0
     remaining = {
-        key: state for key, state in held.items() if _expired(state, now_ms - EXPIRY_GRACE_MS)
+        key: state
+        for key, state in key_states.items()
+        if _is_expired(state, now_ms - EXPIRY_GRACE_MS)
     }
     if not remaining:
         return None
     stable = 0
     for _ in range(MAX_ROUNDS):
-        await asyncio.sleep(PAUSE_S)
-        before, held = remaining, await replica.read_key_states(list(remaining))
-        remaining = {key: state for key, state in before.items() if held.get(key) == state}
+        await asyncio.sleep(ROUND_INTERVAL_S)
+        before, key_states = remaining, await replica.read_key_states(list(remaining))
+        remaining = {key: state for key, state in before.items() if key_states.get(key) == state}
         stable = stable + 1 if remaining == before else 0
         if not remaining or stable == STABLE_ROUNDS:
             return remaining
     return {}  # the keys are disappearing, although slowly
 
 
-def _expired(state: _KeyState | None, now_ms: int) -> bool:
+def _is_expired(state: _KeyState | None, now_ms: int) -> bool:
     return state is not None and state.deadline_ms is not None and state.deadline_ms <= now_ms
 
 
-def _expiry_lag_ms(one: _KeyState | None, other: _KeyState | None) -> int:
+def _expiry_lag_ms(on_primary: _KeyState | None, on_replica: _KeyState | None) -> int:
     """Return how much later a key expires on a replica than on the primary."""
-    if one is None or other is None or one.deadline_ms is None or other.deadline_ms is None:
+    if (
+        on_primary is None
+        or on_replica is None
+        or on_primary.deadline_ms is None
+        or on_replica.deadline_ms is None
+    ):
         return 0
-    return other.deadline_ms - one.deadline_ms
+    return on_replica.deadline_ms - on_primary.deadline_ms
 
 
-def _is_equal(one: _KeyState | None, other: _KeyState | None, *, exact: bool) -> bool:
+def _key_states_match(one: _KeyState | None, other: _KeyState | None, *, exact: bool) -> bool:
     """Return whether two states of a key agree. Unless `exact`, expiry times may differ a
     little."""
     if one is None or other is None:
@@ -542,17 +563,17 @@ def _is_equal(one: _KeyState | None, other: _KeyState | None, *, exact: bool) ->
     return abs(one.deadline_ms - other.deadline_ms) <= (0 if exact else TTL_TOLERANCE_MS)
 
 
-def _format(value: Any) -> str:
+def _format_value(value: Any) -> str:
     """Format a normalized value for a message."""
     if isinstance(value, tuple):
-        return f"[{', '.join(map(_format, value))}]"
+        return f"[{', '.join(map(_format_value, value))}]"
     if isinstance(value, str):
         plain = value.isprintable() and not set(value) & set(' ,[]"')
         return value if value and plain else json.dumps(value)
     return "nil" if value is None else str(value)
 
 
-def _describe(state: _KeyState | None, other: _KeyState | None) -> str:
+def _describe_key_state(state: _KeyState | None, other: _KeyState | None) -> str:
     return "nothing" if state is None else state.describe(other)
 
 

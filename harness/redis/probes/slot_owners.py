@@ -13,7 +13,7 @@ from harness.history.events import SlotsSeen
 from harness.topology import SLOTS
 
 # How long the nodes may take to agree on the slot owners after the faults are healed.
-AGREE_S = 30.0
+SLOT_AGREEMENT_TIMEOUT_S = 30.0
 HARNESS_MIGRATION_TIMEOUT_S = 90.0  # generous, because the machine may be busy
 POLL_INTERVAL_S = 0.2
 # the limit on the reported slot owners of all nodes together, so they fit in a history line
@@ -44,15 +44,17 @@ async def wait_for_slot_agreement(
         used: The slots of the run's keys.
         now: Returns the current time, in ns.
     """
-    began = last_by_hand = now()
+    began = last_harness_migration = now()
     primaries: dict[str, str] = {}  # by shard
     changes = 0
     while True:
         # Query migrations before owners: otherwise a migration that ends in between would leave the
         # views outdated.
-        by_hand = target.unfinished_moves() if isinstance(target, HarnessDrivenMigration) else []
-        if by_hand:
-            last_by_hand = now()
+        harness_migrations = (
+            target.unfinished_moves() if isinstance(target, HarnessDrivenMigration) else []
+        )
+        if harness_migrations:
+            last_harness_migration = now()
         moving = await target.moves_under_way()
         views = [await _query_slot_owners(target, node) for node in nodes]
         texts = {
@@ -64,19 +66,24 @@ async def wait_for_slot_agreement(
         agreed = len(set(texts.values())) == 1 and None not in texts.values()
         timed_out = (
             after_ms > HARNESS_MIGRATION_TIMEOUT_S * 1000
-            if by_hand
-            else now() - last_by_hand > AGREE_S * 1e9
+            if harness_migrations
+            else now() - last_harness_migration > SLOT_AGREEMENT_TIMEOUT_S * 1e9
         )
         if (agreed and not moving and not unowned) or timed_out:
             target.topology()  # triggers a refresh of the clients' view
             await asyncio.sleep(POLL_INTERVAL_S)
-            strays = await _count_keys_in_foreign_slots(
+            misplaced_keys = await _count_keys_in_foreign_slots(
                 target, views[0], used[:: len(used) // MAX_SAMPLED_SLOTS + 1]
             )
             return SlotsSeen(
-                owners=texts, moving=moving, unowned=unowned, strays=strays, after_ms=after_ms,
-                by_hand=by_hand, changes=changes,
-            )  # fmt: skip
+                owners=texts,
+                moving=moving,
+                unowned=unowned,
+                strays=misplaced_keys,
+                after_ms=after_ms,
+                by_hand=harness_migrations,
+                changes=changes,
+            )
         for shard in target.topology().shards:
             if shard.primary is not None:
                 changes += primaries.get(shard.name, shard.primary) != shard.primary

@@ -17,7 +17,7 @@ from typing import Final
 import redis.exceptions as rx
 
 from harness.db import Database
-from harness.environments.protocol import CanWatchPoints
+from harness.environments.protocol import CanWatchFailpoints
 from harness.history.events import StalePrimaryProbes, StalePrimaryRead
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.topology import Shard, slot_of
@@ -44,17 +44,17 @@ class StalePrimaryProbe:
 
     def __init__(
         self,
-        env: CanWatchPoints,
+        env: CanWatchFailpoints,
         target: Database,
         open_to: Callable[[str], RedisConnection],
         now: Callable[[], int],
     ) -> None:
         self._env, self._target, self._open_to, self._now = env, target, open_to, now
-        self._point = target.features.takeover_point
-        self._serving = {shard.name: shard.primary for shard in target.topology().shards}
+        self._takeover_point = target.features.takeover_point
+        self._primary_by_shard = {shard.name: shard.primary for shard in target.topology().shards}
         self._probes: dict[str, asyncio.Task[None]] = {}  # by the old primary
         self._takeovers = 0
-        self._served: list[StalePrimaryRead] = []
+        self._stale_reads: list[StalePrimaryRead] = []
         self._watching = asyncio.create_task(self._watch_takeovers())
 
     async def stop(self) -> StalePrimaryProbes | None:
@@ -66,35 +66,37 @@ class StalePrimaryProbe:
             if isinstance(ended, Exception):  # a failed probe must not look like a refused read
                 raise ended
         seen = StalePrimaryProbes(
-            asked=self._takeovers, count=len(self._served), served=self._served[:MAX_REPORTED_READS]
+            asked=self._takeovers,
+            count=len(self._stale_reads),
+            served=self._stale_reads[:MAX_REPORTED_READS],
         )
         return seen if self._takeovers else None
 
     async def _watch_takeovers(self) -> None:
         while True:
-            new, _ = await self._env.next_point(lambda _: True, self._point)
+            new, _ = await self._env.next_point(lambda _: True, self._takeover_point)
             shard = self._target.topology().of_node(new)
-            old = None if shard is None else self._serving.get(shard.name)
+            old = None if shard is None else self._primary_by_shard.get(shard.name)
             for node in (new, old):  # the new primary is allowed to serve now
                 if node in self._probes:
                     self._probes.pop(node).cancel()
             if shard is not None and old is None:
-                self._serving[shard.name] = new
+                self._primary_by_shard[shard.name] = new
             elif shard is not None and shard.slots and old not in (None, new):
-                self._probes[old] = asyncio.create_task(self._probe(shard, old, new))
+                self._probes[old] = asyncio.create_task(self._probe_old_primary(shard, old, new))
 
-    async def _probe(self, shard: Shard, old: str, new: str) -> None:
+    async def _probe_old_primary(self, shard: Shard, old: str, new: str) -> None:
         key = next(k for n in itertools.count() if shard.serves(slot_of(k := f"rival {n}")))
         # A read on the old primary is a violation only once the new primary has served a read.
         if not await self._serves_as_primary(new, READ_ATTEMPTS[0][1], key):
             return
-        self._serving[shard.name], since = new, self._now()
+        self._primary_by_shard[shard.name], since = new, self._now()
         self._takeovers += 1
         for after_s, commands in READ_ATTEMPTS:
             await asyncio.sleep(after_s)
             if await self._serves_as_primary(old, commands, key):
                 how = commands[-1][0]
-                self._served.append(
+                self._stale_reads.append(
                     StalePrimaryRead(old=old, new=new, since=since, time=self._now(), how=how)
                 )
                 return

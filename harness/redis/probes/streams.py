@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 # The arguments before and after the key of the command that reads a whole stream, since Redis 6.0.
 # For older servers see `read_in_parts`.
-READ: Final = ("XINFO", "STREAM"), ("FULL", "COUNT", 0)
+FULL_READ_COMMAND: Final = ("XINFO", "STREAM"), ("FULL", "COUNT", 0)
 # The fields of XINFO STREAM FULL to compare. Redis 6.2 calls the pending entries `pel`.
 _STREAM_FIELDS: Final = ("length", "last-generated-id", "entries")
 _GROUP_FIELDS: Final = ("name", "last-delivered-id")
@@ -15,7 +15,7 @@ _PENDING_FIELDS: Final = ("pending", "pel")
 MAX_PENDING_ENTRIES: Final = 10_000
 
 
-class Stream(NamedTuple):
+class StreamState(NamedTuple):
     """The comparable state of a stream.
 
     Attributes:
@@ -28,7 +28,7 @@ class Stream(NamedTuple):
     consumers: tuple[tuple[str, tuple[str, ...]], ...]
 
 
-def parse_stream_info(reply: Any) -> Stream:
+def parse_stream_info(reply: Any) -> StreamState:
     """Parse a reply to XINFO STREAM FULL."""
     stream = _pairs_to_dict(reply)
     groups, consumers = [], []
@@ -41,7 +41,7 @@ def parse_stream_info(reply: Any) -> Stream:
         )
         consumers.append((str(each["name"]), tuple(names)))
     value = (*(as_tuple(stream.get(name)) for name in _STREAM_FIELDS), tuple(sorted(groups)))
-    return Stream(value, tuple(sorted(consumers)))
+    return StreamState(value, tuple(sorted(consumers)))
 
 
 async def read_in_parts(
@@ -67,11 +67,11 @@ async def read_in_parts(
         full_groups.append(
             ["name", name, "last-delivered-id", last, "pel", pending, "consumers", consumers]
         )
-    known = {"entries": entries, "groups": full_groups}
+    replaced_fields = {"entries": entries, "groups": full_groups}
     other_fields = {
-        name: value for name, value in _pairs_to_dict(stream).items() if name not in known
+        name: value for name, value in _pairs_to_dict(stream).items() if name not in replaced_fields
     }
-    return [element for item in {**other_fields, **known}.items() for element in item]
+    return [element for item in {**other_fields, **replaced_fields}.items() for element in item]
 
 
 def _pairs_to_dict(flat: Any) -> dict[str, Any]:

@@ -23,10 +23,10 @@ KEYS_PER_KIND: Final = {
     "number": 2, "text": 2, "bitmap": 2, "payload": 2, "hyperloglog": 2, "list": 2, "hash": 2,
     "set": 3, "sorted-set": 3, "geo": 2, "stream": 2,
 }  # fmt: skip
-STRINGS: Final = ("number", "text", "bitmap")
-TYPES: Final = {**dict.fromkeys((*STRINGS, "payload"), "string"), "geo": "sorted-set"}
-SORTED: Final = ("list", "set", "sorted-set")
-NUMERIC: Final = ("INCR", "DECR", "INCRBY", "DECRBY", "INCRBYFLOAT")
+STRING_KINDS: Final = ("number", "text", "bitmap")
+TYPE_BY_KIND: Final = {**dict.fromkeys((*STRING_KINDS, "payload"), "string"), "geo": "sorted-set"}
+SORTABLE_KINDS: Final = ("list", "set", "sorted-set")
+NUMERIC_COMMANDS: Final = ("INCR", "DECR", "INCRBY", "DECRBY", "INCRBYFLOAT")
 
 NUL, LINES, TEXT, BINARY = "a\0b", "$1\r\nb\r\n", "é漢🙂", ["\x80\xff\0\n"]
 MEMBERS: Final = ("a", "b", "c", "a", "b", "c", "d", "1", "2", "3.5", "", NUL, LINES, TEXT, BINARY)
@@ -34,8 +34,15 @@ TEXTS: Final = ("cab hello", "abcabc", "xaybzc", "below", NUL, LINES, TEXT, "")
 NUMBERS: Final = ("0", "1", "2", "3", "-1", "10", "100", "-7")
 FLOATS: Final = ("0.5", "2.25", "-1.5", "10", "0.125", "0.1", "0.7")
 # Numbers that change if they are stored as a double, or parsed as a number at all.
-LARGE: Final = ("9007199254740993", "-9007199254740995")
-PRECISE: Final = (*LARGE, "007", "1e3", "0.30000000000000004", "+5", " 1")
+LARGE_INTEGERS: Final = ("9007199254740993", "-9007199254740995")
+PRECISION_SENSITIVE_NUMBERS: Final = (
+    *LARGE_INTEGERS,
+    "007",
+    "1e3",
+    "0.30000000000000004",
+    "+5",
+    " 1",
+)
 # Realistic large values as [pattern, size in bytes]: binary data, lines, UTF-8 and JSON.
 PAYLOADS: Final = tuple(
     [text, size]
@@ -52,10 +59,10 @@ LOCATIONS: Final = {
     "x": ("12.758489", "38.788135"), "y": ("17.24151", "39.1"), "z": ("2.5", "10"),
     "w": ("-70.5", "-33.25"), "v": ("11.1", "44.4"), "u": ("14.2", "36.7"),
 }  # fmt: skip
-EXPIRING: Final = ("TTL", "PTTL", "PERSIST", "EXPIRETIME", "PEXPIRETIME")
+TTL_COMMANDS: Final = ("TTL", "PTTL", "PERSIST", "EXPIRETIME", "PEXPIRETIME")
 # Commands that have an effect only in a state that few keys have.
-NEEDS_RARE_STATE: Final = (*EXPIRING, "XACK", "XREADGROUP")
-CREATING: Final = ("SETNX", "MSETNX")  # these write only keys that do not exist
+NEEDS_RARE_STATE: Final = (*TTL_COMMANDS, "XACK", "XREADGROUP")
+CREATE_ONLY_COMMANDS: Final = ("SETNX", "MSETNX")  # these write only keys that do not exist
 # The names of arguments that are keys which the command overwrites.
 DESTINATION_ARGUMENTS: Final = (
     "destination",
@@ -67,13 +74,13 @@ DESTINATION_ARGUMENTS: Final = (
 )
 # Commands that add data for other commands to find. They are chosen more often, and get more
 # elements.
-ADDING: Final = (
+ADDING_COMMANDS: Final = (
     "SADD", "SADD", "ZADD", "ZADD", "ZADD", "HSET", "RPUSH", "XADD", "XADD", "XADD", "XREADGROUP",
     "XREADGROUP",     "XGROUP CREATE", "GEOADD", "SETBIT", "MSET", "MSET", "PFADD",
 )  # fmt: skip
 # Share of the commands that add or store data which choose a missing key, if there is one.
-FILLING_PERCENT: Final = 50
-KNOWN_PERCENT: Final = 80  # share of the arguments that are taken from the key's contents
+MISSING_KEY_PERCENT: Final = 50
+FROM_CONTENTS_PERCENT: Final = 80  # share of the arguments that are taken from the key's contents
 
 
 class Contents(Protocol):
@@ -105,8 +112,8 @@ class KeyPool:
 
     def __init__(self, names: Sequence[str], holds: Callable[[str], Contents | None]) -> None:
         self.names = names
-        self._holds = holds
-        self._held: dict[str, Contents | None] = {}
+        self._read_contents = holds
+        self._contents_cache: dict[str, Contents | None] = {}
         self._by_kind: dict[str, Sequence[str]] = {}
         first = 0
         for kind, count in KEYS_PER_KIND.items():
@@ -115,9 +122,9 @@ class KeyPool:
 
     def contents_of(self, name: str) -> Contents | None:
         """Return a key's contents, or None if the key does not exist."""
-        if name not in self._held:
-            self._held[name] = self._holds(name)
-        return self._held[name]
+        if name not in self._contents_cache:
+            self._contents_cache[name] = self._read_contents(name)
+        return self._contents_cache[name]
 
     def of(self, kind: str) -> Sequence[str]:
         """Return the keys assigned to a kind of data."""
@@ -125,7 +132,7 @@ class KeyPool:
 
     def existing_keys(self, kind: str) -> Sequence[str]:
         """Return the keys of a kind that currently have the kind's type, or else all its keys."""
-        wanted = TYPES.get(kind, kind)
+        wanted = TYPE_BY_KIND.get(kind, kind)
         found = [k for k in self._by_kind[kind] if (c := self.contents_of(k)) and c.kind == wanted]
         return found or self._by_kind[kind]
 
@@ -193,15 +200,17 @@ class ArgumentGenerator:
             name: The name of the argument in COMMAND DOCS.
             before: The preceding arguments.
         """
-        anywhere = name in DESTINATION_ARGUMENTS or self._command in ADDING
-        choices = self._keys.of(self.kind) if anywhere else self._keys.existing_keys(self.kind)
-        fills = anywhere and chance(self.rng, FILLING_PERCENT)
-        if fills or self._command in CREATING:
+        may_create_key = name in DESTINATION_ARGUMENTS or self._command in ADDING_COMMANDS
+        choices = (
+            self._keys.of(self.kind) if may_create_key else self._keys.existing_keys(self.kind)
+        )
+        prefers_missing_key = may_create_key and chance(self.rng, MISSING_KEY_PERCENT)
+        if prefers_missing_key or self._command in CREATE_ONLY_COMMANDS:
             absent = self._keys.absent_keys()
             choices = [key for key in self._keys.of(self.kind) if key in absent] or choices
         if self._command in NEEDS_RARE_STATE or "DELCONSUMER" in before:
-            every = self._keys.names if self._command in EXPIRING else choices
-            choices = [key for key in every if self._is_suitable_key(key, before)] or choices
+            candidates = self._keys.names if self._command in TTL_COMMANDS else choices
+            choices = [key for key in candidates if self._is_suitable_key(key, before)] or choices
         others = [key for key in choices if key not in self._used]
         others = others or [key for key in self._keys.of(self.kind) if key not in self._used]
         self.key = pick(self.rng, others or choices)
@@ -211,7 +220,7 @@ class ArgumentGenerator:
     def _is_suitable_key(self, key: str, before: Sequence[Word]) -> bool:
         """Return whether a key has the state that the command needs to have an effect."""
         contents = self._keys.contents_of(key)
-        if contents is None or self._command in EXPIRING:
+        if contents is None or self._command in TTL_COMMANDS:
             return contents is not None and contents.expires
         if self._command in ("XACK", "XGROUP"):
             return any(group.pending for group in contents.groups)
@@ -254,13 +263,13 @@ class ArgumentGenerator:
         pool: Sequence[Word] = tuple(LOCATIONS) if self.kind == "geo" else MEMBERS
         adds = before[0] in ("SADD", "ZADD")
         return self._prefer_existing(
-            contents.items if contents else (), pool, 40 if adds else KNOWN_PERCENT
+            contents.items if contents else (), pool, 40 if adds else FROM_CONTENTS_PERCENT
         )
 
     def _field(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         fields = contents.items if contents and contents.kind == "hash" else ()
         return self._prefer_existing(
-            fields, MEMBERS, 30 if "SET" in str(before[0]) else KNOWN_PERCENT
+            fields, MEMBERS, 30 if "SET" in str(before[0]) else FROM_CONTENTS_PERCENT
         )
 
     def _pivot(self, contents: Contents | None, before: Sequence[Word]) -> Word:
@@ -280,19 +289,21 @@ class ArgumentGenerator:
         if before[0] == "BITFIELD":
             return pick(self.rng, NUMBERS)
         if self.kind == "number":
-            return pick(self.rng, (*NUMBERS, *LARGE))
+            return pick(self.rng, (*NUMBERS, *LARGE_INTEGERS))
         if self.kind == "text":
-            return pick(self.rng, (*TEXTS, *PRECISE[2:]))
+            return pick(self.rng, (*TEXTS, *PRECISION_SENSITIVE_NUMBERS[2:]))
         if self.kind == "payload":
             return pick(self.rng, (*PAYLOADS, TEXT, NUL))
         if self.kind in ("hash", "stream"):
             if chance(self.rng, PAYLOAD_PERCENT):
                 return pick(self.rng, PAYLOADS[:2])
-            return pick(self.rng, (*NUMBERS, *NUMBERS, *MEMBERS, *PRECISE))
+            return pick(self.rng, (*NUMBERS, *NUMBERS, *MEMBERS, *PRECISION_SENSITIVE_NUMBERS))
         return pick(self.rng, MEMBERS)
 
     def _comparison_value(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        return self._prefer_existing(contents.items if contents else (), MEMBERS, KNOWN_PERCENT)
+        return self._prefer_existing(
+            contents.items if contents else (), MEMBERS, FROM_CONTENTS_PERCENT
+        )
 
     def _increment(self, contents: Contents | None, before: Sequence[Word]) -> Word:
         return pick(self.rng, FLOATS if str(before[0]).endswith("FLOAT") else NUMBERS[1:])
@@ -370,13 +381,13 @@ class ArgumentGenerator:
         if "CREATE" in before:
             return pick(self.rng, [name for name in GROUPS if name not in known] or GROUPS)
         if before[0] == "XREADGROUP":  # the key follows the group, so it is not chosen yet
-            every = [
+            all_groups = [
                 g
                 for k in self._keys.existing_keys("stream")
                 if (c := self._keys.contents_of(k))
                 for g in c.groups
             ]
-            known = [g.name for g in every if g.waiting] or [g.name for g in every]
+            known = [g.name for g in all_groups if g.waiting] or [g.name for g in all_groups]
         if before[0] == "XACK" or "DELCONSUMER" in before:
             known = [group.name for group in contents.groups if group.pending] if contents else []
         return pick(self.rng, known or GROUPS)

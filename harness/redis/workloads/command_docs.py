@@ -8,12 +8,18 @@ from typing import Any
 
 import msgspec
 
-from harness.redis.workloads.command_arguments import ADDING, ArgumentGenerator, Word, chance, pick
+from harness.redis.workloads.command_arguments import (
+    ADDING_COMMANDS,
+    ArgumentGenerator,
+    Word,
+    chance,
+    pick,
+)
 
 # Arguments that give the number of arguments that follow. In PAIR_COUNT_COMMANDS they give the
 # number of pairs.
 COUNT_ARGUMENTS = ("numkeys", "numfields", "numids")
-PAIRED = ("MSETEX", "HSETEX")
+PAIR_COUNT_COMMANDS = ("MSETEX", "HSETEX")
 BLOCK_MS = "10"  # equals the timeout of the other blocking commands
 # the chance that an optional argument is included
 OPTIONAL_PERCENT = 30
@@ -21,8 +27,8 @@ OPTIONAL_PERCENT = 30
 REPEAT_PERCENT, REPEAT_KEY_PERCENT, REPEAT_ADDED_PERCENT = 45, 80, 75
 MAX_REPEATS = 5
 MAX_KEYS = 3
-SOURCES = ("key", "sourcekey")  # key arguments that may be repeated
-ANY_KEYS = ("DEL", "UNLINK", "EXISTS", "TOUCH")
+SOURCE_KEY_ARGUMENTS = ("key", "sourcekey")  # key arguments that may be repeated
+PER_KEY_COMMANDS = ("DEL", "UNLINK", "EXISTS", "TOUCH")
 
 
 class Argument(msgspec.Struct, frozen=True):
@@ -60,12 +66,12 @@ def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[CommandDoc]:
     for entry in info:
         _collect_flags(entry, flags)
     found: list[CommandDoc] = []
-    for name, doc in _pairs(docs):
-        _parse_command_doc(name, dict(_pairs(doc)), flags, found)
+    for name, doc in _field_value_pairs(docs):
+        _parse_command_doc(name, dict(_field_value_pairs(doc)), flags, found)
     return sorted(found, key=lambda each: each.words)
 
 
-def _pairs(flat: Sequence[Any]) -> list[tuple[str, Any]]:
+def _field_value_pairs(flat: Sequence[Any]) -> list[tuple[str, Any]]:
     return list(zip(flat[::2], flat[1::2], strict=True))
 
 
@@ -81,15 +87,17 @@ def _parse_command_doc(
     name: str, doc: dict[str, Any], flags: dict[str, frozenset[str]], into: list[CommandDoc]
 ) -> None:
     """Append a command and its subcommands to `into`, if they read or write keys."""
-    for part, of_part in _pairs(doc.get("subcommands", ())):
-        _parse_command_doc(part, dict(_pairs(of_part)), flags, into)
-    flagged = flags.get(name, frozenset())
-    usable = flagged & {"readonly", "write"} and not flagged & {"admin", "pubsub"}
-    usable = usable and ("noscript" not in flagged or "blocking" in flagged)
-    arguments = tuple(_parse_argument(dict(_pairs(each))) for each in doc.get("arguments", ()))
+    for subcommand, subcommand_doc in _field_value_pairs(doc.get("subcommands", ())):
+        _parse_command_doc(subcommand, dict(_field_value_pairs(subcommand_doc)), flags, into)
+    command_flags = flags.get(name, frozenset())
+    usable = command_flags & {"readonly", "write"} and not command_flags & {"admin", "pubsub"}
+    usable = usable and ("noscript" not in command_flags or "blocking" in command_flags)
+    arguments = tuple(
+        _parse_argument(dict(_field_value_pairs(each))) for each in doc.get("arguments", ())
+    )
     if usable and any(_has_key(argument) for argument in arguments):
         words = tuple(name.upper().split("|"))
-        into.append(CommandDoc(words, doc.get("group", ""), "write" in flagged, arguments))
+        into.append(CommandDoc(words, doc.get("group", ""), "write" in command_flags, arguments))
 
 
 def _parse_argument(doc: dict[str, Any]) -> Argument:
@@ -98,7 +106,9 @@ def _parse_argument(doc: dict[str, Any]) -> Argument:
         type=doc["type"],
         token=doc.get("token"),
         flags=frozenset(doc.get("flags", ())),
-        arguments=tuple(_parse_argument(dict(_pairs(each))) for each in doc.get("arguments", ())),
+        arguments=tuple(
+            _parse_argument(dict(_field_value_pairs(each))) for each in doc.get("arguments", ())
+        ),
     )
 
 
@@ -126,10 +136,10 @@ def generate_command(command: CommandDoc, arguments: ArgumentGenerator) -> list[
     builder = _CommandBuilder(arguments, list(command.words))
     for argument in command.arguments:
         builder.add(argument)
-    argv = builder.words
+    argv = builder.argv
     for position in builder.counts:
         count = _count_value(argv, position + 1, builder.keys, builder.ends.get(position))
-        argv[position] = str(count // 2 if command.words[0] in PAIRED else count)
+        argv[position] = str(count // 2 if command.words[0] in PAIR_COUNT_COMMANDS else count)
     return argv
 
 
@@ -160,23 +170,23 @@ class _CommandBuilder:
             end.
     """
 
-    def __init__(self, arguments: ArgumentGenerator, words: list[Word]) -> None:
-        self.words = words
+    def __init__(self, arguments: ArgumentGenerator, argv: list[Word]) -> None:
+        self.argv = argv
         self.keys: list[int] = []
         self.counts: list[int] = []
         self.ends: dict[int, int] = {}
         self._arguments = arguments
-        self._open: int | None = None  # a count argument whose items come next
+        self._pending_count_position: int | None = None  # a count argument whose items come next
 
     def add(self, argument: Argument) -> None:
         """Append an argument, or randomly omit it if it is optional."""
         rng = self._arguments.rng
         if "optional" in argument.flags and not chance(rng, OPTIONAL_PERCENT):
             return
-        counting, self._open = self._open, None
+        counting, self._pending_count_position = self._pending_count_position, None
         for i in range(self._choose_repeat_count(argument)):
             if argument.token is not None and (i == 0 or "multiple_token" in argument.flags):
-                self.words.append(argument.token)
+                self.argv.append(argument.token)
             if argument.type == "oneof":
                 self.add(_as_required(pick(rng, argument.arguments)))
             elif argument.type == "block":
@@ -185,24 +195,24 @@ class _CommandBuilder:
             elif argument.type != "pure-token":
                 self._add_value(argument)
         if counting is not None and argument.type != "key":
-            self.ends[counting] = len(self.words)
+            self.ends[counting] = len(self.argv)
 
     def _choose_repeat_count(self, argument: Argument) -> int:
         """Choose how many times an argument is repeated."""
         if "multiple" not in argument.flags:
             return 1
-        if argument.name == "weight" or (argument.name == "id" and "STREAMS" in self.words):
+        if argument.name == "weight" or (argument.name == "id" and "STREAMS" in self.argv):
             first = self.counts[-1] if self.counts else 0
             return sum(key > first for key in self.keys)  # one for each key
-        rng, command = self._arguments.rng, str(self.words[0])
-        if argument.name not in SOURCES:
-            percent = REPEAT_ADDED_PERCENT if command in ADDING else REPEAT_PERCENT
+        rng, command = self._arguments.rng, str(self.argv[0])
+        if argument.name not in SOURCE_KEY_ARGUMENTS:
+            percent = REPEAT_ADDED_PERCENT if command in ADDING_COMMANDS else REPEAT_PERCENT
             return _geometric_count(rng, MAX_REPEATS, percent)
-        if "NOT" in self.words:
+        if "NOT" in self.argv:
             return 1
         # Prefer several keys for commands that combine them, as opposed to handling each
         # separately.
-        is_per_key = command.startswith("X") or command in ANY_KEYS
+        is_per_key = command.startswith("X") or command in PER_KEY_COMMANDS
         limit = 2 if is_per_key or "DIFF" in command or "ZINTER" in command else MAX_KEYS
         return (
             _geometric_count(rng, limit, 20)
@@ -212,16 +222,16 @@ class _CommandBuilder:
 
     def _add_value(self, argument: Argument) -> None:
         if argument.type == "key":
-            self.keys.append(len(self.words))
-            self.words.append(self._arguments.choose_key(argument.name, self.words))
+            self.keys.append(len(self.argv))
+            self.argv.append(self._arguments.choose_key(argument.name, self.argv))
             return
         if argument.name in COUNT_ARGUMENTS:
-            self._open = len(self.words)
-            self.counts.append(self._open)
+            self._pending_count_position = len(self.argv)
+            self.counts.append(self._pending_count_position)
         if argument.token == "BLOCK":
-            self.words.append(BLOCK_MS)
+            self.argv.append(BLOCK_MS)
             return
-        self.words.append(self._arguments.draw(argument.name, argument.type, self.words))
+        self.argv.append(self._arguments.draw(argument.name, argument.type, self.argv))
 
 
 def _geometric_count(rng: random.Random, limit: int, percent: int) -> int:

@@ -10,11 +10,11 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.columns import freeze
 from harness.redis.workloads.command_arguments import (
-    ADDING,
+    ADDING_COMMANDS,
     CONSUMERS,
     KEYS_PER_KIND,
-    NUMERIC,
-    SORTED,
+    NUMERIC_COMMANDS,
+    SORTABLE_KINDS,
     ArgumentGenerator,
     Contents,
     KeyPool,
@@ -26,19 +26,19 @@ from harness.redis.workloads.command_docs import CommandDoc, generate_command
 from harness.registry import load
 
 # Of this many sampled commands, the generator uses the one that has had the fewest effects so far.
-CANDIDATES: Final = 4
+CANDIDATE_COMMANDS: Final = 4
 # The ways to make a valid call invalid.
-OTHER_TYPE, ABSENT, TOO_FEW, TOO_MANY, NONSENSE = INVALID_KINDS = (
+OTHER_TYPE, ABSENT_KEY, TOO_FEW_ARGUMENTS, TOO_MANY_ARGUMENTS, INVALID_VALUE = INVALID_KINDS = (
     "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
 )  # fmt: skip
 # How often to try each way before giving up on it.
 CORRUPTION_ATTEMPTS: Final = 4
-A_KEY: Final = "a key"
+KEY_PLACEHOLDER: Final = "a key"
 # How many random argument lists to try until the command has an effect.
 EFFECT_ATTEMPTS: Final = 8
 ADDING_PERCENT: Final = 30  # share of the writes that are chosen from the commands that add data
 # Share of the ineffective writes that are replaced by a command that adds data.
-FILLING_PERCENT: Final = 80
+REPLACE_INEFFECTIVE_PERCENT: Final = 80
 INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
 # share of the writes whose key is read next; invalid calls always are
 READ_BACK_PERCENT: Final = 25
@@ -52,15 +52,15 @@ ANY_STRING_COMMANDS: Final = frozenset(
      "SETNX", "STRLEN"}
 )  # fmt: skip
 # Replacements for an argument of an invalid call.
-JUNK: Final = ("x", "", "-1", "1.5", "99999999999999999999", "inf")
+INVALID_ARGUMENTS: Final = ("x", "", "-1", "1.5", "99999999999999999999", "inf")
 # An additional replacement for increments and decrements, to provoke an overflow.
 INT64_MAX: Final = "9223372036854775807"
 # Candidate TTLs by argument name. With SHORT_TTLS, keys may expire during the run.
-Times = Mapping[str, Sequence[str]]
-LONG_TIMES: Final[Times] = {
+TtlChoices = Mapping[str, Sequence[str]]
+LONG_TTLS: Final[TtlChoices] = {
     "seconds": ("1000", "100000", "100000", "-1"), "milliseconds": ("1000000", "100000000", "-1"),
 }  # fmt: skip
-SHORT_TIMES: Final[Times] = {
+SHORT_TTLS: Final[TtlChoices] = {
     "seconds": ("1", "2", "1000", "-1"), "milliseconds": ("50", "200", "600", "1000000", "-1"),
 }  # fmt: skip
 # The command that reads a whole value, by type.
@@ -85,9 +85,9 @@ NONDETERMINISTIC_PREFIXES: Final = ("X", "PF", "SPOP")
 
 # How often each outcome occurred. The key is the name of a command that had an effect, or the
 # result of `CommandGenerator.outcome` for an error.
-Counts = Mapping[str, int]
+OutcomeCounts = Mapping[str, int]
 ACCEPTED: Final = "accepted"  # the outcome of an invalid call that returns no error
-NO_COUNTS: Final[Counts] = {}
+NO_COUNTS: Final[OutcomeCounts] = {}
 
 
 class GeneratedCommand(NamedTuple):
@@ -109,11 +109,11 @@ class GenerationContext(NamedTuple):
     known: Any
     keys: KeyPool
     time_ms: int
-    times: Times
-    counts: Counts
+    times: TtlChoices
+    counts: OutcomeCounts
 
 
-class Candidate(NamedTuple):
+class CandidateCall(NamedTuple):
     """A command, the kind of keys that it uses, and whether the model predicts an effect."""
 
     words: list[Word]
@@ -139,11 +139,11 @@ class CommandGenerator:
             writes: [c for c in commands if c.writes is writes] for writes in (False, True)
         }
         by_name = {name_of(c): c for c in commands}
-        self._adding = [by_name[name] for name in ADDING if name in by_name] or commands
+        self._adding = [by_name[name] for name in ADDING_COMMANDS if name in by_name] or commands
 
-    def draw(
+    def generate(
         self, rng: random.Random, known: Any, names: Sequence[str], *,
-        reads: bool, time_ms: int, times: Times, counts: Counts = NO_COUNTS,
+        reads: bool, time_ms: int, times: TtlChoices, counts: OutcomeCounts = NO_COUNTS,
     ) -> GeneratedCommand:  # fmt: skip
         """Generate a read or a write on the keys `names`.
 
@@ -152,7 +152,7 @@ class CommandGenerator:
         keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
         context = GenerationContext(known, keys, time_ms, times, counts)
         is_invalid, reads_back = chance(rng, INVALID_PERCENT), chance(rng, READ_BACK_PERCENT)
-        sample = [pick(rng, self._commands[not reads]) for _ in range(CANDIDATES)]
+        sample = [pick(rng, self._commands[not reads]) for _ in range(CANDIDATE_COMMANDS)]
         command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
@@ -161,7 +161,7 @@ class CommandGenerator:
         if (
             candidate
             and not (candidate.effect or reads or is_invalid)
-            and chance(rng, FILLING_PERCENT)
+            and chance(rng, REPLACE_INEFFECTIVE_PERCENT)
         ):
             command = pick(
                 rng, [c for c in self._adding if candidate.kind in key_kinds_for(c)] or [command]
@@ -175,18 +175,18 @@ class CommandGenerator:
         reads_back = (
             is_invalid or command.words[0] in ALWAYS_READ_BACK or (reads_back and not reads)
         )
-        named = self._model.keys_of(args) if reads_back else ()
+        named_keys = self._model.keys_of(args) if reads_back else ()
         if is_invalid:
             args = self._invalid_call(args, len(command.words), rng, context)
-            named = self._model.keys_of(args) or named  # an invalid call may name no key
-        return GeneratedCommand(args, named[0] if named else None)
+            named_keys = self._model.keys_of(args) or named_keys  # an invalid call may name no key
+        return GeneratedCommand(args, named_keys[0] if named_keys else None)
 
     def _model_supports(self, args: Sequence[Word], names: Sequence[str]) -> bool:
         """Return whether the model supports a command.
 
         The test is expensive and does not depend on the key names, so it is cached without them.
         """
-        shape = freeze([A_KEY if arg in names else arg for arg in args])
+        shape = freeze([KEY_PLACEHOLDER if arg in names else arg for arg in args])
         return _is_supported_by_model(self._model.version, shape)
 
     def _find_effective_call(
@@ -195,7 +195,7 @@ class CommandGenerator:
         rng: random.Random,
         context: GenerationContext,
         kind: str | None = None,
-    ) -> Candidate | None:
+    ) -> CandidateCall | None:
         """Search for arguments with which a command has an effect.
 
         Falls back to an ineffective call, or returns None if the model supports none of the
@@ -206,17 +206,19 @@ class CommandGenerator:
         """
         fallback = None
         if command.group == "hash" and not self._expire_fields:
-            context = context._replace(times=LONG_TIMES)
+            context = context._replace(times=LONG_TTLS)
         for _ in range(EFFECT_ATTEMPTS):
-            used = kind or pick(rng, key_kinds_for(command))
+            key_kind = kind or pick(rng, key_kinds_for(command))
             args = generate_command(
                 command,
-                ArgumentGenerator(command.words[0], context.keys, rng, used, times=context.times),
+                ArgumentGenerator(
+                    command.words[0], context.keys, rng, key_kind, times=context.times
+                ),
             )
             if self._model.may_support(args, context.keys.names):
-                if self._model.tried(context.known, args, context.time_ms).effect:
-                    return Candidate(args, used, effect=True)
-                fallback = fallback or Candidate(args, used, effect=False)
+                if self._model.dry_run(context.known, args, context.time_ms).effect:
+                    return CandidateCall(args, key_kind, effect=True)
+                fallback = fallback or CandidateCall(args, key_kind, effect=False)
         return fallback
 
     def _invalid_call(
@@ -226,7 +228,7 @@ class CommandGenerator:
 
         `first` is the index of the first argument after the command name.
         """
-        start, rarest, found = int(rng.random() * len(INVALID_KINDS)), (math.inf, False), args
+        start, rarest, rarest_call = int(rng.random() * len(INVALID_KINDS)), (math.inf, False), args
         for invalid_kind in INVALID_KINDS[start:] + INVALID_KINDS[:start]:
             call = self._corrupt_call(args, first, invalid_kind, rng, context.keys)
             if call is not None:
@@ -235,12 +237,12 @@ class CommandGenerator:
                 if rarity == (0, False):
                     return call
                 if rarity < rarest:
-                    rarest, found = rarity, call
-        return found
+                    rarest, rarest_call = rarity, call
+        return rarest_call
 
     def outcome(self, known: Any, args: Sequence[Word], time_ms: int) -> str:
         """Return the name under which the outcome of an invalid call is counted."""
-        error = self._model.tried(known, args, time_ms).error
+        error = self._model.dry_run(known, args, time_ms).error
         return f"{self._model.name_of(args)}: {error or ACCEPTED}"
 
     def _corrupt_call(
@@ -250,25 +252,29 @@ class CommandGenerator:
         for _ in range(CORRUPTION_ATTEMPTS):
             corrupted, share = list(args), rng.random()
             at = first + int(share * (len(args) - first))
-            if invalid_kind in (OTHER_TYPE, ABSENT):
+            if invalid_kind in (OTHER_TYPE, ABSENT_KEY):
                 positions = [i for i, arg in enumerate(args) if i >= first and arg in keys.names]
                 if positions:
                     position = positions[int(share * len(positions))]
                     others = (
                         keys.absent_keys()
-                        if invalid_kind == ABSENT
+                        if invalid_kind == ABSENT_KEY
                         else keys.keys_of_other_type(args[position])
                     )
                     corrupted[position] = pick(rng, others or keys.names)
-            elif invalid_kind == TOO_FEW:
+            elif invalid_kind == TOO_FEW_ARGUMENTS:
                 del corrupted[at:]
-            elif invalid_kind == TOO_MANY:
+            elif invalid_kind == TOO_MANY_ARGUMENTS:
                 corrupted.append("x")
             elif at < len(args) and args[at] not in keys.names:
                 # Blocking commands get no huge numbers, which as a timeout would block the client.
-                junk = (*JUNK, INT64_MAX) if "INCR" in args[0] or "DECR" in args[0] else JUNK
+                junk = (
+                    (*INVALID_ARGUMENTS, INT64_MAX)
+                    if "INCR" in args[0] or "DECR" in args[0]
+                    else INVALID_ARGUMENTS
+                )
                 corrupted[at] = pick(
-                    rng, JUNK[:3] if "BLOCK" in args or args[0][0] == "B" else junk
+                    rng, INVALID_ARGUMENTS[:3] if "BLOCK" in args or args[0][0] == "B" else junk
                 )
             if corrupted != args and self._model.may_support(corrupted, keys.names):
                 return corrupted
@@ -282,7 +288,7 @@ class CommandGenerator:
         name, *extra_args = READ_COMMANDS[contents.kind]
         return [name, key, *extra_args]
 
-    def views(self, known: Any, key: str, time_ms: int) -> list[list[Word]]:
+    def full_state_reads(self, known: Any, key: str, time_ms: int) -> list[list[Word]]:
         """Return the commands that show a key's full state: value, TTL and pending entries."""
         contents: Contents | None = self._model.contents(known, key, time_ms)
         if contents is None:
@@ -293,12 +299,12 @@ class CommandGenerator:
         ]  # fmt: skip
         return [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
 
-    def write(
+    def effective_write(
         self, rng: random.Random, known: Any, names: Sequence[str], time_ms: int
     ) -> list[Word] | None:
         """Return a deterministic write that has an effect, or None if none is found quickly."""
         keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
-        context = GenerationContext(known, keys, time_ms, LONG_TIMES, NO_COUNTS)
+        context = GenerationContext(known, keys, time_ms, LONG_TTLS, NO_COUNTS)
         command = pick(
             rng,
             [
@@ -319,7 +325,7 @@ class CommandGenerator:
 
 @lru_cache(20_000)  # The cache is shared by all runs of a fuzzing campaign.
 def _is_supported_by_model(version: Hashable, args: Sequence[Word]) -> bool:
-    return bool(load("harness.models", "redis")(version).understands(args, (A_KEY,)))
+    return bool(load("harness.models", "redis")(version).can_check(args, (KEY_PLACEHOLDER,)))
 
 
 def name_of(command: CommandDoc) -> str:
@@ -330,11 +336,11 @@ def key_kinds_for(command: CommandDoc) -> Sequence[str]:
     """Return the kinds of keys that a command can use."""
     name, group = command.words[0], command.group
     if group == "string":
-        if name in NUMERIC:
+        if name in NUMERIC_COMMANDS:
             return ("number",)
         if name == "LCS":
             return ("text",)
         return ("text", "payload", "number") if name in ANY_STRING_COMMANDS else ("text", "payload")
     if name.startswith("SORT"):
-        return SORTED
+        return SORTABLE_KINDS
     return (group,) if group in KEYS_PER_KIND else tuple(KEYS_PER_KIND)

@@ -21,11 +21,11 @@ from harness.redis.workloads.command_arguments import Word, pick
 WATCH: Final = "WATCH"
 # Error codes with which a node refuses to execute a command. Any other error is checked as the
 # command's reply.
-ROUTING: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT"}
+NOT_EXECUTED_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT"}
 SHORT_TTL_MS: Final = 30
 EXPIRY_WAIT_S: Final = 0.06  # long enough for SHORT_TTL_MS to expire
 # Commands that may modify the watched key between WATCH and MULTI.
-CHANGES: Final = (
+KEY_CHANGES: Final = (
     ("EXPIRE", "100000"), ("PERSIST",), ("PEXPIREAT", "4000000000000"), ("DEL",)
 )  # fmt: skip
 
@@ -44,7 +44,7 @@ def generate_watched(
         write: Another write that names the key, if there is one.
         may_expire: Whether the key may get a short TTL.
     """
-    share, (name, *more) = rng.random(), pick(rng, CHANGES)
+    share, (name, *more) = rng.random(), pick(rng, KEY_CHANGES)
     if share < 0.4:
         first = list(read)
     elif share < 0.7 and may_expire:
@@ -64,15 +64,15 @@ async def send_watched(
     The replies are those of the first command and of EXEC, with errors as exceptions. `encode`
     converts an argument to bytes.
     """
-    _, key, first, inside = steps
+    _, key, first, queued_command = steps
     expires = first[0] == "PEXPIRE"
     first_replies: list[Any] = []
     try:
         if expires:
-            await _send_first(connection, first, encode, first_replies)
+            await _send_first_command(connection, first, encode, first_replies)
         replies.ok(WATCH, await connection.call(WATCH, key))
         if not expires:
-            await _send_first(connection, first, encode, first_replies)
+            await _send_first_command(connection, first, encode, first_replies)
         else:
             ttl_ms = replies.integer("PTTL", await connection.call("PTTL", key))
             if first_replies[0] != 1 or not 0 < ttl_ms <= SHORT_TTL_MS:
@@ -80,7 +80,7 @@ async def send_watched(
                 replies.ok("UNWATCH", await connection.call("UNWATCH"))
                 return [*first_replies, None], None
             await asyncio.sleep(EXPIRY_WAIT_S)
-        sent = ("MULTI",), [*map(encode, inside)], ("EXEC",)
+        sent = ("MULTI",), [*map(encode, queued_command)], ("EXEC",)
         (_, queued, exec_reply), role = await with_roles(connection, *sent)
         if isinstance(exec_reply, Exception):
             raise queued if isinstance(queued, Exception) else exec_reply
@@ -95,12 +95,12 @@ async def send_watched(
     ], role
 
 
-async def _send_first(
+async def _send_first_command(
     connection: RedisConnection, command: Sequence[Word], encode: Callable[[Word], bytes],
     first_replies: list[Any],
 ) -> None:  # fmt: skip
     """Send a command and append its reply. Raises the error if the node did not execute it."""
     (reply,) = await connection.calls([*map(encode, command)])
-    if isinstance(reply, Exception) and error_code(reply) in ROUTING:
+    if isinstance(reply, Exception) and error_code(reply) in NOT_EXECUTED_CODES:
         raise reply
     first_replies.append(reply)

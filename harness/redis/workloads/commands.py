@@ -45,49 +45,54 @@ from harness.redis.client import (
     error_code,
     with_roles,
 )
-from harness.redis.workloads.command_arguments import KEYS_PER_KIND, STRINGS, chance, pick
+from harness.redis.workloads.command_arguments import KEYS_PER_KIND, STRING_KINDS, chance, pick
 from harness.redis.workloads.command_generator import (
-    LONG_TIMES,
+    LONG_TTLS,
     NO_COUNTS,
-    SHORT_TIMES,
+    SHORT_TTLS,
     CommandGenerator,
-    Counts,
+    OutcomeCounts,
 )
-from harness.redis.workloads.command_watch import ROUTING, generate_watched, send_watched
+from harness.redis.workloads.command_watch import NOT_EXECUTED_CODES, generate_watched, send_watched
 from harness.redis.workloads.server_info import loop_ms, model_of, query_server, to_model_reply
 from harness.workloads.base import WorkloadOptions, retry_until_ok
 from harness.workloads.keyed import KeyedWorkload
 
 WORKERS_PER_GROUP = 4
 OPERATIONS_PER_GROUP = 400
-FIELD_OPERATIONS = 100  # The number of operations on a key group whose hash fields have short TTLs.
+OPERATIONS_PER_FIELD_TTL_GROUP = (
+    100  # The number of operations on a key group whose hash fields have short TTLs.
+)
 KEYS_PER_GROUP = sum(KEYS_PER_KIND.values())
-STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRINGS)  # string keys come first in a group
+STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRING_KINDS)  # string keys come first in a group
 READS_PERCENT = 40
-EXPIRING_GROUPS = 2  # one in this many key groups has short TTLs on its keys
+SHORT_TTL_GROUP_PERIOD = 2  # one in this many key groups has short TTLs on its keys
 # One in this many key groups has short TTLs on hash fields, if the server supports them.
-FIELD_GROUPS = 4
+FIELD_TTL_GROUP_PERIOD = 4
 # One in this many key groups spans several slots, unless the server is a cluster.
-SPREAD_GROUPS = 3
+MULTI_SLOT_GROUP_PERIOD = 3
 # Commands that carry an expiry time to another key, which the model does not support with short
 # TTLs.
-MOVING = frozenset({"COPY", "RENAME", "RENAMENX", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"})
+TTL_COPYING_COMMANDS = frozenset(
+    {"COPY", "RENAME", "RENAMENX", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"}
+)
 # PFCOUNT caches its result in the key, so it counts as a write.
-CACHING = "PFCOUNT"
+CACHING_COMMAND = "PFCOUNT"
 SCRIPTS_PERCENT = 3
 WATCHED_PERCENT = 3
 STATE_READS_PERCENT = 60  # share of the operations after a failover that re-read the earlier state
 IN_FLIGHT_PERCENT = 70  # chance of reading a key with a write in flight, if there is one
 FINAL_GROUPS = 4  # the keys of this many newest groups are read in full at the end
 # Each script reads the undeclared key ARGV[1]. COPY_SCRIPT also copies its value to KEYS[1].
-NOTHING = "nothing"
-COPY = (
+NO_STRING_REPLY = "nothing"
+COPY_SCRIPT = (
     "local v = redis.pcall('GET', ARGV[1]) if type(v) == 'string' then "
-    f"redis.call('SET', KEYS[1], v) return v end return '{NOTHING}'"
+    f"redis.call('SET', KEYS[1], v) return v end return '{NO_STRING_REPLY}'"
 )
 SCRIPTS = (
-    f"local v = redis.pcall('GET', ARGV[1]) return type(v) == 'string' and v or '{NOTHING}'",
-    COPY,
+    "local v = redis.pcall('GET', ARGV[1]) "
+    f"return type(v) == 'string' and v or '{NO_STRING_REPLY}'",
+    COPY_SCRIPT,
     "return redis.call('EXISTS', KEYS[1], ARGV[1])",
 )
 # Commands that always change something unless they return an error.
@@ -120,7 +125,7 @@ class RandomCommands(msgspec.Struct, frozen=True):
     left: int
     known: Any
     looks: Mapping[int, int | None] = {}
-    counts: Counts = NO_COUNTS
+    counts: OutcomeCounts = NO_COUNTS
     node: str | None = None
     views: tuple[Sequence[Any], ...] = ()
     under_way: Mapping[int, Sequence[int]] = {}
@@ -138,13 +143,13 @@ class RandomCommands(msgspec.Struct, frozen=True):
         written = [key for keys in self.under_way.values() for key in keys]
         if written and key_to_read is None and chance(rng, IN_FLIGHT_PERCENT):
             key_to_read = pick(rng, written)
-        f, args, read_back = self.workload.draw(
+        f, args, read_back = self.workload.generate_operation(
             rng, self.group, self.known, key_to_read=key_to_read, counts=self.counts
         )
         read_backs = {w: k for w, k in self.looks.items() if w != ctx.worker}
         if read_back is not None or key_to_read is not None:
             read_backs[ctx.worker] = read_back
-        op = invocation(ctx, f, [self.group, self.workload.asked(self.group, f, args)])
+        op = invocation(ctx, f, [self.group, self.workload.invocation_value(self.group, f, args)])
         writes_in_flight = self.under_way
         if f == "write":
             writes_in_flight = {
@@ -161,9 +166,9 @@ class RandomCommands(msgspec.Struct, frozen=True):
         if op.type != "invoke" and ctx.worker in self.under_way:
             others = {w: keys for w, keys in self.under_way.items() if w != ctx.worker}
             return replace(self, under_way=others).update(ctx, op)
-        if op.type != "ok" or op.f not in KINDS or op.value[0] != self.group:
+        if op.type != "ok" or op.f not in OPERATION_KINDS or op.value[0] != self.group:
             return self
-        state = self.workload.followed(self.known, op)
+        state = self.workload.state_after(self.known, op)
         outcome, key_to_read = self.workload.outcome_of(op, self.known, state)
         read_backs, counts = self.looks, self.counts
         if outcome is not None:
@@ -173,7 +178,7 @@ class RandomCommands(msgspec.Struct, frozen=True):
         views = self.views
         # A reply from another node suggests a failover, which may have lost data.
         if op.node != self.node and self.node is not None and not views:
-            views = tuple(self.workload.views(self.group, state))
+            views = tuple(self.workload.full_state_reads(self.group, state))
         return replace(
             self, known=state, looks=read_backs, counts=counts, node=op.node, views=views
         )
@@ -193,7 +198,7 @@ class SingleStateRead(msgspec.Struct, frozen=True):
         return self
 
 
-KINDS = ("read", "write", "script", "watched")
+OPERATION_KINDS = ("read", "write", "script", "watched")
 
 
 class CommandsWorkload(KeyedWorkload):
@@ -201,28 +206,30 @@ class CommandsWorkload(KeyedWorkload):
 
     name = "commands"
     reads = frozenset({"read"})
-    blind = frozenset(KINDS)
+    blind = frozenset(OPERATION_KINDS)
     forms: Mapping[str, Form] = {"script": "plain-script", "watched": "exec"}
     minimum: Mapping[str, int] = {"read": 20, "write": 20}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
-        self._known: dict[int, Any] = {}  # the last state of each group
+        self._group_states: dict[int, Any] = {}  # the last state of each group
         self._model = model_of(options.server)
-        self._ahead_ms = 0.0  # the server's clock minus the event loop's
+        self._clock_offset_ms = 0.0  # the server's clock minus the event loop's
         self._scripts_percent = SCRIPTS_PERCENT
-        self._spreads = False
+        self._allows_multi_slot_groups = False
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
-        self._model, commands, clustered, self._ahead_ms = await query_server(connection, self.name)
+        self._model, commands, clustered, self._clock_offset_ms = await query_server(
+            connection, self.name
+        )
         # During slot migration, a script on a cluster may not find keys that it does not declare.
         if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
-        self._spreads = not clustered
+        self._allows_multi_slot_groups = not clustered
         self._generator = CommandGenerator(self._model, commands)
         self._expiring_generator = CommandGenerator(
-            self._model, [c for c in commands if c.words[0] not in MOVING]
+            self._model, [c for c in commands if c.words[0] not in TTL_COPYING_COMMANDS]
         )
         self._field_generator = CommandGenerator(
             self._model, [c for c in commands if c.group == "hash"], of_fields=True
@@ -234,7 +241,7 @@ class CommandsWorkload(KeyedWorkload):
 
     def time_ms(self) -> int:
         """Return an estimate of the server's Unix time in milliseconds."""
-        return int(self._ahead_ms + loop_ms())
+        return int(self._clock_offset_ms + loop_ms())
 
     # --- used by `RandomCommands`
 
@@ -243,32 +250,34 @@ class CommandsWorkload(KeyedWorkload):
         """The initial state of a group."""
         return self._model.init()
 
-    def followed(self, known: Any, op: Op) -> Any:
+    def state_after(self, known: Any, op: Op) -> Any:
         """Return the inferred state of a group after a completed operation."""
-        state = self._known[op.value[0]] = self._model.followed(known, op.f, freeze(op.value[1]))
+        state = self._group_states[op.value[0]] = self._model.followed(
+            known, op.f, freeze(op.value[1])
+        )
         return state
 
-    def views(self, group: int, known: Any) -> list[list[Any]]:
+    def full_state_reads(self, group: int, known: Any) -> list[list[Any]]:
         """Return the commands that show the full state of a group's keys."""
         if self.has_field_ttls(group):
             return []
         time_ms = self.time_ms()
         return [
             args
-            for name in self._names(group)
-            for args in self._generator.views(known, name, time_ms)
+            for name in self._key_names(group)
+            for args in self._generator.full_state_reads(known, name, time_ms)
         ]
 
     def key_indices_in(self, group: int, args: Sequence[Any]) -> list[int]:
         """Return the indices of the keys that a command names."""
-        return [at for at, name in enumerate(self._names(group)) if name in args]
+        return [at for at, name in enumerate(self._key_names(group)) if name in args]
 
     def state_read_invocation(self, ctx: Context, group: int, args: Sequence[Any]) -> Op:
         """Return the invocation of one of the commands that read the full state of a group's
         keys."""
         # XREADGROUP may change the consumer group, so it counts as a write.
         f = "write" if args[0] == "XREADGROUP" else "read"
-        return invocation(ctx, f, [group, self.asked(group, f, list(args))])
+        return invocation(ctx, f, [group, self.invocation_value(group, f, list(args))])
 
     def outcome_of(self, op: Op, before: Any, after: Any) -> tuple[str | None, int | None]:
         """Return the name under which to count an outcome, and the index of a key to read back.
@@ -285,13 +294,15 @@ class CommandsWorkload(KeyedWorkload):
         name = self._model.name_of(args)
         if error_in(reply):
             named = self._model.keys_of(args)
-            key_index = self._names(op.value[0]).index(named[0]) if named else None
+            key_index = self._key_names(op.value[0]).index(named[0]) if named else None
             return self._generator.outcome(before, args, self.time_ms()), key_index
         changed = name == SILENT_COMMAND and before != after
         return name if changed or self._model.had_effect(args, reply) else None, None
 
     def operations_per_group(self, group: int) -> int:
-        return FIELD_OPERATIONS if self.has_field_ttls(group) else OPERATIONS_PER_GROUP
+        return (
+            OPERATIONS_PER_FIELD_TTL_GROUP if self.has_field_ttls(group) else OPERATIONS_PER_GROUP
+        )
 
     def has_field_ttls(self, group: Any) -> bool:
         """Return whether a group's hash fields get short TTLs.
@@ -299,15 +310,17 @@ class CommandsWorkload(KeyedWorkload):
         A server may or may not return a field that has expired but is not yet deleted. So these
         groups are not checked for linearizability, only for replica divergence.
         """
-        return group % FIELD_GROUPS == FIELD_GROUPS - 1 and bool(self._model.fields_expire)
+        return group % FIELD_TTL_GROUP_PERIOD == FIELD_TTL_GROUP_PERIOD - 1 and bool(
+            self._model.fields_expire
+        )
 
-    def draw(
+    def generate_operation(
         self,
         rng: random.Random,
         group: int,
         known: Any,
         key_to_read: int | None,
-        counts: Counts = NO_COUNTS,
+        counts: OutcomeCounts = NO_COUNTS,
     ) -> tuple[str, list[Any], int | None]:
         """Return (kind of operation, command, index of the key to read back afterwards or None).
 
@@ -315,14 +328,14 @@ class CommandsWorkload(KeyedWorkload):
             known: The model's state of the group's keys.
             key_to_read: The index of a key whose value must be read instead of a random command.
         """
-        names, time_ms, may_expire = self._names(group), self.time_ms(), _has_short_ttls(group)
+        names, time_ms, may_expire = self._key_names(group), self.time_ms(), _has_short_ttls(group)
         if key_to_read is not None:
             args = self._generator.read_back(known, names[key_to_read], time_ms)
             return kind_of(args, reads=True), args, None
         share, reads = rng.random() * 100, chance(rng, self.options.reads_or(READS_PERCENT))
         if self.has_field_ttls(group):
-            generated = self._field_generator.draw(
-                rng, known, names, reads=reads, time_ms=time_ms, times=SHORT_TIMES, counts=counts
+            generated = self._field_generator.generate(
+                rng, known, names, reads=reads, time_ms=time_ms, times=SHORT_TTLS, counts=counts
             )
         elif share < self._scripts_percent:
             script, strings = pick(rng, SCRIPTS), names[:STRING_KEYS]
@@ -334,12 +347,12 @@ class CommandsWorkload(KeyedWorkload):
                 None,
             )
         else:
-            generated = (self._expiring_generator if may_expire else self._generator).draw(
+            generated = (self._expiring_generator if may_expire else self._generator).generate(
                 rng, known, names, reads=reads, time_ms=time_ms,
-                times=SHORT_TIMES if may_expire else LONG_TIMES, counts=counts,
+                times=SHORT_TTLS if may_expire else LONG_TTLS, counts=counts,
             )  # fmt: skip
-        after = None if generated.read_back is None else names.index(generated.read_back)
-        return kind_of(generated.words, reads=reads), generated.words, after
+        read_back_index = None if generated.read_back is None else names.index(generated.read_back)
+        return kind_of(generated.words, reads=reads), generated.words, read_back_index
 
     def _generate_watch_transaction(
         self,
@@ -352,7 +365,7 @@ class CommandsWorkload(KeyedWorkload):
     ) -> list[Any]:
         """Return a WATCH transaction, preferably on a key that exists."""
         key = pick(rng, [k for k in names if self._model.contents(known, k, time_ms)] or names)
-        write = None if may_expire else self._generator.write(rng, known, names, time_ms)
+        write = None if may_expire else self._generator.effective_write(rng, known, names, time_ms)
         if write is not None:
             key = pick(rng, self._model.keys_of(write))
         read = self._generator.read_back(known, key, time_ms)
@@ -365,7 +378,7 @@ class CommandsWorkload(KeyedWorkload):
             steps[3] = ["TYPE", key]
         return steps
 
-    def asked(self, group: int, f: str, words: list[Any]) -> list[Any]:
+    def invocation_value(self, group: int, f: str, words: list[Any]) -> list[Any]:
         """Return the value of an invocation, with the current time if the command depends on it."""
         timed = _has_short_ttls(group) or f == "watched" or self._model.needs_time(words)
         return [words, None, self.time_ms(), None] if timed else [words, None]
@@ -373,7 +386,7 @@ class CommandsWorkload(KeyedWorkload):
     def asked_now(self, f: str, value: list[Any], /) -> list[Any]:
         """Return the value of an earlier invocation, updated to the current time."""
         group, (args, *_) = value
-        return [group, self.asked(group, f, args)]
+        return [group, self.invocation_value(group, f, args)]
 
     # --- the workload
 
@@ -386,30 +399,35 @@ class CommandsWorkload(KeyedWorkload):
             parts.append(On(workers, RandomCommands(self, first, groups, left, self.initial_state)))
         return AnyOf(tuple(parts))
 
-    def _names(self, group: int) -> tuple[str, ...]:
+    def _key_names(self, group: int) -> tuple[str, ...]:
         """Return the keys of a group. They usually share a slot; see `MULTI_SLOT_GROUP_PERIOD`."""
-        several = self._spreads and group % SPREAD_GROUPS == SPREAD_GROUPS - 1
-        tag = f"{group}:" if several else f"{{{group}}}"
+        spans_slots = (
+            self._allows_multi_slot_groups
+            and group % MULTI_SLOT_GROUP_PERIOD == MULTI_SLOT_GROUP_PERIOD - 1
+        )
+        tag = f"{group}:" if spans_slots else f"{{{group}}}"
         return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS_PER_GROUP))
 
     def final(self) -> Generator | None:
         """Read the type of every key, and the full state of the newest groups."""
-        tries = [
+        final_reads = [
             retry_until_ok(
                 lambda group=group, name=name: Once(  # type: ignore[misc]
                     "read", [group, [["TYPE", name], None]]
                 )
             )
             for group in sorted(self.used)
-            for name in self._names(group)
+            for name in self._key_names(group)
         ]
-        newest = [group for group in sorted(self.used)[-FINAL_GROUPS:] if group in self._known]
-        tries += [
+        newest = [
+            group for group in sorted(self.used)[-FINAL_GROUPS:] if group in self._group_states
+        ]
+        final_reads += [
             retry_until_ok(lambda group=group, words=args: SingleStateRead(self, group, words))  # type: ignore[misc]
             for group in newest
-            for args in self.views(group, self._known[group])
+            for args in self.full_state_reads(group, self._group_states[group])
         ]
-        return On(1, phases(*tries))
+        return On(1, phases(*final_reads))
 
     def claims(self) -> dict[str, Checker]:
         self._model.by_arguments = SCRIPTS
@@ -421,7 +439,7 @@ class CommandsWorkload(KeyedWorkload):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return list(self._names(op.value[0]))
+        return list(self._key_names(op.value[0]))
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         group, (args, _, *times) = op.value
@@ -432,12 +450,14 @@ class CommandsWorkload(KeyedWorkload):
         else:
             (reply,), role = await with_roles(connection, [*map(self._model.bytes_of, args)])
             if isinstance(reply, Exception):
-                if error_code(reply) in ROUTING:
+                if error_code(reply) in NOT_EXECUTED_CODES:
                     raise reply
                 if "wrong number of arguments" in str(reply):
                     role = None  # every node checks the arity before its role
-            wrote = op.f == "write" and args[0] != CACHING
-            wrote = wrote or (op.f == "script" and args[1] == COPY and reply != NOTHING)
+            wrote = op.f == "write" and args[0] != CACHING_COMMAND
+            wrote = wrote or (
+                op.f == "script" and args[1] == COPY_SCRIPT and reply != NO_STRING_REPLY
+            )
         try:
             seen = [args, self._model.reply_to(op.f, args, to_model_reply(reply))]
         except (ValueError, TypeError, LookupError) as e:
@@ -461,9 +481,9 @@ class CommandsWorkload(KeyedWorkload):
 
 def _has_short_ttls(group: int) -> bool:
     """Return whether the keys of a group may expire soon."""
-    return group % EXPIRING_GROUPS == 1
+    return group % SHORT_TTL_GROUP_PERIOD == 1
 
 
 def kind_of(args: Sequence[Any], *, reads: bool) -> str:
     """Return the kind of operation for a command. `reads` is its read-only flag in COMMAND."""
-    return "read" if reads and args[0] != CACHING else "write"
+    return "read" if reads and args[0] != CACHING_COMMAND else "write"

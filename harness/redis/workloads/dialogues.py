@@ -41,14 +41,17 @@ from harness.history.dialogues import (
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import error_in
-from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
+from harness.redis.checkers.multi_connection_scenarios import (
+    LinearizableScenarios,
+    UnexplainedScenarioReplies,
+)
 from harness.redis.checkers.scenario_actions import FLUSHES
 from harness.redis.client import RedisConnection, WrongReply
-from harness.redis.workloads.scenario_executor import MAX_DIALOGUE_S, ScenarioExecutor
+from harness.redis.workloads.scenario_executor import MAX_SCENARIO_S, ScenarioExecutor
 from harness.redis.workloads.scenario_generator import (
-    DialogueFeatures,
-    DialogueGenerator,
     GroupGenerators,
+    ScenarioFeatures,
+    ScenarioGenerator,
     generators_by_group,
 )
 from harness.redis.workloads.server_info import model_of, query_server
@@ -58,7 +61,7 @@ from harness.workloads.base import Workload, WorkloadOptions
 MIN_INTERVAL_NS: Final = NANOS // 40  # between scenarios, which have about thirty commands each
 # Scenarios may use FLUSHALL, or scripts with loops, only if their number modulo the period is in
 # the respective window.
-PERIOD, FLUSHING, LOOPING = 800, range(15, 40), range(68, 92)
+FEATURE_PERIOD, FLUSH_WINDOW, LOOP_WINDOW = 800, range(15, 40), range(68, 92)
 ROLE: Final = ["ROLE"]
 
 
@@ -88,13 +91,13 @@ class Dialogues(Workload):
 
     name = "dialogues"
     minimum: Mapping[str, int] = {"dialogue": 10}
-    least_timeout_s = MAX_DIALOGUE_S + 0.5
+    least_timeout_s = MAX_SCENARIO_S + 0.5
 
     def __init__(self, options: WorkloadOptions) -> None:
         if options.timeout_s is not None and options.timeout_s < self.least_timeout_s:
             raise UsageError(
                 f"--workload dialogues requires a --timeout of at least {self.least_timeout_s:g} "
-                f"s, because one command sequence can take {MAX_DIALOGUE_S:g} s"
+                f"s, because one command sequence can take {MAX_SCENARIO_S:g} s"
             )
         if options.concern is not None:
             raise UsageError(
@@ -103,13 +106,13 @@ class Dialogues(Workload):
         super().__init__(options)
         self._model = model_of(options.server)
         self._generators: Mapping[str, GroupGenerators] = {}
-        self._ahead_ms = 0.0  # the server's clock minus the event loop's
+        self._clock_offset_ms = 0.0  # the server's clock minus the event loop's
         self._is_fenced = "fenced" in options.promises
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
         server = await query_server(connection, self.name)
-        self._model, self._ahead_ms = server.model, server.ahead_ms
+        self._model, self._clock_offset_ms = server.model, server.ahead_ms
         self._generators = generators_by_group(server.model, server.commands)
 
     def notes(self) -> Sequence[str]:
@@ -121,32 +124,34 @@ class Dialogues(Workload):
 
     def _generate_steps(self, rng: random.Random, number: int) -> list[Step]:
         """Generate a scenario. Unless the target is fenced, each connection ends with ROLE."""
-        features = DialogueFeatures(
+        features = ScenarioFeatures(
             strangers=self._is_fenced,
             replicas="replica-prefixes" in self.options.promises,
-            flushes=number % PERIOD in FLUSHING and self.options.owned and self._is_fenced,
-            loops=number % PERIOD in LOOPING,
+            flushes=number % FEATURE_PERIOD in FLUSH_WINDOW
+            and self.options.owned
+            and self._is_fenced,
+            loops=number % FEATURE_PERIOD in LOOP_WINDOW,
             moving=self.options.moving,
         )
-        steps = DialogueGenerator(rng, self._model, self._generators, features).draw()
-        lines = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
-        return steps if self._is_fenced else [*steps, *(Step(line, [ROLE]) for line in lines)]
+        steps = ScenarioGenerator(rng, self._model, self._generators, features).generate()
+        connections = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
+        return steps if self._is_fenced else [*steps, *(Step(line, [ROLE]) for line in connections)]
 
     def claims(self) -> dict[str, Checker]:
         promises = self.options.promises
-        explained = LinearizableScenarios(
+        linearizable = LinearizableScenarios(
             self._model, logged="log" in promises, closes="closes-when-down" in promises
         )
         return {
-            "dialogues": explained,
-            "unlike-the-model": UnexplainedScenarioReplies(explained),
+            "dialogues": linearizable,
+            "unlike-the-model": UnexplainedScenarioReplies(linearizable),
             **log_claims(self, self.options),
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return [self._name(key, op) for key in KEYS]
+        return [self._key_name(key, op) for key in KEYS]
 
-    def _name(self, key: str, op: Op) -> str:
+    def _key_name(self, key: str, op: Op) -> str:
         """Return the server's name for a scenario's key, with the scenario's number in its hash
         tag."""
         return self.options.prefix + key.replace("}", f"{op.value[0]}}}")
@@ -154,69 +159,79 @@ class Dialogues(Workload):
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         pool, number, steps = connection.lender, op.value[0], steps_of(op.value)
         assert pool is not None, "a client of the harness has opened it"
-        names = {key: self._name(key, op) for key in (*KEYS, OTHER_SLOT_KEY)}
-        several = len(pool.topology().shards) > 1
-        player = ScenarioExecutor(pool, names, self._model.bytes_of, number)
+        names = {key: self._key_name(key, op) for key in (*KEYS, OTHER_SLOT_KEY)}
+        has_several_shards = len(pool.topology().shards) > 1
+        executor = ScenarioExecutor(pool, names, self._model.bytes_of, number)
         # Reuse the recorded start time, because reading the clock again may give a much later time.
-        began_ms = int(self._ahead_ms + player.began * 1000)
-        await player.play(steps)
+        began_ms = int(self._clock_offset_ms + executor.began * 1000)
+        await executor.play(steps)
         answered = [
-            (step, exchange.reply)
-            for step, exchange in zip(steps, player.heard, strict=True)
-            if exchange is not None and exchange.answered is not None
+            (step, step_result.reply)
+            for step, step_result in zip(steps, executor.heard, strict=True)
+            if step_result is not None and step_result.answered is not None
         ]
         if self._is_fenced and slot_of(names[KEYS[0]]) != slot_of(names[OTHER_SLOT_KEY]):
             _check_cross_slot_rejected(answered)
         sent = [
-            step for step, exchange in zip(steps, player.heard, strict=True) if exchange is not None
+            step
+            for step, step_result in zip(steps, executor.heard, strict=True)
+            if step_result is not None
         ]
         # Always keep the transcript of a scenario that sent a flush: the checker needs its timing
         # to check concurrent scenarios.
         flushes = any(step.name in FLUSHES for step in sent)
         if not (flushes or any(_is_data_reply(step, reply) for step, reply in answered)):
             in_flight = any(
-                exchange is not None and exchange.answered is None for exchange in player.heard
+                step_result is not None and step_result.answered is None
+                for step_result in executor.heard
             )
-            return op.completed("info" if in_flight else "fail", error=player.error[:160])
+            return op.completed("info" if in_flight else "fail", error=executor.error[:160])
         roles = [reply for step, reply in answered if step.name == "ROLE"]
         transcript = Transcript(
-            heard=list(self._normalize_exchanges(steps, player.heard)), nodes=player.nodes,
-            began_ms=began_ms, took=round(player.elapsed_us),
-            several=several or len(pool.topology().shards) > 1,
+            heard=list(self._normalize_step_results(steps, executor.heard)), nodes=executor.nodes,
+            began_ms=began_ms, took=round(executor.elapsed_us),
+            several=has_several_shards or len(pool.topology().shards) > 1,
             demoted=any(isinstance(role, list) and role[0] != "master" for role in roles),
-            outlived=player.outlived,
+            outlived=executor.outlived,
         )  # fmt: skip
         value = msgspec.json.decode(msgspec.json.encode(transcript))
         return op.completed("ok", value=[number, value])
 
-    def _normalize_exchanges(
-        self, steps: Sequence[Step], exchanges: Sequence[StepResult | None]
+    def _normalize_step_results(
+        self, steps: Sequence[Step], step_results: Sequence[StepResult | None]
     ) -> Iterable[StepResult | None]:
         """Yield the step results with their replies in the model's form. Raises `WrongReply`."""
         queued: dict[str, list[Words]] = {}  # commands queued since MULTI, by connection
-        for step, exchange in zip(steps, exchanges, strict=True):
-            if exchange is None or exchange.answered is None:
-                yield exchange
+        for step, step_result in zip(steps, step_results, strict=True):
+            if step_result is None or step_result.answered is None:
+                yield step_result
                 continue
-            reply, inner = exchange.reply, step.commands if step.script else None
+            reply, inner_commands = step_result.reply, step.commands if step.script else None
             if step.name in ("EXEC", "DISCARD"):
-                inner = queued.pop(step.line, [])
+                inner_commands = queued.pop(step.line, [])
             elif reply == "QUEUED":
                 queued.setdefault(step.line, []).append(step.commands[0])
             try:
-                if inner is None or not isinstance(reply, list):
-                    reply = self._model.reply_of([step.name] if inner else step.commands[0], reply)
+                if inner_commands is None or not isinstance(reply, list):
+                    reply = self._model.reply_of(
+                        [step.name] if inner_commands else step.commands[0], reply
+                    )
                 else:
-                    reply = [self._model.reply_of(*pair) for pair in zip(inner, reply, strict=True)]
+                    reply = [
+                        self._model.reply_of(*pair)
+                        for pair in zip(inner_commands, reply, strict=True)
+                    ]
             except (ValueError, TypeError, LookupError) as e:
                 raise WrongReply(
-                    step.name, exchange.reply, "a reply of the type that this command returns"
+                    step.name, step_result.reply, "a reply of the type that this command returns"
                 ) from e
             # Wrap the array, because a list of replies may look like an error.
             wrapped = (
-                {"of": reply} if inner is not None and isinstance(exchange.reply, list) else reply
+                {"of": reply}
+                if inner_commands is not None and isinstance(step_result.reply, list)
+                else reply
             )
-            yield replace(exchange, reply=None if step.name == "ROLE" else wrapped)
+            yield replace(step_result, reply=None if step.name == "ROLE" else wrapped)
 
     @staticmethod
     def primary_part(pair: Pair) -> Pair | None:
@@ -233,10 +248,10 @@ class Dialogues(Workload):
             return pair
         transcript = transcript_of(pair.done.value)
         times_us = [
-            exchange.answered
-            for step, exchange in zip(steps, transcript.heard, strict=True)
-            if exchange is not None and exchange.answered is not None
-            if step.line not in others and _is_data_reply(step, exchange.reply)
+            step_result.answered
+            for step, step_result in zip(steps, transcript.heard, strict=True)
+            if step_result is not None and step_result.answered is not None
+            if step.line not in others and _is_data_reply(step, step_result.reply)
         ]
         if transcript.demoted or not times_us:
             return Pair(pair.invoke, pair.done.completed("fail"))

@@ -29,8 +29,8 @@ READS_PERCENT = 60
 LIVE_KEYS = 24  # about this many keys exist at a time
 CONTAINS_WINDOW = 40  # `contains` queries one of this many newest keys
 SCAN_COUNT = 100_000  # larger than the number of keys, so that one SCAN returns all keys
-ALL = 0  # the history models the keyspace as one set, with this id
-LISTING = ("KEYS", "SCAN")
+KEYSPACE_ID = 0  # the history models the keyspace as one set, with this id
+LISTING_COMMANDS = ("KEYS", "SCAN")
 READ_KINDS = ("contains", "contains", "size", "any", "read", "read")
 
 
@@ -53,14 +53,18 @@ class KeyspaceOps(msgspec.Struct, frozen=True):
             element = (
                 max(0, self.count - 1 - randrange(CONTAINS_WINDOW)) if f == "contains" else None
             )
-            how = LISTING[randrange(len(LISTING))] if f == "read" else None
-            return invocation(ctx, f, [ALL, element], how=how), self
+            how = LISTING_COMMANDS[randrange(len(LISTING_COMMANDS))] if f == "read" else None
+            return invocation(ctx, f, [KEYSPACE_ID, element], how=how), self
         # The more keys exist, the likelier a deletion. The two balance at LIVE_KEYS.
         index = randrange(2 * LIVE_KEYS)
         if index < len(self.live):
             remaining = self.live[:index] + self.live[index + 1 :]
-            return invocation(ctx, "remove", [ALL, self.live[index]]), replace(self, live=remaining)
-        return invocation(ctx, "add", [ALL, self.count]), replace(self, count=self.count + 1)
+            return invocation(ctx, "remove", [KEYSPACE_ID, self.live[index]]), replace(
+                self, live=remaining
+            )
+        return invocation(ctx, "add", [KEYSPACE_ID, self.count]), replace(
+            self, count=self.count + 1
+        )
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if op.type != "ok" or op.f != "add":
@@ -95,7 +99,7 @@ class Keyspace(Workload):
             )
 
     def final(self) -> Generator | None:
-        return final_reads([ALL])
+        return final_reads([KEYSPACE_ID])
 
     def claims(self) -> dict[str, Checker]:
         return {"linearizable": Linearizable(Set()), **log_claims(self, self.options)}
@@ -110,10 +114,10 @@ class Keyspace(Workload):
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         element = op.value[1]
         if op.f == "add":
-            return [("SET", self._name(element), str(element))]
+            return [("SET", self._key_name(element), str(element))]
         if op.f != "remove" or (isinstance(element, list) and not element[1]):
             return []
-        return [("DEL", self._name(element[0] if isinstance(element, list) else element))]
+        return [("DEL", self._key_name(element[0] if isinstance(element, list) else element))]
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         seen = op.value[1]
@@ -121,57 +125,57 @@ class Keyspace(Workload):
             seen = [seen[0]] if seen[1] else []
         elif op.f != "read":
             seen = [seen] if op.f == "any" and seen is not None else []
-        return [("SET", self._name(v), str(v)) for v in seen]
+        return [("SET", self._key_name(v), str(v)) for v in seen]
 
-    def _name(self, element: int) -> str:
+    def _key_name(self, element: int) -> str:
         return f"{self._prefix}{element}"
 
     def keys_of(self, op: Op) -> list[str]:
         """Return an operation's keys. The bare prefix stands for the whole keyspace."""
         if op.f == "contains":
             queried = op.value[1]
-            return [self._name(queried[0] if isinstance(queried, list) else queried)]
+            return [self._key_name(queried[0] if isinstance(queried, list) else queried)]
         if op.f not in ("add", "remove"):
             return [self._prefix]
         element = op.value[1]
-        return [self._name(element[0] if isinstance(element, list) else element), self._prefix]
+        return [self._key_name(element[0] if isinstance(element, list) else element), self._prefix]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         element = op.value[1]
         if op.f == "add":
             stored = self.options.values.stored(element)
-            replies.ok("SET", await connection.call("SET", self._name(element), stored))
+            replies.ok("SET", await connection.call("SET", self._key_name(element), stored))
             return op.completed("ok")
         if op.f == "remove":
-            reply = await connection.call("DEL", self._name(element))
+            reply = await connection.call("DEL", self._key_name(element))
             removed = replies.integer("DEL", reply, least=0, most=1)
-            return op.completed("ok", value=[ALL, [element, bool(removed)]])
+            return op.completed("ok", value=[KEYSPACE_ID, [element, bool(removed)]])
         seen, role = await self._read(connection, op)
-        return op.completed("ok", value=[ALL, seen], role=role)
+        return op.completed("ok", value=[KEYSPACE_ID, seen], role=role)
 
     async def _read(self, connection: RedisConnection, op: Op) -> tuple[Any, str | None]:
         """Perform a read; return its result and the node's role."""
         f, element = op.f, op.value[1]
         if f == "contains":
-            reply, role = await with_role(connection, "EXISTS", self._name(element))
+            reply, role = await with_role(connection, "EXISTS", self._key_name(element))
             return [element, bool(replies.integer("EXISTS", reply, least=0, most=1))], role
         if f == "size":
             reply, role = await self._keyless_read(connection, "DBSIZE")
             return replies.integer("DBSIZE", reply, least=0), role
         if f == "any":
             reply, role = await self._keyless_read(connection, "RANDOMKEY")
-            return None if reply is None else self._element("RANDOMKEY", reply), role
+            return None if reply is None else self._parse_key_number("RANDOMKEY", reply), role
         pattern = f"{self._prefix}*"
         if op.how != "SCAN":
             reply, role = await self._keyless_read(connection, "KEYS", pattern)
-            return self._elements("KEYS", reply), role
+            return self._parse_key_numbers("KEYS", reply), role
         reply, role = await self._keyless_read(
             connection, "SCAN", 0, "MATCH", pattern, "COUNT", SCAN_COUNT
         )
         cursor, names = replies.array("SCAN", reply, length=2)
         if cursor != "0":
             raise WrongReply("SCAN", cursor, "cursor 0, because COUNT exceeded the number of keys")
-        return self._elements("SCAN", names), role
+        return self._parse_key_numbers("SCAN", names), role
 
     async def _keyless_read(
         self, connection: RedisConnection, *command: Any
@@ -192,10 +196,12 @@ class Keyspace(Workload):
                 raise each
         return reply, role
 
-    def _elements(self, command: str, names: Any) -> list[int]:
-        return sorted(self._element(command, name) for name in replies.array(command, names))
+    def _parse_key_numbers(self, command: str, names: Any) -> list[int]:
+        return sorted(
+            self._parse_key_number(command, name) for name in replies.array(command, names)
+        )
 
-    def _element(self, command: str, name: Any) -> int:
+    def _parse_key_number(self, command: str, name: Any) -> int:
         number = name.removeprefix(self._prefix) if isinstance(name, str) else ""
         if not number.isdecimal():
             raise WrongReply(command, name, f"a key that begins with {self._prefix}")

@@ -24,7 +24,12 @@ from harness.generators import (
 )
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
-from harness.redis.checkers.pubsub import ABORTED_PUBLISH, PUBLISHES, MessageDelivery, channel_of
+from harness.redis.checkers.pubsub import (
+    ABORTED_PUBLISH,
+    PUBLISH_COMMAND_FOR,
+    MessageDelivery,
+    channel_of,
+)
 from harness.redis.client import (
     Form,
     RedisConnection,
@@ -34,7 +39,7 @@ from harness.redis.client import (
     unwatched_transaction,
     with_role,
 )
-from harness.redis.workloads.subscriber import SLACK_S, Subscriber
+from harness.redis.workloads.subscriber import FINAL_REPLY_TIMEOUT_S, Subscriber
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.keyed import KeyedWorkload
 
@@ -104,12 +109,12 @@ class MessagesOfChannels(KeyedWorkload):
         "publish-exec": "exec", "publish-script": "plain-script", ABORTED_PUBLISH: "exec",
     }  # fmt: skip
     minimum: Mapping[str, int] = {"publish": 10, "publish-exec": 5, "publish-script": 5}
-    least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * SLACK_S
+    least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * FINAL_REPLY_TIMEOUT_S
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._values = options.values
-        self._commands = ["SUBSCRIBE", "PSUBSCRIBE"]
+        self._subscribe_commands = ["SUBSCRIBE", "PSUBSCRIBE"]
         # If this user may not send MULTI, the message of an aborted transaction would be published.
         # So on an unknown server, abort transactions only after one has succeeded.
         self._has_multi = options.owned
@@ -121,15 +126,17 @@ class MessagesOfChannels(KeyedWorkload):
         except rx.ResponseError:  # COMMAND is not permitted
             return
         if any(known or ()):
-            self._commands.append("SSUBSCRIBE")
+            self._subscribe_commands.append("SSUBSCRIBE")
 
     def generator(self) -> Generator:
         n = self.options.concurrency
         publishers = sum(1 << worker for worker in split_workers(n, 100 - LISTENERS_PERCENT))
-        commands = tuple(dict.fromkeys(PUBLISHES[each] for each in self._commands))
+        commands = tuple(
+            dict.fromkeys(PUBLISH_COMMAND_FOR[each] for each in self._subscribe_commands)
+        )
         publishes = Delay(PublishOps(commands), PUBLISH_EVERY_NS)
         timeout_s = self.options.timeout_s or self.least_timeout_s
-        most_ms = round(max(0.0, timeout_s - 2 * SLACK_S) * 1000) or LISTEN_MS[0]
+        most_ms = round(max(0.0, timeout_s - 2 * FINAL_REPLY_TIMEOUT_S) * 1000) or LISTEN_MS[0]
         listens = ListenOps(self.options.nodes, most_ms)
         if n == 1:
             return mix(publishes, listens)
@@ -141,15 +148,15 @@ class MessagesOfChannels(KeyedWorkload):
             **log_claims(self, self.options),
         }
 
-    def _name(self, key: int) -> str:
+    def _name_prefix(self, key: int) -> str:
         return f"{self.options.prefix}{{m{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the Redis key of the list to which the operation's messages are appended."""
-        return [f"{self._name(op.value[0])}list"]
+        return [f"{self._name_prefix(op.value[0])}list"]
 
     def _watched_key(self, key: int) -> str:
-        return f"{self._name(key)}listwatched"
+        return f"{self._name_prefix(key)}listwatched"
 
     def other_keys(self) -> Iterable[str]:
         return map(self._watched_key, self.used)
@@ -158,14 +165,19 @@ class MessagesOfChannels(KeyedWorkload):
         key, value = op.value
         (name,) = self.keys_of(op)
         if op.f == "listen":
-            listener = Subscriber(connection, self._name(key), self._commands, self._values.number)
+            listener = Subscriber(
+                connection, self._name_prefix(key), self._subscribe_commands, self._values.number
+            )
             received = await listener.listen(value / 1000)
             return op.completed("ok", value=[key, msgspec.to_builtins(received)])
         if op.f == "read":
             reply, role = await with_role(connection, "LRANGE", name, 0, -1)
             seen = self._values.numbers("LRANGE", reply)
             return op.completed("ok", value=[key, seen], role=role)
-        channel, message = f"{self._name(key)}{channel_of(value)}", self._values.stored(value)
+        channel, message = (
+            f"{self._name_prefix(key)}{channel_of(value)}",
+            self._values.stored(value),
+        )
         publishes = [(command, channel, message) for command in (op.how or "PUBLISH").split()]
         if op.f == ABORTED_PUBLISH:
             if not self._has_multi:
@@ -203,12 +215,12 @@ class MessagesOfChannels(KeyedWorkload):
             if error is not None:
                 raise error
         elif number % 3 == 1:
-            wrong = await connection.calls(("MULTI",), *publishes, ("GET",), ("EXEC",))
-            if not isinstance(wrong[-1], rx.ExecAbortError):
+            responses = await connection.calls(("MULTI",), *publishes, ("GET",), ("EXEC",))
+            if not isinstance(responses[-1], rx.ExecAbortError):
                 raise (
-                    wrong[-1]
-                    if isinstance(wrong[-1], Exception)
-                    else _missing_abort_error(wrong[-1])
+                    responses[-1]
+                    if isinstance(responses[-1], Exception)
+                    else _missing_abort_error(responses[-1])
                 )
         else:
             replies.ok("WATCH", await connection.call("WATCH", self._watched_key(key)))
@@ -222,7 +234,7 @@ class MessagesOfChannels(KeyedWorkload):
         if not op.f.startswith("publish") or op.f == ABORTED_PUBLISH:
             return []
         key, number = op.value
-        channel = f"{self._name(key)}{channel_of(number)}"
+        channel = f"{self._name_prefix(key)}{channel_of(number)}"
         published: list[tuple[str, ...]] = [
             (c, channel, str(number)) for c in (op.how or "PUBLISH").split()
         ]
@@ -237,7 +249,11 @@ class MessagesOfChannels(KeyedWorkload):
         if op.f != "listen":
             return []
         return [
-            (PUBLISHES[name.split()[0]], f"{self._name(key)}{channel_of(number)}", str(number))
+            (
+                PUBLISH_COMMAND_FOR[name.split()[0]],
+                f"{self._name_prefix(key)}{channel_of(number)}",
+                str(number),
+            )
             for name, subscription in seen.items()
             for number in subscription.get("heard", ())
         ]

@@ -38,14 +38,14 @@ from harness.redis.client import (
 )
 from harness.topology import Shard
 
-REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
+REFUSAL_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
 # Other errors that mean "not executed": a script used a key of another shard, or a command was
 # renamed.
 REFUSAL_TEXTS: Final = ("non local key", "unknown command")
-DOWN: Final = "The cluster is down"
+CLUSTER_DOWN_TEXT: Final = "The cluster is down"
 REPLY_TIMEOUT_S: Final = 0.7
 PRIMARY_POLL_S: Final = 0.02
-MAX_DIALOGUE_S: Final = 3.0
+MAX_SCENARIO_S: Final = 3.0
 _CONNECTION_ERRORS: Final = (rx.RedisError, OSError, EOFError)
 
 
@@ -104,8 +104,8 @@ class ScenarioExecutor:
             name.encode().decode("latin-1"): short for short, name in names.items()
         }
         self._encode = encode
-        self._turn = turn
-        self._lines: dict[str, ScenarioConnection | None] = {}
+        self._node_selector = turn
+        self._connections: dict[str, ScenarioConnection | None] = {}
         self._time = asyncio.get_running_loop().time
         self.began = self._time()
 
@@ -120,13 +120,13 @@ class ScenarioExecutor:
         completed = False
         try:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(MAX_DIALOGUE_S):
-                    await self._play(steps)
+                async with asyncio.timeout(MAX_SCENARIO_S):
+                    await self._execute_steps(steps)
                 completed = True
         finally:
             await self._release_connections(completed=completed)
 
-    async def _play(self, steps: Sequence[Step]) -> None:
+    async def _execute_steps(self, steps: Sequence[Step]) -> None:
         first = 0  # the first step of the current pipeline
         for at, step in enumerate(steps):
             # Without a delay, consecutive steps on one connection are sent as one pipeline.
@@ -135,17 +135,17 @@ class ScenarioExecutor:
             if step.line == MOVE:
                 await self._wait_for_primary_change(step.then_ms / 1000)
             elif step.line == PAUSE:
-                await self._wait(step.then_ms, list(self._lines.values()))
+                await self._wait(step.then_ms, list(self._connections.values()))
             elif step.name == HANG_UP:
                 await self._close_connection(step.line, at)
                 await self._wait(step.then_ms, [])
             else:
-                line = await self._get_connection(step.line)
-                if line is not None:
-                    await self._send(line, steps, range(first, at + 1))
-                await self._wait(step.then_ms, [line])
+                conn = await self._get_connection(step.line)
+                if conn is not None:
+                    await self._send(conn, steps, range(first, at + 1))
+                await self._wait(step.then_ms, [conn])
             first = at + 1
-        await self._wait(AWAIT_REPLY, list(self._lines.values()))
+        await self._wait(AWAIT_REPLY, list(self._connections.values()))
 
     # --- topology
 
@@ -161,7 +161,7 @@ class ScenarioExecutor:
         while self._primary() in (before, None) and self._time() < until:  # noqa: ASYNC110
             await asyncio.sleep(PRIMARY_POLL_S)
 
-    def _node_of(self, name: str) -> str | None:
+    def _choose_node(self, name: str) -> str | None:
         """Return the node to which the connection `name` should be opened, or None if there is
         none."""
         shard = self._shard()
@@ -172,15 +172,15 @@ class ScenarioExecutor:
         # List other shards' primaries twice to choose them more often, because only primaries
         # execute scripts.
         others += [each.primary for each in shards if each.primary in others]
-        return others[self._turn % len(others)] if others else None
+        return others[self._node_selector % len(others)] if others else None
 
     # --- connections
 
     async def _get_connection(self, name: str) -> ScenarioConnection | None:
         """Return the connection `name`, opening it on first use; None if it is unusable."""
-        if name not in self._lines:
-            self._lines[name] = None
-            node, readonly = self._node_of(name), name == REPLICA
+        if name not in self._connections:
+            self._connections[name] = None
+            node, readonly = self._choose_node(name), name == REPLICA
             try:
                 if node is None:
                     raise ConnectFailed("no node claims to be the primary")
@@ -188,36 +188,36 @@ class ScenarioExecutor:
             except ConnectFailed as e:
                 self.error = f"connect: {e}"
                 return None
-            self._lines[name], self.nodes[name] = (
+            self._connections[name], self.nodes[name] = (
                 ScenarioConnection(node, connection, readonly=readonly),
                 node,
             )
-        line = self._lines[name]
-        return None if line is None or line.is_broken else line
+        conn = self._connections[name]
+        return None if conn is None or conn.is_broken else conn
 
     async def _close_connection(self, name: str, at: int) -> None:
         """Close a connection, even if it has commands in flight."""
-        line, self._lines[name] = self._lines.get(name), None
-        if line is not None:
-            await _stop_reading(line)
-            await line.connection.close()
+        conn, self._connections[name] = self._connections.get(name), None
+        if conn is not None:
+            await _stop_reading(conn)
+            await conn.connection.close()
             self.heard[at] = StepResult(math.ceil(self.elapsed_us))
 
     async def _send(
-        self, line: ScenarioConnection, steps: Sequence[Step], step_indices: range
+        self, conn: ScenarioConnection, steps: Sequence[Step], step_indices: range
     ) -> None:
         for at in step_indices:
             self.heard[at] = StepResult(math.floor(self.elapsed_us))
-        line.waiting += step_indices
+        conn.waiting += step_indices
         try:
-            await line.connection.send(*(self._command(steps[at]) for at in step_indices))
+            await conn.connection.send(*(self._encode_step(steps[at]) for at in step_indices))
         except _CONNECTION_ERRORS as e:
-            self._mark_broken(line, e)
+            self._mark_broken(conn, e)
             return
-        if line.reading is None or line.reading.done():
-            line.reading = asyncio.create_task(self._read(line))
+        if conn.reading is None or conn.reading.done():
+            conn.reading = asyncio.create_task(self._read_replies(conn))
 
-    def _command(self, step: Step) -> list[bytes | str]:
+    def _encode_step(self, step: Step) -> list[bytes | str]:
         """Return the command to send for a step: its only command, or an EVAL of its commands."""
         commands: list[list[bytes | str]] = [
             [self._encode(self._names.get(w, w) if isinstance(w, str) else w) for w in command]
@@ -231,63 +231,66 @@ class ScenarioExecutor:
             for argument in command
             if isinstance(argument, str)
         )
-        own = [argument for argument in dict.fromkeys(named) if argument in self._names] or KEYS[:1]
+        used_keys = [
+            argument for argument in dict.fromkeys(named) if argument in self._names
+        ] or KEYS[:1]
         # Always declare a key: a server may assume that a keyless script runs long, and take a long
         # lease.
         keys = [
-            self._names[key] for key in ([OTHER_SLOT_KEY] if step.script == "undeclared" else own)
+            self._names[key]
+            for key in ([OTHER_SLOT_KEY] if step.script == "undeclared" else used_keys)
         ]
-        text = _script([len(command) for command in commands], loop=step.script == "loop")
+        text = _build_script([len(command) for command in commands], loop=step.script == "loop")
         return ["EVAL", text, str(len(keys)), *keys, *(w for command in commands for w in command)]
 
-    async def _read(self, line: ScenarioConnection) -> None:
-        while line.waiting:
+    async def _read_replies(self, conn: ScenarioConnection) -> None:
+        while conn.waiting:
             try:
-                reply = await line.connection.receive()
+                reply = await conn.connection.receive()
             except rx.ResponseError as e:
                 reply = e
             except _CONNECTION_ERRORS as e:
-                self._mark_broken(line, e)
+                self._mark_broken(conn, e)
                 return
-            at = line.waiting.popleft()
+            at = conn.waiting.popleft()
             sent = self.heard[at]
             assert sent is not None
-            if line.is_down and self.outlived is None:
+            if conn.is_down and self.outlived is None:
                 self.outlived = at
             self.heard[at] = StepResult(
-                sent.sent, math.ceil(self.elapsed_us), self._normalize_reply(reply, line)
+                sent.sent, math.ceil(self.elapsed_us), self._normalize_reply(reply, conn)
             )
 
-    def _normalize_reply(self, reply: Any, line: ScenarioConnection) -> Any:
+    def _normalize_reply(self, reply: Any, conn: ScenarioConnection) -> Any:
         """Return a reply with short key names, and with errors in the model's representation."""
         if isinstance(reply, str):
             return self._short_names.get(reply, reply)
         if isinstance(reply, list):
-            return [self._normalize_reply(each, line) for each in reply]
+            return [self._normalize_reply(each, conn) for each in reply]
         if not isinstance(reply, Exception):
             return reply
         code = error_code(reply)
-        if code in REFUSALS or any(text in str(reply) for text in REFUSAL_TEXTS):
-            self.error, line.is_tainted = f"{code} {reply}", True
-            line.is_down |= DOWN in str(reply)
+        if code in REFUSAL_CODES or any(text in str(reply) for text in REFUSAL_TEXTS):
+            self.error, conn.is_tainted = f"{code} {reply}", True
+            conn.is_down |= CLUSTER_DOWN_TEXT in str(reply)
             return {"error": REFUSED}
         return {"error": code}
 
-    def _mark_broken(self, line: ScenarioConnection, error: Exception) -> None:
+    def _mark_broken(self, conn: ScenarioConnection, error: Exception) -> None:
         self.error = f"connection: {error}"
-        line.is_broken = line.is_tainted = True
+        conn.is_broken = conn.is_tainted = True
 
-    async def _wait(self, ms: int, lines: Sequence[ScenarioConnection | None]) -> None:
+    async def _wait(self, ms: int, connections: Sequence[ScenarioConnection | None]) -> None:
         """Sleep for `ms` or, if `ms` is `AWAIT_REPLY`, wait for the replies on `connections`."""
         if ms != AWAIT_REPLY:
             if ms:
                 await asyncio.sleep(ms / 1000)
             return
         until = self._time() + REPLY_TIMEOUT_S
-        for line in lines:
-            if line and line.reading and not line.reading.done() and not line.is_silent:
-                _, pending = await asyncio.wait([line.reading], timeout=until - self._time())
-                line.is_silent = bool(pending)
+        for conn in connections:
+            if conn and conn.reading and not conn.reading.done() and not conn.is_silent:
+                _, pending = await asyncio.wait([conn.reading], timeout=until - self._time())
+                conn.is_silent = bool(pending)
 
     async def _release_connections(self, *, completed: bool) -> None:
         """Return the clean connections to the pool, and close the others.
@@ -296,22 +299,22 @@ class ScenarioExecutor:
         interrupted scenario may have left any connection inside MULTI or WATCH, so all are closed
         unless the scenario `completed`.
         """
-        for line in filter(None, self._lines.values()):
-            await _stop_reading(line)
-            if line.waiting or line.is_tainted or not completed:
-                await line.connection.close()
+        for conn in filter(None, self._connections.values()):
+            await _stop_reading(conn)
+            if conn.waiting or conn.is_tainted or not completed:
+                await conn.connection.close()
             else:
-                self._pool.take_back(line.node, line.connection, readonly=line.readonly)
-            if line.is_broken:
-                await self._pool.forget(line.node)
+                self._pool.take_back(conn.node, conn.connection, readonly=conn.readonly)
+            if conn.is_broken:
+                await self._pool.forget(conn.node)
 
 
-async def _stop_reading(line: ScenarioConnection) -> None:
-    if line.reading is not None and line.reading.cancel():
-        await asyncio.gather(line.reading, return_exceptions=True)
+async def _stop_reading(conn: ScenarioConnection) -> None:
+    if conn.reading is not None and conn.reading.cancel():
+        await asyncio.gather(conn.reading, return_exceptions=True)
 
 
-def _script(lengths: Sequence[int], *, loop: bool) -> str:
+def _build_script(lengths: Sequence[int], *, loop: bool) -> str:
     """Return a script that runs ARGV as commands of the given lengths and returns their replies."""
     calls, first = [], 1
     for length in lengths:

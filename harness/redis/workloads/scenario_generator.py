@@ -37,10 +37,10 @@ from harness.history.dialogues import (
 )
 from harness.redis.workloads.command_arguments import CONSUMERS, GROUPS, KEYS_PER_KIND, chance, pick
 from harness.redis.workloads.command_docs import CommandDoc, has_several_keys
-from harness.redis.workloads.command_generator import LONG_TIMES, SHORT_TIMES, CommandGenerator
+from harness.redis.workloads.command_generator import LONG_TTLS, SHORT_TTLS, CommandGenerator
 
 # Each key serves every kind of data, so that commands also meet keys of the wrong type.
-NAMES: Final = tuple(KEYS[i] for count in KEYS_PER_KIND.values() for i in range(count))
+KEY_POOL_NAMES: Final = tuple(KEYS[i] for count in KEYS_PER_KIND.values() for i in range(count))
 # The relative frequency of scenarios for each command group.
 GROUP_WEIGHTS: Final = {
     "string": 4, "list": 3, "set": 2, "sorted-set": 3, "hash": 2, "stream": 4, "bitmap": 1,
@@ -49,46 +49,46 @@ GROUP_WEIGHTS: Final = {
 # LCS is slow, PFCOUNT writes although it is flagged read-only, and blocking commands are built
 # separately by `_blocking_command`.
 EXCLUDED_PREFIXES: Final = ("LCS", "PFCOUNT", "BL", "BR", "BZ")
-TIMED: Final = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
-TIME_MS: Final = 1_700_000_000_000  # the fixed time at which the model executes every command
+TTL_QUERIES: Final = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
+MODEL_TIME_MS: Final = 1_700_000_000_000  # the fixed time at which the model executes every command
 MAX_STEPS_BYTES: Final = 2400  # so that a scenario fits in a history line
 MAX_PAYLOAD_BYTES: Final = 600
-LINES: Final = ("a", "b", "c")
+FIRST_CONNECTIONS: Final = ("a", "b", "c")
 # The names of the three new connections after each wait for another primary, one letter each.
-LATER_LINES: Final = ("def", "ghi", "jkl")
-OBSERVER_LINES: Final = "mno"  # Each of these connections reads one of the changed keys.
-LAST_LINE: Final = "z"
+LATER_CONNECTIONS: Final = ("def", "ghi", "jkl")
+OBSERVER_CONNECTIONS: Final = "mno"  # Each of these connections reads one of the changed keys.
+FINAL_READ_CONNECTION: Final = "z"
 # Delays between a write and the next step, short enough for the two to race.
-RACE_MS: Final = (1, 1, 3, 8)
+RACE_DELAYS_MS: Final = (1, 1, 3, 8)
 # Delays between two writes, so that the first can commit while the second is still pending.
-APART_MS: Final = (15, 30, 45, 60, 80)
-REPLICA_MS: Final = (5, 10, 20, 35)  # Delays between a write and a read on a replica.
-EXPIRES_MS: Final = 160  # a TTL that is longer than a commit takes
+WRITE_GAPS_MS: Final = (15, 30, 45, 60, 80)
+REPLICA_READ_DELAYS_MS: Final = (5, 10, 20, 35)  # Delays between a write and a read on a replica.
+SHORT_TTL_MS: Final = 160  # a TTL that is longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
 # Commands that a server may reject when they are queued; it must then abort the transaction.
 REJECTED_COMMANDS: Final = (["GET"], ["EXISTS", OTHER_SLOT_KEY], ["MGET", KEYS[0], OTHER_SLOT_KEY],
                    ["MGET", KEYS[0], OTHER_SLOT_KEY, KEYS[1]])  # fmt: skip
-MOVE_MS: Final = 1000
-BLOCK_MS: Final = (10, 60, 150, 400)
+PRIMARY_CHANGE_WAIT_MS: Final = 1000
+BLOCK_TIMEOUTS_MS: Final = (10, 60, 150, 400)
 AFTER_DISCONNECT_MS: Final = 35  # delay after closing a connection, so that the server notices
 # share of the scenarios that only test the replication of expiry
 SINGLE_WRITER_PERCENT: Final = 25
 # Writes that depend on time or chance, so that they must be rewritten for replication.
-REWRITTEN: Final = (
+REWRITTEN_COMMANDS: Final = (
     "SET", "SETEX", "PSETEX", "GETSET", "GETEX", "GETDEL", "INCRBYFLOAT", "HINCRBYFLOAT", "SPOP",
     "EXPIRE", "PEXPIRE", "EXPIREAT", "LMPOP", "ZMPOP", "XADD", "XTRIM", "XREADGROUP", "XCLAIM",
     "XAUTOCLAIM",
 )  # fmt: skip
 # Sets up a pending stream entry, a state that random commands rarely reach.
-PENDING: Final = (
+PENDING_ENTRY_SETUP: Final = (
     ["XADD", KEYS[0], "1-1", "f", "v"], ["XADD", KEYS[0], "2-1", "f", "w"],
     ["XGROUP", "CREATE", KEYS[0], GROUPS[0], "0"],
     ["XREADGROUP", "GROUP", GROUPS[0], CONSUMERS[0], "COUNT", "1", "STREAMS", KEYS[0], ">"],
 )  # fmt: skip
-CANDIDATES: Final = 3  # attempts to find a command whose reply reveals a change
+REVEALING_COMMAND_ATTEMPTS: Final = 3  # attempts to find a command whose reply reveals a change
 
 
-class DialogueFeatures(NamedTuple):
+class ScenarioFeatures(NamedTuple):
     """The optional elements of multi-connection scenarios.
 
     Attributes:
@@ -126,7 +126,7 @@ def generators_by_group(model: Any, commands: Sequence[CommandDoc]) -> dict[str,
     found = {}
     for group in (group for group in GROUP_WEIGHTS if any(c.group == group for c in usable)):
         in_group = [c for c in usable if c.group in (group, "generic")]
-        rewritten = [c for c in in_group if c.words[0] in REWRITTEN]
+        rewritten = [c for c in in_group if c.words[0] in REWRITTEN_COMMANDS]
         own = [c for c in rewritten if c.group == group]
         kinds = (
             in_group,
@@ -137,7 +137,7 @@ def generators_by_group(model: Any, commands: Sequence[CommandDoc]) -> dict[str,
     return found
 
 
-class DialogueGenerator:
+class ScenarioGenerator:
     """Generates one scenario, tracking the state that results if no command is rejected."""
 
     def __init__(
@@ -145,7 +145,7 @@ class DialogueGenerator:
         rng: random.Random,
         model: Any,
         generators: Mapping[str, GroupGenerators],
-        features: DialogueFeatures,
+        features: ScenarioFeatures,
     ) -> None:
         self._rng = rng
         self._model = model
@@ -155,39 +155,41 @@ class DialogueGenerator:
             rng, [group for group in generators for _ in range(GROUP_WEIGHTS[group])]
         )
         self._generator = generators[self._group].every
-        self._times = SHORT_TIMES if chance(rng, 30) else LONG_TIMES
+        self._times = SHORT_TTLS if chance(rng, 30) else LONG_TTLS
         # The model's current state, and its state before the last change.
-        self._known = self._before = model.init()
-        self._lines: Sequence[str] = LINES
+        self._state = self._state_before_change = model.init()
+        self._connections: Sequence[str] = FIRST_CONNECTIONS
         self._steps: list[Step] = []
 
-    def draw(self) -> list[Step]:
+    def generate(self) -> list[Step]:
         """Return the steps: writes that fill the keys, some rounds, and final reads."""
         if chance(self._rng, SINGLE_WRITER_PERCENT):
             self._add_expiry_replication_steps()
             return self._steps
         self._populate_keys()
-        for later in LATER_LINES[: self._rng.randint(1, len(LATER_LINES))]:
-            count, known = len(self._steps), self._known
+        for later_connections in LATER_CONNECTIONS[: self._rng.randint(1, len(LATER_CONNECTIONS))]:
+            count, known = len(self._steps), self._state
             share = self._rng.randrange(100)
             if share < 12:
-                self._overlapping_writes()
-            elif share < 22 and self._known:
-                self._extend_ttl()
+                self._add_overlapping_writes()
+            elif share < 22 and self._state:
+                self._add_ttl_extension()
             elif share < 28:
-                self._abandon_blocked()
+                self._add_abandoned_blocking_command()
             elif share < 31:
-                self._write_by_woken_client()
+                self._add_write_by_woken_client()
             else:
-                self._add_round(later)
+                self._add_round(later_connections)
             if len(msgspec.json.encode(self._steps)) > MAX_STEPS_BYTES:
                 del self._steps[count:]
-                self._known = known
+                self._state = known
                 break
-        views = [
-            command for key in KEYS for command in self._generator.views(self._known, key, TIME_MS)
+        final_reads = [
+            command
+            for key in KEYS
+            for command in self._generator.full_state_reads(self._state, key, MODEL_TIME_MS)
         ]
-        self._steps += [Step(LAST_LINE, [command]) for command in views[:10]]
+        self._steps += [Step(FINAL_READ_CONNECTION, [command]) for command in final_reads[:10]]
         return self._steps
 
     # --- parts of a scenario
@@ -197,121 +199,146 @@ class DialogueGenerator:
 
         There are only a few writes, because later writes would hide a divergence.
         """
-        rng, line = self._rng, LINES[0]
-        first = PENDING if self._group == "stream" and chance(rng, 70) else ()
-        self._steps += [Step(line, [self._apply_to_model(command)]) for command in first]
-        self._steps += [Step(line, [self._write()]) for _ in range(rng.randint(2, 6 - len(first)))]
-        filled, gone = self._known, []
+        rng, connection = self._rng, FIRST_CONNECTIONS[0]
+        setup_commands = PENDING_ENTRY_SETUP if self._group == "stream" and chance(rng, 70) else ()
+        self._steps += [
+            Step(connection, [self._apply_to_model(command)]) for command in setup_commands
+        ]
+        self._steps += [
+            Step(connection, [self._random_tracked_write()])
+            for _ in range(rng.randint(2, 6 - len(setup_commands)))
+        ]
+        filled_state, expired_keys = self._state, []
         for key in KEYS:
-            share = rng.randrange(100) if self._model.contents(filled, key, TIME_MS) else 100
+            share = (
+                rng.randrange(100)
+                if self._model.contents(filled_state, key, MODEL_TIME_MS)
+                else 100
+            )
             if share < 20:
-                gone.append(key)
+                expired_keys.append(key)
                 self._apply_to_model(["DEL", key])
-                self._steps.append(Step(line, [["PEXPIRE", key, "1"]]))
+                self._steps.append(Step(connection, [["PEXPIRE", key, "1"]]))
             elif share < 75:
-                long = LONG_TIMES["milliseconds"][0]
-                self._steps.append(Step(line, [self._apply_to_model(["PEXPIRE", key, long])]))
-        self._set_delay(3 if gone else 0)
+                long = LONG_TTLS["milliseconds"][0]
+                self._steps.append(Step(connection, [self._apply_to_model(["PEXPIRE", key, long])]))
+        self._set_delay(3 if expired_keys else 0)
         writes = [
-            self._apply_to_model(self._generator.modifying_command(filled, key, TIME_MS))
-            for key in gone[:1]
+            self._apply_to_model(
+                self._generator.modifying_command(filled_state, key, MODEL_TIME_MS)
+            )
+            for key in expired_keys[:1]
         ]
         for _ in range(rng.randint(1, 3)):
             generators = self._generators[self._group]
             generator = generators.rewritten if chance(rng, 65) else generators.every
             writes.append(
-                self._apply_to_model(self._random_command_from(generator, self._known, reads=False))
+                self._apply_to_model(self._random_command_from(generator, self._state, reads=False))
             )
-        self._send(line, writes)
+        self._send(connection, writes)
         self._set_delay(AWAIT_REPLY)
-        self._steps.append(Step(PAUSE, [], REPLICA_MS[0]))
-        last = REPLICA if self._features.replicas else LAST_LINE
+        self._steps.append(Step(PAUSE, [], REPLICA_READ_DELAYS_MS[0]))
+        reader = REPLICA if self._features.replicas else FINAL_READ_CONNECTION
         for key in KEYS:
-            if self._model.contents(self._known, key, TIME_MS):
-                self._steps.append(Step(last, [self._read_key(key)]))
+            if self._model.contents(self._state, key, MODEL_TIME_MS):
+                self._steps.append(Step(reader, [self._read_command_for(key)]))
                 if self._model.supports_name(["PEXPIRETIME"]):
-                    self._steps.append(Step(last, [["PEXPIRETIME", key]]))
+                    self._steps.append(Step(reader, [["PEXPIRETIME", key]]))
 
-    def _abandon_blocked(self) -> None:
+    def _add_abandoned_blocking_command(self) -> None:
         """Close a blocked connection, then write the key that it was waiting for."""
-        line, blocked = f"q{len(self._steps)}", self._blocking_command(BLOCK_MS[-1])
+        connection, blocked = f"q{len(self._steps)}", self._blocking_command(BLOCK_TIMEOUTS_MS[-1])
         waking_write = _waking_write(blocked)
         assert waking_write is not None
-        self._steps += [Step(line, [blocked], 3), Step(line, [[HANG_UP]], AFTER_DISCONNECT_MS)]
-        self._steps.append(Step(self._lines[0], [self._apply_to_model(waking_write)], AWAIT_REPLY))
-        self._steps.append(Step(self._lines[0], [self._read_key(waking_write[1])], AWAIT_REPLY))
+        self._steps += [
+            Step(connection, [blocked], 3),
+            Step(connection, [[HANG_UP]], AFTER_DISCONNECT_MS),
+        ]
+        self._steps.append(
+            Step(self._connections[0], [self._apply_to_model(waking_write)], AWAIT_REPLY)
+        )
+        self._steps.append(
+            Step(self._connections[0], [self._read_command_for(waking_write[1])], AWAIT_REPLY)
+        )
 
-    def _write_by_woken_client(self) -> None:
+    def _add_write_by_woken_client(self) -> None:
         """Watch a key that a blocked BLMOVE writes when another client wakes it."""
-        watcher, blocked, writer = self._lines
-        absent = [key for key in KEYS if not self._model.contents(self._known, key, TIME_MS)]
+        watcher, blocked, writer = self._connections
+        absent = [key for key in KEYS if not self._model.contents(self._state, key, MODEL_TIME_MS)]
         if len(absent) < 2:
             return
-        source, sink = self._rng.sample(absent, 2)
-        moving = ["BLMOVE", source, sink, "LEFT", "RIGHT", str(BLOCK_MS[-1] / 1000)]
-        self._steps += [Step(watcher, [["WATCH", sink]], AWAIT_REPLY), Step(blocked, [moving], 2)]
+        source, destination = self._rng.sample(absent, 2)
+        blmove = ["BLMOVE", source, destination, "LEFT", "RIGHT", str(BLOCK_TIMEOUTS_MS[-1] / 1000)]
+        self._steps += [
+            Step(watcher, [["WATCH", destination]], AWAIT_REPLY),
+            Step(blocked, [blmove], 2),
+        ]
         self._steps.append(
             Step(writer, [["RPUSH", source, "w"]], pick(self._rng, (1, AWAIT_REPLY)))
         )
-        self._apply_to_model(["RPUSH", sink, "w"])
-        self._begin_transaction(watcher, [self._read_key(sink)])
+        self._apply_to_model(["RPUSH", destination, "w"])
+        self._begin_transaction(watcher, [self._read_command_for(destination)])
         self._steps += [Step(watcher, [["EXEC"]]), Step(PAUSE, [], AWAIT_REPLY)]
 
     def _populate_keys(self) -> None:
         rng = self._rng
         max_writes = 7 if self._group == "stream" else 4
-        commands = [self._write() for _ in range(rng.randint(0, max_writes))]
-        if self._known and chance(rng, 40):
+        commands = [self._random_tracked_write() for _ in range(rng.randint(0, max_writes))]
+        if self._state and chance(rng, 40):
             ms = pick(rng, self._times["milliseconds"][:-1])
             commands.append(self._apply_to_model(["PEXPIRE", self._choose_key(), ms]))
         if commands:
-            self._send(LINES[0], commands)
+            self._send(FIRST_CONNECTIONS[0], commands)
             self._set_delay(AWAIT_REPLY)
 
-    def _add_round(self, later: Sequence[str]) -> None:
+    def _add_round(self, later_connections: Sequence[str]) -> None:
         """Add a round: some connections begin a command, one changes keys, and the others finish.
 
         Args:
             later_connections: The connections to use if the round waits for another primary.
         """
         rng, features = self._rng, self._features
-        self._before = self._known
-        writer, *others = rng.sample(self._lines, len(self._lines))
+        self._state_before_change = self._state
+        writer, *others = rng.sample(self._connections, len(self._connections))
         if features.replicas and chance(rng, 25):
             others[0] = REPLICA
         if features.strangers and chance(rng, 45 if features.moving else 20):
             others[1] = STRANGER
-        begun = {line: self._begin_watch_multi_or_block(line) for line in others}
+        begun = {connection: self._begin_watch_multi_or_block(connection) for connection in others}
         share = rng.randrange(100)
-        moves = share < 20 or (features.moving and share >= 65)
-        if moves:
-            self._steps.append(Step(MOVE, [], MOVE_MS))
-            self._lines, writer = later, later[0]
+        waits_for_new_primary = share < 20 or (features.moving and share >= 65)
+        if waits_for_new_primary:
+            self._steps.append(Step(MOVE, [], PRIMARY_CHANGE_WAIT_MS))
+            self._connections, writer = later_connections, later_connections[0]
         elif share < 40:
             self._steps.append(Step(PAUSE, [], pick(rng, PAUSES_MS)))
-        if not moves and self._known and chance(rng, 12):
-            self._expire(writer)
-        elif moves or chance(rng, 92):
+        if not waits_for_new_primary and self._state and chance(rng, 12):
+            self._add_key_expiry(writer)
+        elif waits_for_new_primary or chance(rng, 92):
             self._change_keys(
                 writer, wakes=next((started for started in begun.values() if started), ())
             )
-            self._set_delay(AWAIT_REPLY if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
+            self._set_delay(
+                AWAIT_REPLY
+                if chance(rng, 80 if waits_for_new_primary else 20)
+                else pick(rng, RACE_DELAYS_MS)
+            )
         # Sometimes wait for a second change of primary, which may bring back the old primary.
-        if moves and chance(rng, 60 if features.moving else 35):
-            self._steps.append(Step(MOVE, [], MOVE_MS // 2))
+        if waits_for_new_primary and chance(rng, 60 if features.moving else 35):
+            self._steps.append(Step(MOVE, [], PRIMARY_CHANGE_WAIT_MS // 2))
         changed = [key for key in KEYS if self._has_changed(key)]
-        for line, key in zip(
-            OBSERVER_LINES, changed if changed[1:] or chance(rng, 40) else (), strict=False
+        for connection, key in zip(
+            OBSERVER_CONNECTIONS, changed if changed[1:] or chance(rng, 40) else (), strict=False
         ):
-            self._steps.append(Step(line, [self._read_key(key)]))
-        for line in others:
-            self._finish(line, begun[line])
+            self._steps.append(Step(connection, [self._read_command_for(key)]))
+        for connection in others:
+            self._finish_or_observe(connection, begun[connection])
         if changed and features.replicas and chance(rng, 30):  # replicas apply the change later
-            self._steps.append(Step(PAUSE, [], pick(rng, REPLICA_MS)))
-            self._steps.append(Step(REPLICA, [self._read_key(changed[0])]))
+            self._steps.append(Step(PAUSE, [], pick(rng, REPLICA_READ_DELAYS_MS)))
+            self._steps.append(Step(REPLICA, [self._read_command_for(changed[0])]))
         self._steps.append(Step(PAUSE, [], AWAIT_REPLY))
 
-    def _begin_watch_multi_or_block(self, line: str) -> Words | None:
+    def _begin_watch_multi_or_block(self, connection: str) -> Words | None:
         """Randomly start a WATCH, MULTI or blocking command on a connection; return it, if any."""
         rng, share = self._rng, self._rng.randrange(100)
         # When slots migrate, block more often and for longer, so that a blocked command spans a
@@ -319,145 +346,160 @@ class DialogueGenerator:
         moving = self._features.moving
         if share < (35 if moving else 45):
             return None
-        if line == REPLICA and self._group == "stream":
-            self._steps.append(Step(line, [command := self._blocking_command(BLOCK_MS[-1])], 2))
+        if connection == REPLICA and self._group == "stream":
+            self._steps.append(
+                Step(connection, [command := self._blocking_command(BLOCK_TIMEOUTS_MS[-1])], 2)
+            )
             return command
-        if share < 60 and line in self._lines:
-            command = self._blocking_command(pick(rng, BLOCK_MS[-1:] if moving else BLOCK_MS))
-            self._steps.append(Step(line, [command], 2))
+        if share < 60 and connection in self._connections:
+            command = self._blocking_command(
+                pick(rng, BLOCK_TIMEOUTS_MS[-1:] if moving else BLOCK_TIMEOUTS_MS)
+            )
+            self._steps.append(Step(connection, [command], 2))
             return command
         begun: Words = ["MULTI"]
         if share < 85:
             for _ in range(pick(rng, (1, 1, 2))):
                 begun = ["WATCH", *rng.sample(KEYS, pick(rng, (1, 2, 3)))]
-                self._steps.append(Step(line, [begun]))
+                self._steps.append(Step(connection, [begun]))
                 if chance(rng, 50):
-                    self._steps.append(Step(line, [self._read_key(begun[1])]))
+                    self._steps.append(Step(connection, [self._read_command_for(begun[1])]))
         if share >= 75:
-            commands = [self._read_key(key) for key in KEYS[: pick(rng, (1, 3, 3))]]
+            commands = [self._read_command_for(key) for key in KEYS[: pick(rng, (1, 3, 3))]]
             self._begin_transaction(
-                line, commands if chance(rng, 65) else [*commands, self._plain_write()]
+                connection, commands if chance(rng, 65) else [*commands, self._untracked_write()]
             )
             begun = ["MULTI"]
         self._set_delay(AWAIT_REPLY)
         return begun
 
-    def _change_keys(self, line: str, wakes: Words) -> None:
+    def _change_keys(self, connection: str, wakes: Words) -> None:
         """Change keys, usually so that the blocked command `wakes` returns."""
         rng = self._rng
-        self._before = self._known
+        self._state_before_change = self._state
         if self._features.flushes and chance(rng, 20):
-            self._known = self._model.init()
+            self._state = self._model.init()
             if chance(rng, 50):
-                self._steps.append(Step(line, [[pick(rng, ("FLUSHALL", "FLUSHDB"))]]))
+                self._steps.append(Step(connection, [[pick(rng, ("FLUSHALL", "FLUSHDB"))]]))
             else:  # include a key, so that another shard rejects the transaction
-                self._begin_transaction(line, [["EXISTS", KEYS[0]], ["FLUSHALL"]])
-                self._steps.append(Step(line, [["EXEC"]]))
+                self._begin_transaction(connection, [["EXISTS", KEYS[0]], ["FLUSHALL"]])
+                self._steps.append(Step(connection, [["EXEC"]]))
             return
         waking_write = _waking_write(wakes) if chance(rng, 80) else None
         commands = [self._apply_to_model(waking_write)] if waking_write else []
-        commands += [self._write() for _ in range(pick(rng, (1, 1, 1, 1, 2, 3, 4)) - len(commands))]
+        commands += [
+            self._random_tracked_write()
+            for _ in range(pick(rng, (1, 1, 1, 1, 2, 3, 4)) - len(commands))
+        ]
         if chance(rng, 15):
             commands.append(self._apply_to_model(commands[-1]))
-        self._send(line, commands)
+        self._send(connection, commands)
 
-    def _overlapping_writes(self) -> None:
+    def _add_overlapping_writes(self) -> None:
         """Make two changes, then read both keys while perhaps only the first is committed."""
         rng = self._rng
-        first, second, reader = rng.sample(self._lines, len(self._lines))
+        first, second, reader = rng.sample(self._connections, len(self._connections))
         one, other = rng.sample(KEYS, 2)
-        for line, key, ms in (
-            (first, one, pick(rng, APART_MS)),
+        for connection, key, ms in (
+            (first, one, pick(rng, WRITE_GAPS_MS)),
             (pick(rng, (first, second, second)), pick(rng, (one, other, other)), 1),
         ):
-            self._before = self._known
-            command = self._generator.modifying_command(self._known, key, TIME_MS)
+            self._state_before_change = self._state
+            command = self._generator.modifying_command(self._state, key, MODEL_TIME_MS)
             command = [*command[:-1], str(len(self._steps))]  # a unique value
-            self._steps.append(Step(line, [self._apply_to_model(command)], ms))
-        self._send_atomically(reader, [self._read_key(key) for key in rng.sample((one, other), 2)])
+            self._steps.append(Step(connection, [self._apply_to_model(command)], ms))
+        self._send_atomically(
+            reader, [self._read_command_for(key) for key in rng.sample((one, other), 2)]
+        )
         self._steps.append(Step(PAUSE, [], AWAIT_REPLY))
 
-    def _extend_ttl(self) -> None:
+    def _add_ttl_extension(self) -> None:
         """Set a short TTL, then extend it before it expires.
 
         A replica that applies the extension late, or has a skewed clock, must still keep the key.
         """
         rng, key = self._rng, self._choose_key()
-        more = pick(rng, (["PERSIST", key], ["PEXPIRE", key, LONG_TIMES["milliseconds"][0]]))
+        extension = pick(rng, (["PERSIST", key], ["PEXPIRE", key, LONG_TTLS["milliseconds"][0]]))
         for command, ms in (
-            (["PEXPIRE", key, str(EXPIRES_MS)], EXPIRES_MS // 2),
-            (more, AWAIT_REPLY),
+            (["PEXPIRE", key, str(SHORT_TTL_MS)], SHORT_TTL_MS // 2),
+            (extension, AWAIT_REPLY),
         ):
-            self._steps.append(Step(self._lines[0], [self._apply_to_model(command)], ms))
+            self._steps.append(Step(self._connections[0], [self._apply_to_model(command)], ms))
             if self._features.replicas:
-                self._steps.append(Step(REPLICA, [self._read_key(key)], 0))
+                self._steps.append(Step(REPLICA, [self._read_command_for(key)], 0))
         self._steps.append(Step(PAUSE, [], AWAIT_REPLY))
 
-    def _expire(self, line: str) -> None:
+    def _add_key_expiry(self, connection: str) -> None:
         """Let keys expire, and continue at about the time when the server actively deletes them."""
         keys = dict.fromkeys(self._choose_key() for _ in range(pick(self._rng, (1, 4))))
         self._steps += [
-            Step(line, [self._apply_to_model(["PEXPIRE", k, str(EXPIRES_MS)])]) for k in keys
+            Step(connection, [self._apply_to_model(["PEXPIRE", k, str(SHORT_TTL_MS)])])
+            for k in keys
         ]
-        self._set_delay(EXPIRES_MS + self._rng.randint(5, 16 * len(keys)))
-        self._before = self._known
+        self._set_delay(SHORT_TTL_MS + self._rng.randint(5, 16 * len(keys)))
+        self._state_before_change = self._state
         self._apply_to_model(["DEL", *keys])
 
-    def _finish(self, line: str, begun: Words | None) -> None:
+    def _finish_or_observe(self, connection: str, begun: Words | None) -> None:
         """Finish a connection's transaction or blocking command, or read the changed keys on it."""
         rng = self._rng
-        if begun is None and line in self._lines and chance(rng, 12):
-            self._steps.append(Step(line, [self._blocking_command(BLOCK_MS[0])]))
+        if begun is None and connection in self._connections and chance(rng, 12):
+            self._steps.append(Step(connection, [self._blocking_command(BLOCK_TIMEOUTS_MS[0])]))
         # Block again, to test that state left over from the first wait does not wake the client.
         elif begun and _waking_write(begun) and chance(rng, 30):
-            self._steps.append(Step(line, [self._blocking_command(BLOCK_MS[-1])]))
+            self._steps.append(Step(connection, [self._blocking_command(BLOCK_TIMEOUTS_MS[-1])]))
         elif begun is None or begun[0] not in ("WATCH", "MULTI"):
-            probes = [self._command_revealing_change(line) for _ in range(pick(rng, (1, 1, 2)))]
+            probes = [
+                self._command_revealing_change(connection) for _ in range(pick(rng, (1, 1, 2)))
+            ]
             # Sometimes send a write to a node that is not the key's primary, which must reject it.
-            attempts_write = line in (REPLICA, STRANGER) and chance(rng, 30)
-            self._send(line, [self._plain_write(), *probes] if attempts_write else probes)
+            attempts_write = connection in (REPLICA, STRANGER) and chance(rng, 30)
+            self._send(connection, [self._untracked_write(), *probes] if attempts_write else probes)
         else:
             if begun[0] == "WATCH":
                 if chance(rng, 15):
-                    self._steps.append(Step(line, [pick(rng, (["WATCH", *KEYS[2:]], ["UNWATCH"]))]))
+                    self._steps.append(
+                        Step(connection, [pick(rng, (["WATCH", *KEYS[2:]], ["UNWATCH"]))])
+                    )
                 self._begin_transaction(
-                    line,
+                    connection,
                     [
-                        self._command_revealing_change(line)
+                        self._command_revealing_change(connection)
                         if chance(rng, 60)
-                        else self._plain_write()
+                        else self._untracked_write()
                     ],
                 )
-            self._steps.append(Step(line, [["EXEC" if chance(rng, 92) else "DISCARD"]]))
+            self._steps.append(Step(connection, [["EXEC" if chance(rng, 92) else "DISCARD"]]))
         self._set_delay(pick(rng, (0, 0, 1, 5)))
 
     # --- ways to send commands
 
-    def _send(self, line: str, commands: Sequence[Words]) -> None:
+    def _send(self, connection: str, commands: Sequence[Words]) -> None:
         """Send commands one after the other, in a transaction, or in a script."""
         if chance(self._rng, 60 if len(commands) == 1 else 40):
             self._steps += [
-                Step(line, [command]) for command in self._maybe_insert_invalid_command(commands)
+                Step(connection, [command])
+                for command in self._maybe_insert_invalid_command(commands)
             ]
         else:
-            self._send_atomically(line, commands)
+            self._send_atomically(connection, commands)
 
-    def _send_atomically(self, line: str, commands: Sequence[Words]) -> None:
+    def _send_atomically(self, connection: str, commands: Sequence[Words]) -> None:
         rng, features = self._rng, self._features
         if chance(rng, 55):
-            self._begin_transaction(line, commands)
-            self._steps.append(Step(line, [["EXEC"]]))
+            self._begin_transaction(connection, commands)
+            self._steps.append(Step(connection, [["EXEC"]]))
         elif features.loops:
-            self._steps.append(Step(line, commands, script="loop"))
-        elif features.strangers and chance(rng, 80 if line == STRANGER else 30):
-            self._steps.append(Step(line, commands, script="undeclared"))
+            self._steps.append(Step(connection, commands, script="loop"))
+        elif features.strangers and chance(rng, 80 if connection == STRANGER else 30):
+            self._steps.append(Step(connection, commands, script="undeclared"))
         else:
-            self._steps.append(Step(line, commands, script="declared"))
+            self._steps.append(Step(connection, commands, script="declared"))
 
-    def _begin_transaction(self, line: str, commands: Sequence[Words]) -> None:
+    def _begin_transaction(self, connection: str, commands: Sequence[Words]) -> None:
         """Add MULTI and the commands, but not yet EXEC."""
         self._steps += [
-            Step(line, [command])
+            Step(connection, [command])
             for command in (["MULTI"], *self._maybe_insert_invalid_command(commands))
         ]
 
@@ -476,17 +518,19 @@ class DialogueGenerator:
 
     def _choose_key(self) -> str:
         """Choose a key that exists, or any key if none does."""
-        existing = [key for key in KEYS if self._model.contents(self._known, key, TIME_MS)]
+        existing = [key for key in KEYS if self._model.contents(self._state, key, MODEL_TIME_MS)]
         return pick(self._rng, existing or KEYS)
 
     def _has_changed(self, key: str) -> bool:
         name = key.encode()
-        return any(item.key == name for item in set(self._before) ^ set(self._known))
+        return any(item.key == name for item in set(self._state_before_change) ^ set(self._state))
 
-    def _read_key(self, key: str) -> Words:
+    def _read_command_for(self, key: str) -> Words:
         """Return a command that reads a whole key, by its previous type if it was just deleted."""
-        is_there = self._model.contents(self._known, key, TIME_MS)
-        return self._generator.read_back(self._known if is_there else self._before, key, TIME_MS)
+        exists = self._model.contents(self._state, key, MODEL_TIME_MS)
+        return self._generator.read_back(
+            self._state if exists else self._state_before_change, key, MODEL_TIME_MS
+        )
 
     def _random_command(self, known: Any, *, reads: bool) -> Words:
         rng = self._rng
@@ -498,11 +542,11 @@ class DialogueGenerator:
     def _random_command_from(
         self, generator: CommandGenerator, known: Any, *, reads: bool
     ) -> Words:
-        command = generator.draw(
-            self._rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=self._times
+        command = generator.generate(
+            self._rng, known, KEY_POOL_NAMES, reads=reads, time_ms=MODEL_TIME_MS, times=self._times
         ).words
         if "BLOCK" in command:
-            return self._read_key(self._choose_key())
+            return self._read_command_for(self._choose_key())
         return [
             [arg[0], min(arg[1], MAX_PAYLOAD_BYTES)] if isinstance(arg, list) and arg[1:] else arg
             for arg in command
@@ -510,38 +554,40 @@ class DialogueGenerator:
 
     def _apply_to_model(self, command: Words) -> Words:
         """Apply a command to the tracked state, and return it."""
-        after = self._model.step(self._known, "write", freeze([list(command), None]), False)
+        after = self._model.step(self._state, "write", freeze([list(command), None]), False)
         if not hasattr(after, "states"):  # otherwise the result is nondeterministic
-            self._known = after
+            self._state = after
         return command
 
-    def _write(self) -> Words:
-        if self._known and chance(self._rng, 10):
+    def _random_tracked_write(self) -> Words:
+        if self._state and chance(self._rng, 10):
             return self._apply_to_model(["DEL", self._choose_key()])
-        return self._apply_to_model(self._random_command(self._known, reads=False))
+        return self._apply_to_model(self._random_command(self._state, reads=False))
 
-    def _plain_write(self) -> Words:
+    def _untracked_write(self) -> Words:
         """Return a write without a TTL. It is not applied to the model, since it may not run."""
-        return self._generator.modifying_command(self._known, self._choose_key(), TIME_MS)
+        return self._generator.modifying_command(self._state, self._choose_key(), MODEL_TIME_MS)
 
-    def _command_revealing_change(self, line: str) -> Words:
+    def _command_revealing_change(self, connection: str) -> Words:
         """Try to find a command whose reply differs before and after the last change.
 
         A replica gets no writes, and no commands that depend on its clock.
         """
-        rng, predict_reply = self._rng, self._model.answer
-        states = self._before, self._known
-        for _ in range(CANDIDATES if self._before != self._known else 1):
+        rng, predict_reply = self._rng, self._model.expected_reply
+        states = self._state_before_change, self._state
+        for _ in range(
+            REVEALING_COMMAND_ATTEMPTS if self._state_before_change != self._state else 1
+        ):
             command = self._random_command(
-                pick(rng, states), reads=line == REPLICA or chance(rng, 65)
+                pick(rng, states), reads=connection == REPLICA or chance(rng, 65)
             )
-            if line == REPLICA and command[0].endswith(TIMED):
+            if connection == REPLICA and command[0].endswith(TTL_QUERIES):
                 continue
             if len({predict_reply(state, command, ()) for state in states}) > 1:
                 return self._apply_to_model(command)
-        plain = [command for key in KEYS for command in (self._read_key(key), ["GET", key])]
+        plain = [command for key in KEYS for command in (self._read_command_for(key), ["GET", key])]
         plain += [["EXISTS", *rng.sample(KEYS, 3)], ["MGET", *rng.sample(KEYS, 3)]]
-        if line != REPLICA:
+        if connection != REPLICA:
             plain += [
                 [
                     "PEXPIRETIME" if self._model.supports_name(["PEXPIRETIME"]) else "PTTL",
@@ -555,12 +601,12 @@ class DialogueGenerator:
     def _blocking_command(self, ms: int) -> Words:
         """Return a blocking command, preferably on keys that do not exist."""
         rng = self._rng
-        absent = [key for key in KEYS if not self._model.contents(self._known, key, TIME_MS)]
+        absent = [key for key in KEYS if not self._model.contents(self._state, key, MODEL_TIME_MS)]
         keys = rng.sample(absent or KEYS, min(len(absent) or 1, pick(rng, (1, 2))))
         seconds = str(ms / 1000)
         if self._group == "stream":
-            held = self._model.contents(self._known, key := self._choose_key(), TIME_MS)
-            last = "-".join(map(str, held.last_id)) if held else "0-0"
+            contents = self._model.contents(self._state, key := self._choose_key(), MODEL_TIME_MS)
+            last = "-".join(map(str, contents.last_id)) if contents else "0-0"
             return ["XREAD", "BLOCK", str(ms), "STREAMS", key, last]
         if self._group in ("sorted-set", "geo"):
             return [pick(rng, ("BZPOPMIN", "BZPOPMAX")), *keys, seconds]

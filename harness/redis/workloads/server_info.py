@@ -42,7 +42,7 @@ async def query_server(connection: RedisConnection, workload: str) -> ServerInfo
     Raises:
         UsageError: If the server cannot run the workload named `workload`.
     """
-    version = await _version(connection)
+    version = await _query_version(connection)
     model = model_of(version)
     if model.is_too_old:
         raise UsageError(
@@ -70,7 +70,7 @@ async def query_server(connection: RedisConnection, workload: str) -> ServerInfo
     return ServerInfo(model, commands, is_cluster, ahead_ms)
 
 
-async def _version(connection: RedisConnection) -> str:
+async def _query_version(connection: RedisConnection) -> str:
     """Return a server's name and version, or an empty string if it does not report them."""
     try:
         info = str(await connection.call("INFO", "server"))
@@ -92,12 +92,12 @@ async def _measure_clock_offset_ms(connection: RedisConnection) -> float:
     began, offsets = loop_ms(), []
     while True:
         sent = loop_ms()
-        offsets.append(await _clock_ms(connection) - loop_ms())
+        offsets.append(await _query_clock_ms(connection) - loop_ms())
         if loop_ms() - sent <= FAST_ROUND_TRIP_MS or loop_ms() - began > CLOCK_SYNC_TIMEOUT_MS:
             return max(offsets)
 
 
-async def _clock_ms(connection: RedisConnection) -> float:
+async def _query_clock_ms(connection: RedisConnection) -> float:
     seconds, micros = replies.array("TIME", await connection.call("TIME"), length=2)
     return int(seconds) * 1000 + int(micros) / 1000
 

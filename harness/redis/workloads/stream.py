@@ -36,12 +36,24 @@ MAX_PENDING_ENTRIES = 100_000  # more than any stream has entries, so XPENDING r
 CONSUMERS = ("c0", "c1", "c2", "c3", "c4", "c5")  # shared by all clients
 NOACK_CONSUMERS = CONSUMERS[1::2]
 # These consumers send XACK, and claim the entries of the first consumer.
-ACKNOWLEDGING = CONSUMERS[2::2]
-PUSHES = ("XADD", "EXEC", "XADD", "EVAL", "XADD", "XADD", "EVAL", "EXEC", "XADD", "XADD", ABORTED)
-CLAIMS = ("XCLAIM", "XAUTOCLAIM")
+ACKNOWLEDGING_CONSUMERS = CONSUMERS[2::2]
+PUSH_VARIANTS = (
+    "XADD",
+    "EXEC",
+    "XADD",
+    "EVAL",
+    "XADD",
+    "XADD",
+    "EVAL",
+    "EXEC",
+    "XADD",
+    "XADD",
+    ABORTED,
+)
+CLAIM_COMMANDS = ("XCLAIM", "XAUTOCLAIM")
 UNCLAIMED_EVERY = 8  # one in this many entries of the first consumer is never claimed
 XPENDING_PERCENT = 5  # share of the operations that query the owner of a pending entry
-NEXT_PERCENT = 8  # share of the operations that wait for the next entry with XREAD
+XREAD_PERCENT = 8  # share of the operations that wait for the next entry with XREAD
 RECENT_DELIVERIES = 100  # XPENDING queries one of this many most recently delivered entries
 
 
@@ -92,7 +104,7 @@ class WithFollowUps(msgspec.Struct, frozen=True):
         )
 
 
-def follow_up(op: Op, claims: tuple[str, ...] = CLAIMS) -> Op | None:
+def follow_up(op: Op, claims: tuple[str, ...] = CLAIM_COMMANDS) -> Op | None:
     """Return the claim or acknowledgement that follows `op` on the same stream entry, if any.
 
     Most entries of the first consumer are claimed. A third of the claimed entries are then
@@ -100,16 +112,20 @@ def follow_up(op: Op, claims: tuple[str, ...] = CLAIMS) -> Op | None:
     """
     if op.f == "pop" and op.value[1] is not None:
         key, entry = op.value
-        if op.how in ACKNOWLEDGING:
+        if op.how in ACKNOWLEDGING_CONSUMERS:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
         if op.how == CONSUMERS[0] and entry % UNCLAIMED_EVERY:
-            return _claim_invocation(key, entry, claims[entry % len(claims)], ACKNOWLEDGING[0])
+            return _claim_invocation(
+                key, entry, claims[entry % len(claims)], ACKNOWLEDGING_CONSUMERS[0]
+            )
     if op.f == "claim":
         key, (entry, consumer, _) = op.value
         if entry % 3 == 0:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
-        if entry % 3 == 1 and consumer == ACKNOWLEDGING[0]:
-            return _claim_invocation(key, entry, claims[-1 - entry % len(claims)], ACKNOWLEDGING[1])
+        if entry % 3 == 1 and consumer == ACKNOWLEDGING_CONSUMERS[0]:
+            return _claim_invocation(
+                key, entry, claims[-1 - entry % len(claims)], ACKNOWLEDGING_CONSUMERS[1]
+            )
     return None
 
 
@@ -131,21 +147,21 @@ class Stream(RedisQueue):
         super().__init__(options)
         self._ids: dict[int, str] = {}  # the stream id of each delivered element
         self._unacknowledged: set[int] = set()  # delivered entries that are still pending
-        self._claims: tuple[str, ...] = CLAIMS
+        self._claim_commands: tuple[str, ...] = CLAIM_COMMANDS
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Detect whether the server has XAUTOCLAIM (since Redis 6.2) and permits CLIENT LIST."""
         if not await has_command(connection, "XAUTOCLAIM"):
-            self._claims = CLAIMS[:1]
+            self._claim_commands = CLAIM_COMMANDS[:1]
         if self.options.concern is None:
             await self._probe_client_list(connection)
 
     def generator(self) -> Generator:
         if self.options.exposes:
-            return self._pushes_and_pops(PUSHES)
-        follow = partial(follow_up, claims=self._claims)
-        share = NEXT_PERCENT if self._can_list_clients else 0
-        return WithFollowUps(self._pushes_and_pops(PUSHES), follow, share)
+            return self._pushes_and_pops(PUSH_VARIANTS)
+        follow = partial(follow_up, claims=self._claim_commands)
+        share = XREAD_PERCENT if self._can_list_clients else 0
+        return WithFollowUps(self._pushes_and_pops(PUSH_VARIANTS), follow, share)
 
     def ways(self) -> tuple[str, ...]:
         """Return the variants of a pop, which for a stream are the consumer names."""
@@ -176,7 +192,9 @@ class Stream(RedisQueue):
                 raise WrongReply("XADD", id, "the id of an entry")
             return op.completed("ok", value=[key, value])
         if op.f == "pop":
-            return op.completed("ok", value=[key, await self._deliver(connection, op, name)])
+            return op.completed(
+                "ok", value=[key, await self._read_group_entry(connection, op, name)]
+            )
         if op.f in ("ack", "claim", "look") and not self._is_follow_up_possible(op):
             return op.completed("fail", error="not sent, as no client has that entry")
         if op.f == "ack":
@@ -199,7 +217,7 @@ class Stream(RedisQueue):
         if op.f == "kept":
             pending, role = await self._pending_by_consumer(connection, name)
             return op.completed("ok", value=[key, pending], role=role)
-        left, role = await self._undelivered(connection, name)
+        left, role = await self._read_undelivered_entries(connection, name)
         return op.completed("ok", value=[key, left], role=role)
 
     def _is_follow_up_possible(self, op: Op) -> bool:
@@ -210,7 +228,7 @@ class Stream(RedisQueue):
         entry = op.value[1] if op.f == "ack" else op.value[1][0]
         return entry in (self._ids if op.f == "look" else self._unacknowledged)
 
-    async def _deliver(self, connection: RedisConnection, op: Op, name: str) -> int | None:
+    async def _read_group_entry(self, connection: RedisConnection, op: Op, name: str) -> int | None:
         """Read the group's next entry, or return None on a timeout."""
         consumer = op.how or CONSUMERS[0]
         names = [name] if self.options.concern else keys_to_block_on(op, name)
@@ -230,7 +248,7 @@ class Stream(RedisQueue):
                 self._other_keys[each] = None
                 await _create_group(connection, each)  # nothing was delivered yet
             reply = await self._call_blocking(connection, op, *command)
-        entries = self._entries("XREADGROUP", reply)
+        entries = self._parse_stream_reply("XREADGROUP", reply)
         if entries and reply[0][0] != name:
             raise WrongReply("XREADGROUP", reply, f"an entry of {name}")
         if len(entries) > 1:
@@ -253,7 +271,7 @@ class Stream(RedisQueue):
         )
         if reply and reply[0][0] != name:
             raise WrongReply("XREAD", reply, f"entries of {name}")
-        return [element for _, element in self._entries("XREAD", reply)]
+        return [element for _, element in self._parse_stream_reply("XREAD", reply)]
 
     async def _claim(self, connection: RedisConnection, op: Op, name: str) -> bool:
         """Claim an entry for a consumer; return whether it was pending."""
@@ -301,7 +319,7 @@ class Stream(RedisQueue):
             found.setdefault(consumer, []).append(elements[id])
         return [[consumer, found[consumer]] for consumer in sorted(found)], role
 
-    async def _undelivered(
+    async def _read_undelivered_entries(
         self, connection: RedisConnection, name: str
     ) -> tuple[list[int], str | None]:
         """Return the entries not yet delivered to the group, and the node's role."""
@@ -317,14 +335,14 @@ class Stream(RedisQueue):
                 raise WrongReply("XINFO", groups, "a last-delivered-id for every group")
             last = group[group.index("last-delivered-id") + 1]
         reply, role = await with_role(connection, "XREAD", "STREAMS", name, last)
-        return [element for _, element in self._entries("XREAD", reply)], role
+        return [element for _, element in self._parse_stream_reply("XREAD", reply)], role
 
-    def _entries(self, command: str, reply: Any) -> list[tuple[str, int]]:
+    def _parse_stream_reply(self, command: str, reply: Any) -> list[tuple[str, int]]:
         """Return the ids and the values of the entries in a reply about one stream."""
         if reply is None:
             return []
-        (of_stream,) = replies.array(command, reply, length=1)
-        return self._parse_entries(command, replies.array(command, of_stream, length=2)[1])
+        (stream_reply,) = replies.array(command, reply, length=1)
+        return self._parse_entries(command, replies.array(command, stream_reply, length=2)[1])
 
     def _parse_entries(self, command: str, entries: Any) -> list[tuple[str, int]]:
         found = []

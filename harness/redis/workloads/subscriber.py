@@ -15,11 +15,15 @@ from harness.redis.client import RedisConnection, WrongReply
 
 # A subscriber stops after this many messages, so that its result fits in one history line.
 MAX_MESSAGES: Final = 400
-SLACK_S: Final = 1.0  # The extra time allowed for the final replies to arrive.
+FINAL_REPLY_TIMEOUT_S: Final = 1.0  # The extra time allowed for the final replies to arrive.
 FINAL_PING: Final = "the end"
-_PATTERN: Final = "PSUBSCRIBE"
-_SHARDED: Final = "SSUBSCRIBE"
-_COMMANDS: Final = {"message": "SUBSCRIBE", "pmessage": _PATTERN, "smessage": _SHARDED}
+_PATTERN_SUBSCRIBE: Final = "PSUBSCRIBE"
+_SHARDED_SUBSCRIBE: Final = "SSUBSCRIBE"
+_COMMAND_BY_MESSAGE_TYPE: Final = {
+    "message": "SUBSCRIBE",
+    "pmessage": _PATTERN_SUBSCRIBE,
+    "smessage": _SHARDED_SUBSCRIBE,
+}
 
 
 class Subscriber:
@@ -40,21 +44,21 @@ class Subscriber:
     ) -> None:
         self._connection = connection
         self._name = name
-        self._number = number
+        self._decode_number = number
         self._subscriptions = [
             f"{command} {channel}"
             for command in commands
-            for channel in (ALL_CHANNELS if command == _PATTERN else CHANNELS)
+            for channel in (ALL_CHANNELS if command == _PATTERN_SUBSCRIBE else CHANNELS)
         ]
-        self._found: dict[str, SubscriptionResult] = {}
+        self._results: dict[str, SubscriptionResult] = {}
         self._ended: set[str] = set()  # subscriptions whose end the server has confirmed
         self._ended_by_server: set[str] = set()
         # subscriptions that ended and were then accepted again; their messages are not checked
         self._resubscribed: set[str] = set()
         self._unsubscribed_at: dict[str, int] = {}  # when each UNSUBSCRIBE was sent, in µs
         self._expected: deque[tuple[str, str]] = deque()  # commands in flight, in order
-        self._count = 0
-        self._enough = asyncio.Event()
+        self._message_count = 0
+        self._limit_reached = asyncio.Event()
         self._began = asyncio.get_running_loop().time()
 
     async def listen(self, for_s: float) -> dict[str, SubscriptionResult]:
@@ -65,22 +69,22 @@ class Subscriber:
         """
         ending = asyncio.create_task(self._end_subscriptions(for_s))
         try:
-            async with asyncio.timeout(for_s + SLACK_S):
-                await self._send("", self._subscriptions)
-                while not self._handle(await self._receive()):
+            async with asyncio.timeout(for_s + FINAL_REPLY_TIMEOUT_S):
+                await self._send_subscription_commands("", self._subscriptions)
+                while not self._handle_reply(await self._receive()):
                     pass
         except (rx.RedisError, OSError, EOFError, TimeoutError):
             await self._connection.close()
-            if not self._found:
+            if not self._results:
                 raise
         finally:
             ending.cancel()
             await asyncio.gather(ending, return_exceptions=True)
         now = self._now_us()
         # The history stores how long before the operation's end each subscription began.
-        for subscription in self._found.values():
+        for subscription in self._results.values():
             subscription.since = now - subscription.since
-        return self._found
+        return self._results
 
     def _now_us(self) -> int:
         """Return the microseconds since the start, rounded down."""
@@ -93,34 +97,36 @@ class Subscriber:
 
         Sharded channels are subscribed to again first, to test whether the node still serves them.
         """
-        await self._pause(for_s / 2)
+        await self._sleep_until_message_limit(for_s / 2)
         early = [name for name in self._subscriptions if name in ("SUBSCRIBE a", "SSUBSCRIBE b")]
         await self._unsubscribe(early)
-        await self._pause(for_s / 2)
+        await self._sleep_until_message_limit(for_s / 2)
         late = [name for name in self._subscriptions if name not in early]
-        await self._send("", [name for name in late if name.startswith(_SHARDED)])
+        await self._send_subscription_commands(
+            "", [name for name in late if name.startswith(_SHARDED_SUBSCRIBE)]
+        )
         await self._unsubscribe(late)
         # The reply to this PING marks the end of all earlier replies.
         self._expected.append(("PING", ""))
         await self._connection.send(("PING", FINAL_PING))
 
-    async def _pause(self, seconds: float) -> None:
+    async def _sleep_until_message_limit(self, seconds: float) -> None:
         """Sleep for `seconds`, or until `MAX_MESSAGES` messages have arrived."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                await self._enough.wait()
+                await self._limit_reached.wait()
 
     async def _unsubscribe(self, names: Sequence[str]) -> None:
-        self._unsubscribed_at |= {name: self._now_us() for name in names if name in self._found}
-        await self._send("UN", names)
+        self._unsubscribed_at |= {name: self._now_us() for name in names if name in self._results}
+        await self._send_subscription_commands("UN", names)
 
-    async def _send(self, undo: str, names: Iterable[str]) -> None:
+    async def _send_subscription_commands(self, prefix: str, names: Iterable[str]) -> None:
         """Send the subscribe command for each name or, if `prefix` is "UN", the unsubscribe
         command."""
         commands = []
         for name in names:
             command, channel = name.split()
-            self._expected.append((command.replace("SUB", f"{undo}SUB"), name))
+            self._expected.append((command.replace("SUB", f"{prefix}SUB"), name))
             commands.append((self._expected[-1][0], f"{self._name}{channel}"))
         if commands:
             await self._connection.send(*commands)
@@ -133,10 +139,10 @@ class Subscriber:
         except rx.ResponseError as e:
             return e
 
-    def _handle(self, reply: Any) -> bool:
+    def _handle_reply(self, reply: Any) -> bool:
         """Handle a message or a reply; return whether it is the reply to the final PING."""
-        if isinstance(reply, list) and reply and reply[0] in _COMMANDS:
-            self._on_message(_COMMANDS[reply[0]], reply)
+        if isinstance(reply, list) and reply and reply[0] in _COMMAND_BY_MESSAGE_TYPE:
+            self._on_message(_COMMAND_BY_MESSAGE_TYPE[reply[0]], reply)
             return False
         if isinstance(reply, list) and len(reply) == 3 and str(reply[0]).endswith("subscribe"):
             self._on_confirmation(reply)
@@ -152,21 +158,21 @@ class Subscriber:
 
     def _on_message(self, command: str, reply: Sequence[Any]) -> None:
         *names, text = reply[1:]
-        number = self._number(command, text)
+        number = self._decode_number(command, text)
         if number is None or names[-1] != f"{self._name}{channel_of(number)}":
             raise WrongReply(command, reply, "a message on the channel that it was published to")
         name = f"{command} {names[0].removeprefix(self._name)}"
         if name in self._resubscribed:
             return
-        subscription = self._found.get(name)
+        subscription = self._results.get(name)
         if subscription is None or name in self._ended:
-            subscription = self._found.setdefault(name, SubscriptionResult(since=self._now_us()))
+            subscription = self._results.setdefault(name, SubscriptionResult(since=self._now_us()))
             subscription.late.append(number)
         else:
             subscription.heard.append(number)
-        self._count += 1
-        if self._count >= MAX_MESSAGES:
-            self._enough.set()
+        self._message_count += 1
+        if self._message_count >= MAX_MESSAGES:
+            self._limit_reached.set()
 
     def _on_confirmation(self, reply: Sequence[Any]) -> None:
         """Handle the confirmation that a subscription has begun or ended.
@@ -178,21 +184,21 @@ class Subscriber:
         name = f"{command.replace('UN', '')} {str(reply[1]).removeprefix(self._name)}"
         if self._expected and self._expected[0] == (command, name):
             self._expected.popleft()
-        elif command == "SUNSUBSCRIBE" and name in self._found:
+        elif command == "SUNSUBSCRIBE" and name in self._results:
             self._ended_by_server.add(name)
         else:
             raise WrongReply(command, reply, "a reply to a command that the client had sent")
         if "UNSUB" in command:
             self._ended.add(name)
             self._resubscribed.discard(name)
-            if name in self._found:
-                self._found[name].until = (
+            if name in self._results:
+                self._results[name].until = (
                     None if name in self._ended_by_server else self._unsubscribed_at.get(name)
                 )
         elif name in self._ended:
             self._resubscribed.add(name)
-        elif name not in self._found:
-            self._found[name] = SubscriptionResult(since=self._now_us())
+        elif name not in self._results:
+            self._results[name] = SubscriptionResult(since=self._now_us())
 
     def _on_error(self, command: str, name: str, error: rx.ResponseError) -> None:
         """Handle an error reply, and raise it unless it only rejects an initial subscription.
@@ -202,11 +208,15 @@ class Subscriber:
         matched to commands: SUNSUBSCRIBE looks the same whether the node or the client initiated
         it.
         """
-        if self._found and command in _COMMANDS.values() and name not in self._found:
+        if (
+            self._results
+            and command in _COMMAND_BY_MESSAGE_TYPE.values()
+            and name not in self._results
+        ):
             return
-        if command == _SHARDED and name in self._found and name not in self._ended:
-            self._found[name].kept = isinstance(error, rx.MovedError)
-        for each, subscription in self._found.items():
-            if each.startswith(_SHARDED):
+        if command == _SHARDED_SUBSCRIBE and name in self._results and name not in self._ended:
+            self._results[name].kept = isinstance(error, rx.MovedError)
+        for each, subscription in self._results.items():
+            if each.startswith(_SHARDED_SUBSCRIBE):
                 subscription.until = None
         raise error

@@ -35,21 +35,21 @@ READS_PERCENT = 80
 PTTL_PERCENT = 15  # share of the reads that query the remaining TTL
 TOUCH_PERCENT = 10  # share of the reads that instead write the key without changing it
 LIVE_KEYS = 150  # reads cover at least this many of the newest keys
-LATE_MS = 500  # keys are still read this long after their latest expiry time
-TTL_MS = (50, 1000)
-LONG_PERCENT = 10  # share of the keys that outlive the run
-LONG_TTL_MS = (1_000_000, 2_000_000)
+READ_AFTER_EXPIRY_MS = 500  # keys are still read this long after their latest expiry time
+SHORT_TTL_RANGE_MS = (50, 1000)
+LONG_TTL_PERCENT = 10  # share of the keys that outlive the run
+LONG_TTL_RANGE_MS = (1_000_000, 2_000_000)
 FINAL_KEYS = 60
 # Lua statements that write a key but preserve its value `v` and its TTL. Each uses only one command
 # name, so that an ACL cannot stop it halfway.
-TOUCHES = {
+TOUCH_STATEMENTS = {
     "APPEND": "redis.call('APPEND', KEYS[1], '')",
     "SETRANGE": "redis.call('SETRANGE', KEYS[1], 0, string.sub(v, 1, 1))",
     "INCR": "if tostring(tonumber(v)) == v then "
             "redis.call('INCRBY', KEYS[1], 1) redis.call('INCRBY', KEYS[1], -1) end",
     "RENAME": "redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('RENAME', KEYS[2], KEYS[1])",
 }  # fmt: skip
-_TOUCH = "local v = redis.call('GET', KEYS[1]) if v then {} end return v"
+_TOUCH_SCRIPT = "local v = redis.call('GET', KEYS[1]) if v then {} end return v"
 
 
 class SetsAndReads(msgspec.Struct, frozen=True):
@@ -65,7 +65,7 @@ class SetsAndReads(msgspec.Struct, frozen=True):
     reads_percent: int
     touches: tuple[str, ...] = ()
     count: int = 0
-    reach_ms: int = TTL_MS[1] + LATE_MS
+    reach_ms: int = SHORT_TTL_RANGE_MS[1] + READ_AFTER_EXPIRY_MS
 
     def next(self, ctx: Context, /) -> Step:
         if ctx.rng.randrange(100) < self.reads_percent:
@@ -78,8 +78,8 @@ class SetsAndReads(msgspec.Struct, frozen=True):
                 return invocation(ctx, "touch", [key, None], how=how), self
             f = "left" if roll < PTTL_PERCENT else "read"
             return invocation(ctx, f, [key, None]), self
-        long = ctx.rng.randrange(100) < LONG_PERCENT
-        value = [self.count, ctx.rng.randint(*(LONG_TTL_MS if long else TTL_MS))]
+        long = ctx.rng.randrange(100) < LONG_TTL_PERCENT
+        value = [self.count, ctx.rng.randint(*(LONG_TTL_RANGE_MS if long else SHORT_TTL_RANGE_MS))]
         return invocation(ctx, "set", value), replace(self, count=self.count + 1)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -107,8 +107,8 @@ class Ttl(Workload):
 
     def generator(self) -> Generator:
         # The expiry time is known to within twice the clock error.
-        reach_ms = TTL_MS[1] + 2 * self.options.clock_error_ms + LATE_MS
-        touches = () if self.options.exposes else tuple(TOUCHES)
+        reach_ms = SHORT_TTL_RANGE_MS[1] + 2 * self.options.clock_error_ms + READ_AFTER_EXPIRY_MS
+        touches = () if self.options.exposes else tuple(TOUCH_STATEMENTS)
         return SetsAndReads(self.options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
 
     def final(self) -> Generator | None:
@@ -122,23 +122,23 @@ class Ttl(Workload):
             **log_claims(self, self.options),
         }
 
-    def _name(self, key: int) -> str:
+    def _key_name(self, key: int) -> str:
         return f"{self.options.prefix}x{key}"
 
     def keys_of(self, op: Op) -> list[str]:
-        name = self._name(op.value[0])
+        name = self._key_name(op.value[0])
         return [name, companion_key(name)] if op.f == "touch" else [name]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
-        name = self._name(key)
+        name = self._key_name(key)
         if op.f == "set":
             stored = self._values.stored(key)
             replies.ok("SET", await connection.call("SET", name, stored, "PX", value))
             self._acknowledged.append(key)
             return op.completed("ok")
         if op.f == "touch":
-            script = _TOUCH.format(TOUCHES[op.how or "APPEND"])
+            script = _TOUCH_SCRIPT.format(TOUCH_STATEMENTS[op.how or "APPEND"])
             # A replica also executes the script if it finds nothing to write.
             reply, role = await with_role(connection, "EVAL", script, 2, *self.keys_of(op))
             return op.completed("ok", value=[key, self._values.number("EVAL", reply)], role=role)
@@ -163,8 +163,10 @@ class Ttl(Workload):
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         key = op.value[0]
-        return [("SET", self._name(key), str(key))] if op.f == "set" else []
+        return [("SET", self._key_name(key), str(key))] if op.f == "set" else []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
-        return [("SET", self._name(key), str(key))] if op.f != "set" and value is not None else []
+        return (
+            [("SET", self._key_name(key), str(key))] if op.f != "set" and value is not None else []
+        )

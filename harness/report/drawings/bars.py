@@ -11,7 +11,7 @@ import msgspec
 from harness.checkers.accesses import is_transaction
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import (
-    LOCKS,
+    LOCK_OPERATIONS,
     PAST_TENSE,
     action_text,
     command_text,
@@ -29,7 +29,7 @@ MAX_VALUE_CHARS: Final = 200
 MAX_LIST_ITEMS: Final = 4  # a longer list is summarized
 STEP_NAMES: Final = {"r": "read", "w": "write"}
 # Functions that `operation_label_lines` labels directly, even if their value is a two-element list.
-PLAIN: Final = frozenset({"write", "put", "get", "append", "add", "set"})
+PLAIN_LABEL_FUNCTIONS: Final = frozenset({"write", "put", "get", "append", "add", "set"})
 OUTCOME_NOTES: Final = {"fail": "failed", "info": "outcome unknown"}
 
 
@@ -102,20 +102,25 @@ def operation(
     invoke, done = pair.invoke, pair.done
     evidence = evidence or {"f": invoke.f, "value": pair.value, "outcome": pair.type}
     is_list = isinstance(evidence["value"], list)
-    if evidence["f"] == "expire" and invoke.f not in LOCKS and is_list and evidence["value"]:
+    if (
+        evidence["f"] == "expire"
+        and invoke.f not in LOCK_OPERATIONS
+        and is_list
+        and evidence["value"]
+    ):
         did = did or f"{evidence['value'][0]} may expire"  # a command has set a TTL
     if keyed:
         key, value = evidence["value"]
-        did, _, rest = lines_of({**evidence, "value": value})[0].partition(" ")
+        did, _, rest = operation_label_lines({**evidence, "value": value})[0].partition(" ")
         did = f"{did} {key}: {rest}"
     completed = done is not None and pair.type != "info"
     node = (done or invoke).node
     at, ending = f"at {node}" if node else "", OUTCOME_NOTES.get(pair.type, "")
     error = "" if done is None or done.error is None else f": {done.error}"
     lines = (
-        [did or _result(evidence, invoke.index)]
+        [did or _result_label(evidence, invoke.index)]
         if did or _has_result(evidence)
-        else lines_of(evidence, keys)
+        else operation_label_lines(evidence, keys)
     )
     kind = (
         "stuck"
@@ -138,17 +143,21 @@ def operation(
         at=at,
         ending=ending,
         whole=f"{description}\nvalue {str(pair.value)[:MAX_VALUE_CHARS]}",
-        values=frozenset(_scalars(evidence["value"])),
+        values=frozenset(_nested_scalars(evidence["value"])),
     )
 
 
 def _has_result(evidence: Mapping[str, Any]) -> bool:
     """Return whether the value is an [argument, result] pair, whose parts need labels."""
     f, value = evidence["f"], evidence["value"]
-    return f in PAST_TENSE.keys() - PLAIN and isinstance(value, list) and len(value) == 2
+    return (
+        f in PAST_TENSE.keys() - PLAIN_LABEL_FUNCTIONS
+        and isinstance(value, list)
+        and len(value) == 2
+    )
 
 
-def _result(evidence: Mapping[str, Any], index: int) -> str:
+def _result_label(evidence: Mapping[str, Any], index: int) -> str:
     entry = Entry(
         evidence["f"], freeze(evidence["value"]), evidence["outcome"] == "ok", index, OPEN
     )
@@ -166,10 +175,10 @@ def is_read_only(evidence: Mapping[str, Any]) -> bool:
 
 def label(evidence: Mapping[str, Any]) -> str:
     """Return what an operation did, in one line."""
-    return ", ".join(lines_of(evidence))
+    return ", ".join(operation_label_lines(evidence))
 
 
-def lines_of(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
+def operation_label_lines(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
     """Return the label of an operation, such as `write 3`, `read 7` or `cas 1 to 2`.
 
     A transaction gets a line for each step, limited to `keys` if they are given.
@@ -177,16 +186,16 @@ def lines_of(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[st
     f, value, known = evidence["f"], evidence["value"], evidence["outcome"] == "ok"
     if "label" in evidence:  # set by a user-defined check
         return [str(evidence["label"])]
-    if f == "watched" and _is_watched(value):
-        return _watched(value, known=known)
+    if f == "watched" and _is_watch_transaction(value):
+        return _watch_label_lines(value, known=known)
     if isinstance(value, list) and is_command(freeze(value)):
-        return [command_text(value[0]) + (f": {_brief(value[1])}" if known else "")]
+        return [command_text(value[0]) + (f": {_summarize_value(value[1])}" if known else "")]
     if f == "listen" and known and _are_subscriptions(value):
-        return [f"{name} received {_brief(each.get('heard'))}" for name, each in value.items()] or [
-            f
-        ]
+        return [
+            f"{name} received {_summarize_value(each.get('heard'))}" for name, each in value.items()
+        ] or [f]
     if is_transaction(value):
-        return _steps(value, keys, known=known)
+        return _transaction_label_lines(value, keys, known=known)
     if isinstance(value, dict) and "amount" in value:
         which = f" {value['number']}:" if "number" in value else ""
         return [f"transfer{which} {value['amount']} from {value['from']} to {value['to']}"]
@@ -197,18 +206,22 @@ def lines_of(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[st
     if f in ("append", "add") and isinstance(value, list) and len(value) == 2 and known:
         return [
             f"{f} {value[0]}"
-            + ("" if value[1] is None or value[1] is True else f", got {_brief(value[1])}")
+            + (
+                ""
+                if value[1] is None or value[1] is True
+                else f", got {_summarize_value(value[1])}"
+            )
         ]
     if value is None and not known:
         return [f]
-    return [f"{f} {_brief(value)}"]
+    return [f"{f} {_summarize_value(value)}"]
 
 
 def _are_subscriptions(value: Any) -> bool:
     return isinstance(value, dict) and all(isinstance(each, dict) for each in value.values())
 
 
-def _is_watched(value: Any) -> bool:
+def _is_watch_transaction(value: Any) -> bool:
     """Return whether a value is [["WATCH", key, command, queued command], replies, …]."""
     match value:
         case [["WATCH", _, [*_], [*_]], [_, _] | None, *_]:
@@ -216,19 +229,21 @@ def _is_watched(value: Any) -> bool:
     return False
 
 
-def _watched(value: Sequence[Any], *, known: bool) -> list[str]:
+def _watch_label_lines(value: Sequence[Any], *, known: bool) -> list[str]:
     (_, key, first, inside), replies = value[:2]
     before, executed = command_text(first), f"EXEC of {command_text(inside)}"
     if known and replies:
-        before += f": {_brief(replies[0])}"
-        executed += ": aborted" if replies[1] is None else f": {_brief(replies[1])}"
+        before += f": {_summarize_value(replies[0])}"
+        executed += ": aborted" if replies[1] is None else f": {_summarize_value(replies[1])}"
     return [f"WATCH {key}", before, executed]
 
 
-def _steps(steps: Sequence[Any], keys: Collection[str], *, known: bool) -> list[str]:
+def _transaction_label_lines(
+    steps: Sequence[Any], keys: Collection[str], *, known: bool
+) -> list[str]:
     relevant = [step for step in steps if str(step[1]) in keys] or steps
     lines = [
-        f"{STEP_NAMES.get(what, what)} {key}: {_brief(each)}"
+        f"{STEP_NAMES.get(what, what)} {key}: {_summarize_value(each)}"
         for what, key, each in relevant
         if known or what not in ("r", "read")
     ] or ["read-only"]
@@ -236,28 +251,28 @@ def _steps(steps: Sequence[Any], keys: Collection[str], *, known: bool) -> list[
     return lines if more <= 1 else [*lines[:MAX_STEPS], f"and {more} more steps"]
 
 
-def _brief(value: Any) -> str:
+def _summarize_value(value: Any) -> str:
     if value is None or value == []:
         return "nothing"
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):
-        return ", ".join(f"{key}: {_brief(each)}" for key, each in value.items())
+        return ", ".join(f"{key}: {_summarize_value(each)}" for key, each in value.items())
     if isinstance(value, list):
         if len(value) > MAX_LIST_ITEMS:
-            return f"{format_count(len(value), 'value')}, last {_brief(value[-1])}"
-        return " ".join(map(_brief, value))
+            return f"{format_count(len(value), 'value')}, last {_summarize_value(value[-1])}"
+        return " ".join(map(_summarize_value, value))
     return str(value)
 
 
-def _scalars(value: Any) -> Iterator[str]:
+def _nested_scalars(value: Any) -> Iterator[str]:
     """Yield the scalars nested in a value, except the keys of a transaction."""
     if is_transaction(value):
         for _, _, each in value:
-            yield from _scalars(each)
+            yield from _nested_scalars(each)
     elif isinstance(value, list):
         for each in value:
-            yield from _scalars(each)
+            yield from _nested_scalars(each)
     elif isinstance(value, str | int | float) and not isinstance(value, bool):
         yield str(value)
 

@@ -48,26 +48,26 @@ def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Marku
     parts = [f'<svg class="still" viewBox="0 0 {WIDTH} {height}" role="img" '
              'aria-label="latency, throughput and faults over time">']  # fmt: skip
     for k in range(int(end_s / step) + 1):
-        x = _x(k * step, end_s)
+        x = _x_position(k * step, end_s)
         parts.append(f'<path class="grid" d="M{x:.1f} 0V{height - 18}"/>')
-        parts.append(_text(x, height - 5, f"{k * step:g} s", "middle"))
-    parts += _latencies(series, end_s)
-    parts += _rates(series, end_s)
+        parts.append(_svg_text(x, height - 5, f"{k * step:g} s", "middle"))
+    parts += _latency_chart(series, end_s)
+    parts += _throughput_chart(series, end_s)
     for i, lane in enumerate(lanes):
-        parts += _lane(lane, top + LANE_HEIGHT * i, end_s)
+        parts += _draw_lane(lane, top + LANE_HEIGHT * i, end_s)
     return Markup("\n".join([*parts, "</svg>"]))
 
 
-def _x(seconds: float, end_s: float) -> float:
+def _x_position(seconds: float, end_s: float) -> float:
     return LEFT + (WIDTH - LEFT - RIGHT) * min(1.0, seconds / end_s)
 
 
-def _text(x: float, y: float, text: str, anchor: str = "start", colour: str = "") -> str:
+def _svg_text(x: float, y: float, text: str, anchor: str = "start", colour: str = "") -> str:
     fill = f' style="fill:{colour}"' if colour else ""
     return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}"{fill}>{escape(text)}</text>'
 
 
-def _lines(
+def _plot_lines(
     lines: Mapping[str, tuple[str, Mapping[int, float]]], series: Mapping[str, Any], end_s: float,
     top: float,
 ) -> Iterator[str]:  # fmt: skip
@@ -81,18 +81,18 @@ def _lines(
     for name, (colour, heights) in lines.items():
         path, last = "", -2
         for bucket, share in heights.items():
-            at = _x((bucket + 0.5) * series["width_s"], end_s)
+            at = _x_position((bucket + 0.5) * series["width_s"], end_s)
             # Start a new subpath after a gap. Its 1 px stroke ("h1") keeps an isolated point
             # visible.
             pen = "L" if bucket == last + 1 else "M"
             path += f"{pen}{at:.1f} {top + CHART_HEIGHT * (1 - share):.1f}" + "h1" * (pen == "M")
             last = bucket
         yield f'<path d="{path}" class="axis-line" style="stroke:{colour}"/>'
-        yield _text(x, top + 11, name, colour=colour)
+        yield _svg_text(x, top + 11, name, colour=colour)
         x += CHAR_WIDTH * len(name) + 12
 
 
-def _latencies(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
+def _latency_chart(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
     """Yield the median latency of each kind of operation, on a logarithmic scale."""
     medians = {
         f: {b: math.log10(max(1e-3, median)) for b, (median, _) in by.items()}
@@ -100,36 +100,36 @@ def _latencies(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
     }
     values = [value for by in medians.values() for value in by.values()]
     low, high = math.floor(min(values, default=0)), math.ceil(max(values, default=1) + 0.2)
-    yield _text(LEFT - 6, 11, f"{10.0**high:g} ms", "end")
-    yield _text(LEFT - 6, CHART_HEIGHT, f"{10.0**low:g} ms", "end")
-    yield _text(LEFT - 6, CHART_HEIGHT / 2 + 5, "median", "end")
+    yield _svg_text(LEFT - 6, 11, f"{10.0**high:g} ms", "end")
+    yield _svg_text(LEFT - 6, CHART_HEIGHT, f"{10.0**low:g} ms", "end")
+    yield _svg_text(LEFT - 6, CHART_HEIGHT / 2 + 5, "median", "end")
     lines = {
         f: (COLOURS[i % len(COLOURS)], {b: (v - low) / (high - low) for b, v in by.items()})
         for i, (f, by) in enumerate(medians.items())
     }
-    yield from _lines(lines, series, end_s, 0)
+    yield from _plot_lines(lines, series, end_s, 0)
 
 
-def _rates(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
+def _throughput_chart(series: Mapping[str, Any], end_s: float) -> Iterator[str]:
     """Yield the completions per second, by outcome."""
     top = CHART_HEIGHT + GAP
     max_rate = 1.2 * max((v for by in series["rate"].values() for v in by.values()), default=1.0)
-    yield _text(LEFT - 6, top + 11, f"{max_rate:,.0f}/s", "end")
-    yield _text(LEFT - 6, top + CHART_HEIGHT, "0", "end")
+    yield _svg_text(LEFT - 6, top + 11, f"{max_rate:,.0f}/s", "end")
+    yield _svg_text(LEFT - 6, top + CHART_HEIGHT, "0", "end")
     buckets = range(series["buckets"])
     lines = {}
     for type, by in series["rate"].items():
         name, colour = RATES[type]
         lines[name] = colour, {b: by.get(b, 0.0) / max_rate for b in buckets}
-    yield from _lines(lines, series, end_s, top)
+    yield from _plot_lines(lines, series, end_s, top)
 
 
-def _lane(lane: Lane, top: float, end_s: float) -> Iterator[str]:
-    yield _text(LEFT - 6, top + 14, lane.name[:15], "end")
+def _draw_lane(lane: Lane, top: float, end_s: float) -> Iterator[str]:
+    yield _svg_text(LEFT - 6, top + 14, lane.name[:15], "end")
     if not lane.periods:
-        yield _text(LEFT + 5, top + 14, lane.nothing)
+        yield _svg_text(LEFT + 5, top + 14, lane.nothing)
     for period in lane.periods:
-        x, to = _x(period.begin / 1e6, end_s), _x(period.end / 1e6, end_s)
+        x, to = _x_position(period.begin / 1e6, end_s), _x_position(period.end / 1e6, end_s)
         width = max(2.0, to - x)
         yield (
             f'<rect class="axis-{period.kind}" x="{x:.1f}" y="{top + 1}" width="{width:.1f}" '
@@ -137,4 +137,4 @@ def _lane(lane: Lane, top: float, end_s: float) -> Iterator[str]:
         )
         fits = (label for label in period.labels if CHAR_WIDTH * len(label) + 8 < width)
         if label := next(fits, ""):
-            yield _text(x + 4, top + 14, label)
+            yield _svg_text(x + 4, top + 14, label)

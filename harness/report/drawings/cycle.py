@@ -11,10 +11,10 @@ from harness.checkers.witness import Edge
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation
 from harness.report.drawings.picture import (
-    LINE,
-    NARROWEST,
-    PAD,
-    WIDEST,
+    BAR_PADDING_PX,
+    LINE_HEIGHT_PX,
+    NARROW_PAGE_PX,
+    WIDE_PAGE_PX,
     Drawing,
     DrawingStyle,
     responsive,
@@ -25,7 +25,7 @@ from harness.report.drawings.text_metrics import escape, shortened, width
 MAX_NODES: Final = 8
 MAX_LABEL_PX: Final = 190
 ROW_GAP_PX: Final = 46  # leaves space for an arrow's label
-TIP: Final = 5
+ARROWHEAD_HALF_WIDTH_PX: Final = 5
 NAMES: Final = {"realtime": "real time"}
 
 
@@ -62,11 +62,11 @@ def draw(edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingS
     wide = ring(edges, operations, style)
     if wide is None:
         return Markup()
-    column = _column(*_nodes(edges, operations), style)
-    return responsive(wide if wide.needed <= WIDEST else None, column)
+    column = _draw_column(*_transactions_and_edge_labels(edges, operations), style)
+    return responsive(wide if wide.needed <= WIDE_PAGE_PX else None, column)
 
 
-def _nodes(
+def _transactions_and_edge_labels(
     edges: Sequence[Edge], operations: Sequence[Operation]
 ) -> tuple[list[Operation], list[str]]:
     """Return the transactions of a cycle and the label of each one's outgoing edge.
@@ -86,16 +86,19 @@ def ring(
     Return None for a large cycle, or if the edges do not name their operations, as in results of
     earlier releases.
     """
-    nodes, names = _nodes(edges, operations)
+    nodes, names = _transactions_and_edge_labels(edges, operations)
     if not 2 <= len(nodes) == len(edges) <= MAX_NODES:
         return None
-    wide = max(width(text) for o in nodes for text in _label_lines(o, MAX_LABEL_PX)) + 2 * PAD
-    tall = max(len(_label_lines(o, MAX_LABEL_PX)) for o in nodes) * LINE + 8
+    wide = (
+        max(width(text) for o in nodes for text in _label_lines(o, MAX_LABEL_PX))
+        + 2 * BAR_PADDING_PX
+    )
+    tall = max(len(_label_lines(o, MAX_LABEL_PX)) for o in nodes) * LINE_HEIGHT_PX + 8
     gap = max(map(width, names)) + 40
-    above = len(nodes) if len(nodes) == 2 else -(-len(nodes) // 2)
+    top_row_count = len(nodes) if len(nodes) == 2 else -(-len(nodes) // 2)
     boxes = []
     for i in range(len(nodes)):
-        column, row = (i, 0) if i < above else (2 * above - 1 - i, 1)
+        column, row = (i, 0) if i < top_row_count else (2 * top_row_count - 1 - i, 1)
         if len(nodes) == 3 and row:
             column = 0.5  # type: ignore[assignment]
         boxes.append(_Box(column * (wide + gap) + 1, row * (tall + ROW_GAP_PX) + 1, wide, tall))
@@ -105,33 +108,40 @@ def ring(
         (x, y), (to_x, to_y) = one.border(other.middle), other.border(one.middle)
         if len(nodes) == 2:  # offset the two opposite arrows
             y = to_y = y + (-tall / 5 if i == 0 else tall / 5)
-        parts.append(_arrow(i, [(x, y), (to_x, to_y)], name))
-    parts += [_node(o, box, MAX_LABEL_PX, style) for o, box in zip(nodes, boxes, strict=True)]
+        parts.append(_draw_arrow(i, [(x, y), (to_x, to_y)], name))
+    parts += [
+        _draw_transaction(o, box, MAX_LABEL_PX, style) for o, box in zip(nodes, boxes, strict=True)
+    ]
     high = max(box.y + box.tall for box in boxes) + 2
     needed = int(max(box.x + box.wide for box in boxes)) + 2
-    return Drawing(needed, int(high), _svg("across", parts, needed, high))
+    return Drawing(needed, int(high), _wrap_in_svg("across", parts, needed, high))
 
 
-def _column(nodes: Sequence[Operation], names: Sequence[str], style: DrawingStyle) -> Markup:
-    wide, y, boxes = NARROWEST - 30, 1.0, []
+def _draw_column(nodes: Sequence[Operation], names: Sequence[str], style: DrawingStyle) -> Markup:
+    wide, y, boxes = NARROW_PAGE_PX - 30, 1.0, []
     for o in nodes:
-        tall = len(_label_lines(o, wide - 2 * PAD)) * LINE + 8
+        tall = len(_label_lines(o, wide - 2 * BAR_PADDING_PX)) * LINE_HEIGHT_PX + 8
         boxes.append(_Box(1, y, wide, tall))
         y += tall + ROW_GAP_PX
     parts = []
     for i, name in enumerate(names[:-1]):
         one, other = boxes[i], boxes[i + 1]
-        parts.append(_arrow(i, [(50, one.y + one.tall), (50, other.y)], name, beside=True))
+        parts.append(_draw_arrow(i, [(50, one.y + one.tall), (50, other.y)], name, beside=True))
     right, first, last = wide + 1, boxes[0].middle[1], boxes[-1].middle[1]
     points = [(right, last), (right + 18, last), (right + 18, first), (right, first)]
     parts.append(
-        _arrow(len(names) - 1, points, names[-1], at=(right + 12, boxes[-1].y - ROW_GAP_PX / 2))
+        _draw_arrow(
+            len(names) - 1, points, names[-1], at=(right + 12, boxes[-1].y - ROW_GAP_PX / 2)
+        )
     )
-    parts += [_node(o, box, wide - 2 * PAD, style) for o, box in zip(nodes, boxes, strict=True)]
-    return _svg("down", parts, NARROWEST, y - ROW_GAP_PX + 2)
+    parts += [
+        _draw_transaction(o, box, wide - 2 * BAR_PADDING_PX, style)
+        for o, box in zip(nodes, boxes, strict=True)
+    ]
+    return _wrap_in_svg("down", parts, NARROW_PAGE_PX, y - ROW_GAP_PX + 2)
 
 
-def _svg(name: str, parts: Sequence[str], wide: float, high: float) -> Markup:
+def _wrap_in_svg(name: str, parts: Sequence[str], wide: float, high: float) -> Markup:
     return Markup(
         f'<svg class="{name} cycle" width="{wide:.0f}" height="{high:.0f}" role="group" '
         f'aria-label="A cycle of transactions">{"".join(parts)}</svg>'
@@ -143,9 +153,9 @@ def _label_lines(o: Operation, max_px: float) -> list[str]:
     return [shortened(text, max_px) for text in (who, *map(escape_unprintable, o.lines))]
 
 
-def _node(o: Operation, box: _Box, max_px: float, style: DrawingStyle) -> str:
+def _draw_transaction(o: Operation, box: _Box, max_px: float, style: DrawingStyle) -> str:
     lines = [
-        f'<text x="{box.x + PAD:.1f}" y="{box.y + LINE * (i + 1) + 1:.1f}" '
+        f'<text x="{box.x + BAR_PADDING_PX:.1f}" y="{box.y + LINE_HEIGHT_PX * (i + 1) + 1:.1f}" '
         f'class="{"did" if i else "note"}">{style.values.marked(text, "tspan")}</text>'
         for i, text in enumerate(_label_lines(o, max_px))
     ]
@@ -156,7 +166,7 @@ def _node(o: Operation, box: _Box, max_px: float, style: DrawingStyle) -> str:
     return wrap_operation(o, rect + "".join(lines), style)
 
 
-def _arrow(
+def _draw_arrow(
     number: int,
     points: Sequence[tuple[float, float]],
     name: str,
@@ -175,9 +185,13 @@ def _arrow(
     (from_x, from_y), (x, y) = points[-2:]
     length = ((x - from_x) ** 2 + (y - from_y) ** 2) ** 0.5 or 1
     dx, dy = (x - from_x) / length, (y - from_y) / length
-    back_x, back_y = x - 2 * TIP * dx, y - 2 * TIP * dy
-    tip = (f"M{x:.1f} {y:.1f} L{back_x - TIP * dy:.1f} {back_y + TIP * dx:.1f} "
-           f"L{back_x + TIP * dy:.1f} {back_y - TIP * dx:.1f} z")  # fmt: skip
+    back_x, back_y = x - 2 * ARROWHEAD_HALF_WIDTH_PX * dx, y - 2 * ARROWHEAD_HALF_WIDTH_PX * dy
+    tip = (
+        f"M{x:.1f} {y:.1f} L{back_x - ARROWHEAD_HALF_WIDTH_PX * dy:.1f} "
+        f"{back_y + ARROWHEAD_HALF_WIDTH_PX * dx:.1f} "
+        f"L{back_x + ARROWHEAD_HALF_WIDTH_PX * dy:.1f} "
+        f"{back_y - ARROWHEAD_HALF_WIDTH_PX * dx:.1f} z"
+    )
     line = " L".join(f"{px:.1f} {py:.1f}" for px, py in points)
     text_x, text_y, anchor = (from_x + x) / 2, (from_y + y) / 2 + 4, "middle"
     if beside:

@@ -61,7 +61,9 @@ class FaultMarks:
                 label = sentences.describe_fault_action(what.fault, what.did).what
                 mark = Mark(label=label, time=began.time, fault=what.number)
                 self._faults.append(_FaultInterval(mark, until))
-        self._promotions += list(_elected(recorded.events.of(Primaries), self._promotions))
+        self._promotions += list(
+            _automatic_failovers(recorded.events.of(Primaries), self._promotions)
+        )
         self._promotions.sort(key=lambda mark: mark.time)
 
     def between(
@@ -99,17 +101,19 @@ class FaultMarks:
         return sorted([*active[-MAX_FAULT_MARKS:], *promoted], key=lambda mark: mark.time)
 
 
-def _elected(seen: Sequence[Event[Primaries]], promoted: Sequence[Mark]) -> Iterator[Mark]:
+def _automatic_failovers(
+    seen: Sequence[Event[Primaries]], promoted: Sequence[Mark]
+) -> Iterator[Mark]:
     """Yield the changes of primary that the target made by itself, rather than the nemesis."""
     for event in seen:
-        known: dict[str, str] = {}
+        primary_by_shard: dict[str, str] = {}
         for time, shard, node in event.what.changes:
-            if node is None or known.get(shard) == node:
+            if node is None or primary_by_shard.get(shard) == node:
                 continue
             by_fault = any(
                 mark.label.startswith(f"{node} ") and abs(time - mark.time) < ROUTING_DELAY_NS
                 for mark in promoted
             )
-            if shard in known and not by_fault:
+            if shard in primary_by_shard and not by_fault:
                 yield Mark(label=f"{node} became the primary", time=time)
-            known[shard] = node
+            primary_by_shard[shard] = node

@@ -24,11 +24,15 @@ from harness.report.drawings.bars import Operation, ValueHighlighter
 from harness.report.drawings.marks import Mark
 from harness.report.drawings.text_metrics import escape, shortened, width
 
-LINE, PAD, GAP = 16, 7, 12  # px: line height, padding inside a bar, gap between bars
+LINE_HEIGHT_PX, BAR_PADDING_PX, BAR_GAP_PX = (
+    16,
+    7,
+    12,
+)  # px: line height, padding inside a bar, gap between bars
 MIN_EVENT_GAP_PX: Final = 16
 # Maximum label widths, tried in order until the drawing fits.
 LABEL_WIDTHS_PX: Final = (400, 260, 190, 130)
-WIDEST, NARROWEST = 1000, 330  # px available to a drawing on wide and on narrow pages
+WIDE_PAGE_PX, NARROW_PAGE_PX = 1000, 330  # px available to a drawing on wide and on narrow pages
 MIN_WIDTH_PX: Final = 560  # minimum width of a horizontal drawing
 COLUMN_WIDTH_PX: Final = 14  # width of one column of bars in the vertical drawing
 
@@ -65,8 +69,10 @@ def responsive(wide: Drawing | None, narrow: Markup) -> Markup:
     if wide is None:
         return Markup('<div class="picture">{}</div>').format(narrow)
     # The CSS class names the required width in hundreds of px, rounded up.
-    least = -(-wide.needed // 100)
-    return Markup('<div class="picture from-{}">{}{}</div>').format(least, wide.svg, narrow)
+    hundreds_of_px = -(-wide.needed // 100)
+    return Markup('<div class="picture from-{}">{}{}</div>').format(
+        hundreds_of_px, wide.svg, narrow
+    )
 
 
 def style_of(
@@ -112,14 +118,14 @@ class _Moment(msgspec.Struct, frozen=True, order=True):
 END: Final = _Moment(1 << 62, 0)
 
 
-def _moments(
+def _ordered_moments(
     operations: Sequence[Operation], marks: Sequence[Mark]
 ) -> tuple[list[_Moment], dict[int, _Moment]]:
     """Return all moments in order, and the moment of each mark by its index in `marks`.
 
     A mark has no history index, so it is placed after the last event that precedes it.
     """
-    events = set(map(_begin, operations))
+    events = set(map(_call_moment, operations))
     events |= {_Moment(o.end, 0, o.ret or 0) for o in operations if o.end is not None}
     known = sorted(events)
     times = [each.time for each in known]
@@ -134,16 +140,16 @@ def draw_horizontal(
     operations: Sequence[Operation],
     marks: Sequence[Mark],
     style: DrawingStyle,
-    widest: int = WIDEST,
+    widest: int = WIDE_PAGE_PX,
 ) -> Drawing | None:
     """Draw with time running to the right. Return None if that needs more than `widest` px."""
-    moments, mark_moments = _moments(operations, marks)
+    moments, mark_moments = _ordered_moments(operations, marks)
     lanes: dict[str, list[Operation]] = {}
     for o in operations:
         lanes.setdefault(o.process, []).append(o)
-    left = max(width(_client(name)) for name in lanes) + GAP
+    left = max(width(_client_label(name)) for name in lanes) + BAR_GAP_PX
     for max_label_px in LABEL_WIDTHS_PX:
-        spans = _spans(lanes.values(), marks, mark_moments, max_label_px)
+        spans = _min_distances(lanes.values(), marks, mark_moments, max_label_px)
         x = _x_positions(moments, spans)
         needed = int(left + x[END] + 2)
         if needed <= widest:
@@ -155,24 +161,24 @@ def draw_horizontal(
     return None
 
 
-def _begin(o: Operation) -> _Moment:
+def _call_moment(o: Operation) -> _Moment:
     return _Moment(o.index, 0, o.call)
 
 
-def _bars(lane: Sequence[Operation]) -> Iterator[tuple[Operation, _Moment, int]]:
+def _bar_extents(lane: Sequence[Operation]) -> Iterator[tuple[Operation, _Moment, int]]:
     """Yield each operation of a client, the moment at which its bar ends, and a margin in px.
 
     The bar of an operation that never completed extends to the client's next operation, minus the
     margin.
     """
-    for o, after in zip(lane, [*map(_begin, lane[1:]), END], strict=True):
+    for o, after in zip(lane, [*map(_call_moment, lane[1:]), END], strict=True):
         if o.end is None:
-            yield o, after, GAP
+            yield o, after, BAR_GAP_PX
         else:
             yield o, _Moment(o.end, 0, o.ret or 0), 0
 
 
-def _spans(
+def _min_distances(
     lanes: Iterable[Sequence[Operation]],
     marks: Sequence[Mark],
     mark_moments: Mapping[int, _Moment],
@@ -181,9 +187,9 @@ def _spans(
     """Return the minimum distances between moments that the labels need, as (from, to, px)."""
     spans = []
     for lane in lanes:
-        for o, until, gap in _bars(lane):
+        for o, until, gap in _bar_extents(lane):
             wide = max(min(max_label_px, width(line)) for line, _ in _label_lines(o))
-            spans.append((_begin(o), until, wide + 2 * PAD + gap))
+            spans.append((_call_moment(o), until, wide + 2 * BAR_PADDING_PX + gap))
     ends = [*sorted(mark_moments.items(), key=lambda item: item[1]), (None, END)]
     for (i, begin), (_, until) in pairwise(ends):
         if i is not None:
@@ -191,7 +197,7 @@ def _spans(
                 (
                     begin,
                     until,
-                    min(2 * max_label_px, width(escape_unprintable(marks[i].label))) + GAP,
+                    min(2 * max_label_px, width(escape_unprintable(marks[i].label))) + BAR_GAP_PX,
                 )
             )
     return spans
@@ -241,33 +247,33 @@ class _HorizontalLayout:
         )
         self._x, self._left, self._needed = x, left, needed
 
-    def _at(self, px: float) -> str:
+    def _as_percent(self, px: float) -> str:
         return f"{100 * px / self._needed:.2f}%"
 
     def drawn(self, mark_moments: Mapping[int, _Moment]) -> Drawing:
-        top = y = LINE + 6 if self._marks else 2
+        top = y = LINE_HEIGHT_PX + 6 if self._marks else 2
         parts = []
         for name, lane in self._lanes.items():
-            tall = max(_height(o) for o in lane)
+            tall = max(_bar_height(o) for o in lane)
             parts.append(
-                f'<text class="client" x="{-self._left:.0f}" y="{y + LINE + 1}">'
-                f"{escape(_client(name))}</text>"
+                f'<text class="client" x="{-self._left:.0f}" y="{y + LINE_HEIGHT_PX + 1}">'
+                f"{escape(_client_label(name))}</text>"
             )
-            for o, until, gap in _bars(lane):
-                parts.append(self._bar(o, self._x[_begin(o)], self._x[until] - gap, y))
-            y += tall + GAP
-        behind = [*self._flags(mark_moments, y), *self._axis(top, y)]
+            for o, until, gap in _bar_extents(lane):
+                parts.append(self._draw_bar(o, self._x[_call_moment(o)], self._x[until] - gap, y))
+            y += tall + BAR_GAP_PX
+        behind = [*self._draw_marks(mark_moments, y), *self._draw_axis(top, y)]
         svg = (
-            f'<svg class="across" width="100%" height="{y + LINE}" role="group" '
+            f'<svg class="across" width="100%" height="{y + LINE_HEIGHT_PX}" role="group" '
             f'aria-label="Operations by client; time runs from left to right">'
             f'<g transform="translate({self._left:.0f})">{"".join([*behind, *parts])}</g></svg>'
         )
-        return Drawing(self._needed, y + LINE, Markup(svg))
+        return Drawing(self._needed, y + LINE_HEIGHT_PX, Markup(svg))
 
-    def _flags(self, mark_moments: Mapping[int, _Moment], bottom: int) -> list[str]:
+    def _draw_marks(self, mark_moments: Mapping[int, _Moment], bottom: int) -> list[str]:
         parts = []
         for i, moment in mark_moments.items():
-            x, label = self._at(self._x[moment]), self._marks[i].label
+            x, label = self._as_percent(self._x[moment]), self._marks[i].label
             parts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
                 f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/><text x="{x}" dx="4" y="12">'
@@ -275,16 +281,16 @@ class _HorizontalLayout:
             )
         return parts
 
-    def _axis(self, top: int, bottom: int) -> list[str]:
+    def _draw_axis(self, top: int, bottom: int) -> list[str]:
         """Draw a grid line for each event, and as many time labels as fit."""
-        parts, free, last = [], -float(GAP), ""
+        parts, free, last = [], -float(BAR_GAP_PX), ""
         if not self._style.timed:
             left = f'x="{-self._left:.0f}" y="{bottom + 12}"'
             parts.append(f'<text class="moment" {left}>event</text>')
         for moment, px in self._x.items():
             if moment == END or moment.after:
                 continue
-            x, label = self._at(px), str(moment.position)
+            x, label = self._as_percent(px), str(moment.position)
             if self._style.timed:
                 label = self._style.moment(moment.time, moment.position)
             parts.append(f'<line class="grid" x1="{x}" x2="{x}" y1="{top}" y2="{bottom}"/>')
@@ -296,23 +302,24 @@ class _HorizontalLayout:
             if begin >= free:
                 attributes = f'x="{x}" y="{bottom + 12}" text-anchor="{anchor}"'
                 parts.append(f'<text class="moment" {attributes}>{label}</text>')
-                free, last = begin + width(label) + GAP, label
+                free, last = begin + width(label) + BAR_GAP_PX, label
         return parts
 
-    def _bar(self, o: Operation, begin: float, end: float, y: int) -> str:
-        x = self._at(begin)
+    def _draw_bar(self, o: Operation, begin: float, end: float, y: int) -> str:
+        x = self._as_percent(begin)
         lines = [
-            f'<text x="{x}" dx="{PAD}" y="{y + LINE * (i + 1) + 1}"{note}>'
+            f'<text x="{x}" dx="{BAR_PADDING_PX}" y="{y + LINE_HEIGHT_PX * (i + 1) + 1}"{note}>'
             f"{self._style.values.marked(shortened(text, self._max_label_px), 'tspan')}</text>"
             for i, (text, note) in enumerate(_label_lines(o))
         ]
         rect = (
-            f'<rect x="{x}" y="{y}" width="{self._at(end - begin)}" height="{_height(o)}" rx="4"/>'
+            f'<rect x="{x}" y="{y}" width="{self._as_percent(end - begin)}" '
+            f'height="{_bar_height(o)}" rx="4"/>'
         )
         return wrap_operation(o, rect + "".join(lines), self._style)
 
 
-def _client(process: str) -> str:
+def _client_label(process: str) -> str:
     return shortened(client_name(escape_unprintable(process)), 110)
 
 
@@ -323,8 +330,8 @@ def _label_lines(o: Operation) -> list[tuple[str, str]]:
     return [(escape_unprintable(line), attributes) for line, attributes in lines]
 
 
-def _height(o: Operation) -> int:
-    return LINE * len(_label_lines(o)) + 8
+def _bar_height(o: Operation) -> int:
+    return LINE_HEIGHT_PX * len(_label_lines(o)) + 8
 
 
 def wrap_operation(o: Operation, inside: str, style: DrawingStyle) -> str:
@@ -345,17 +352,17 @@ def draw_vertical(
 
     Bars that do not overlap in time share a column, which keeps the drawing narrow.
     """
-    moments, mark_moments = _moments(operations, marks)
+    moments, mark_moments = _ordered_moments(operations, marks)
     by_call = {o.index: o for o in operations}
-    flags = {moment: marks[i] for i, moment in mark_moments.items()}
-    column, columns = _columns(operations)
+    mark_at = {moment: marks[i] for i, moment in mark_moments.items()}
+    column, columns = _assign_columns(operations)
     left = columns * COLUMN_WIDTH_PX + 8
-    max_label_px = NARROWEST - left
+    max_label_px = NARROW_PAGE_PX - left
     y, top, texts, ends = 4, {}, [], {}
     for moment in moments:
-        if moment in flags:
+        if moment in mark_at:
             text = (
-                f"{escape_unprintable(flags[moment].label)}, "
+                f"{escape_unprintable(mark_at[moment].label)}, "
                 f"{style.moment(moment.time, moment.position)}"
             )
             texts.append(
@@ -363,24 +370,26 @@ def draw_vertical(
                 f'<line x1="0" x2="{left - 4}" y1="{y + 8}" y2="{y + 8}"/>'
                 f'<text x="{left}" y="{y + 12}">{escape(shortened(text, max_label_px))}</text></g>'
             )
-            y += LINE + 6
+            y += LINE_HEIGHT_PX + 6
         elif moment.position in by_call:
             o = by_call[moment.position]
             top[o.index] = y
-            y += LINE * (len(o.lines) + 1) + 6
-        if moment not in flags:
+            y += LINE_HEIGHT_PX * (len(o.lines) + 1) + 6
+        if moment not in mark_at:
             ends[moment.position] = y - 6
     for o in operations:
         begin, end = top[o.index], y - 6 if o.end is None else ends[o.end]
         x = column[o.index] * COLUMN_WIDTH_PX
         when = style.moment(o.call, o.index)
-        note = ", ".join(filter(None, [f"{_client(o.process)} {o.at}".rstrip(), o.ending, when]))
+        note = ", ".join(
+            filter(None, [f"{_client_label(o.process)} {o.at}".rstrip(), o.ending, when])
+        )
         label_lines = [
             *((escape_unprintable(line), "") for line in o.label_lines),
             (note, ' class="note"'),
         ]
         lines = [
-            f'<text x="{left}" y="{begin + 12 + LINE * i}"{attributes}>'
+            f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX * i}"{attributes}>'
             f"{style.values.marked(shortened(text, max_label_px), 'tspan')}</text>"
             for i, (text, attributes) in enumerate(label_lines)
         ]
@@ -395,7 +404,7 @@ def draw_vertical(
     )
 
 
-def _columns(operations: Sequence[Operation]) -> tuple[dict[int, int], int]:
+def _assign_columns(operations: Sequence[Operation]) -> tuple[dict[int, int], int]:
     """Return the column of each operation (by history index), and the number of columns."""
     free: list[float] = []  # the history index until which each column is occupied
     column = {}

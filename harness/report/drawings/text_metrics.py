@@ -25,7 +25,7 @@ _BY_CHARACTER: Final = {c: width / 100 for width, characters in _WIDTHS.items() 
 
 
 @cache
-def _em(character: str) -> float:
+def _char_width_em(character: str) -> float:
     known = _BY_CHARACTER.get(character)
     if known is not None:
         return known
@@ -36,7 +36,7 @@ def _em(character: str) -> float:
 
 def width(text: str) -> float:
     """Return an upper bound on the width of a text, in px."""
-    return FONT_SIZE_PX * sum(map(_em, text))
+    return FONT_SIZE_PX * sum(map(_char_width_em, text))
 
 
 def shortened(text: str, max_px: float) -> str:
@@ -47,12 +47,12 @@ def shortened(text: str, max_px: float) -> str:
     """
     if width(text) <= max_px:
         return text
-    left = max_px / FONT_SIZE_PX - _em("…")
+    remaining_em = max_px / FONT_SIZE_PX - _char_width_em("…")
     head, tail = 0, len(text)
     while head < tail:
         at = head if len(text) - tail >= head / 2 else tail - 1  # the head gets two thirds
-        left -= _em(text[at])
-        if left < 0:
+        remaining_em -= _char_width_em(text[at])
+        if remaining_em < 0:
             break
         head, tail = (head + 1, tail) if at == head else (head, tail - 1)
     return f"{text[:head].rstrip()}…{text[tail:].lstrip()}"

@@ -10,13 +10,15 @@ declare namespace data {
    *     headline: The result in one sentence.
    *     extent: Sentences that quantify the violations.
    *     explained: The violations, grouped by type, the most severe first.
-   *     tested_lines: `tested` as text.
+   *     tested: The scope of the run: what it tested.
+   *     tested_lines: The scope as lines of text.
    *     table: All client operations.
    *     logs: The logs of the processes.
    *     operations: The number of operations.
    *     counts: The number of operations by function and outcome.
    *     series: Latency and throughput over time; see `performance.series`.
-   *     terms: An application's lost writes, by the primary that acknowledged them.
+   *     terms: The lost writes of a recorded application, grouped by the primary that acknowledged
+   *         them.
    *     ladder: The consistency models that held, for each group of reads.
    *     next: Suggested next steps.
    */
@@ -110,11 +112,11 @@ declare namespace data {
    *         short runs so that a whole cycle fits.
    *     rest_s: The mean fault-free time before each cycle; None for the interval.
    *     storm: Start and heal faults independently instead of in cycles.
-   *     timeout_s: The timeout of an operation; None for a random one per client.
+   *     timeout_s: The timeout of an operation; None for a random timeout per client.
    *     clients: With `stubborn`, half the clients stay with a primary until it fails. With
-   *         `following`, all switch to the newest. None chooses by the target's guarantees.
+   *         `following`, all switch to the newest primary. None chooses by the target's guarantees.
    *     program: The command template that starts a node (--command); None for the target's own.
-   *     place: The options that environments declare through entry points.
+   *     place: The deployment options, which environments declare through entry points.
    *     env_options: The options that the environment's class declares (--env-option).
    *     fault_commands: User-defined faults by name, as `begin=…;heal=…;probe=…`.
    *     beyond_tolerance: Allow faults that exceed the target's fault tolerance.
@@ -126,8 +128,8 @@ declare namespace data {
    *     max_unavailable_s: The threshold of the check `availability`.
    *     max_recovery_s: The threshold of the check `recovers`.
    *     max_p99_s: The maximum 99th-percentile latency of each kind of operation.
-   *     require_ok: The successful operations that a conclusive run needs.
-   *     require_faults: The effective faults of each kind that a conclusive run needs.
+   *     require_ok: The number of successful operations that a conclusive run needs.
+   *     require_faults: The number of effective faults of each kind that a conclusive run needs.
    *     value_size: The bytes per stored value; 0 for plain numbers, None for mixed sizes.
    *     keys: The number of keys that are written once and read until the end; None for the
    *         workload's default.
@@ -208,7 +210,8 @@ declare namespace data {
   }
 
   /**
-   * The options of environments, by name; those that are not given are None, False or empty.
+   * The values of the environments' command-line options. Unset options are None, False or
+   * empty.
    */
   interface Place {
     image: string | null;
@@ -237,8 +240,12 @@ declare namespace data {
   }
 
   /**
-   * One operation of a plan: the client of that number, from 0 on, invokes it `at_s` seconds
-   * after the clients start, or as soon as it is free. The others: as in the history, see `Op`.
+   * One scheduled client operation. The fields not listed here are the same as in `Op`.
+   *
+   * Attributes:
+   *     at_s: When the operation is invoked, in seconds after the clients start. A busy client
+   *         invokes it as soon as it is free.
+   *     client: The number of the client, starting at 0.
    */
   interface PlannedOperation {
     at_s: number;
@@ -250,7 +257,10 @@ declare namespace data {
   }
 
   /**
-   * The system under test, as described in the results. `clock_error_ms`: see `Features`.
+   * The system under test, as described in the results.
+   *
+   * Attributes:
+   *     clock_error_ms: The largest error of a node's clock when no fault changes it.
    */
   interface TargetInfo {
     target: string;
@@ -261,7 +271,10 @@ declare namespace data {
   }
 
   /**
-   * The environment of a run. `addresses`: of nodes that have one on a real network, by name.
+   * The environment in which a run's nodes ran.
+   *
+   * Attributes:
+   *     addresses: The address of each node that is on a real network, by node name.
    */
   interface EnvironmentInfo {
     environment: string;
@@ -426,7 +439,7 @@ declare namespace data {
   }
 
   /**
-   * An operation as it is drawn.
+   * An operation of a history, with the labels and times needed to draw it as a bar.
    *
    * Attributes:
    *     index, end: The history indices of its invocation and completion. `end` is None if the
@@ -438,9 +451,9 @@ declare namespace data {
    *     ending: A note on the outcome, such as "failed".
    *     whole: The full description, for the tooltip.
    *     values: The values that it read and wrote, as text.
-   *     place: Its position in an order, if it has one.
-   *     parts: The lines of each part, if it occurs twice in an order, as when a lock is acquired
-   *         and its lease later expires.
+   *     place: Its position in an order of operations, if it has one.
+   *     parts: The label lines of each occurrence, if the operation occurs twice in an order, as
+   *         when a lock is acquired and its lease later expires.
    */
   interface Operation {
     index: number;
@@ -459,13 +472,13 @@ declare namespace data {
   }
 
   /**
-   * One step of an explanation.
+   * One step in the explanation of a violation.
    *
    * Attributes:
    *     kind: `did` (an operation), `stuck` (an operation that no order explains), `edge` (of a
    *         cycle) or `mark` (a fault or promotion).
-   *     what: The action.
-   *     time: In nanoseconds.
+   *     what: The description of the operation, edge or fault.
+   *     time: The time of the step in nanoseconds.
    *     who: The client and the node.
    *     when: The time as text.
    *     then: The state after the step, or the reason why the step is impossible.
@@ -574,10 +587,15 @@ declare namespace data {
   }
 
   /**
-   * A failover: another node became the primary of a shard, `at_s` seconds after the clients
-   * began. `at_risk`: writes that were acknowledged while the new primary was behind, shortly
-   * before the failover, or by the old primary after it, and whose keys were read later; a loss of
-   * them would have been seen.
+   * A failover: another node became the primary of a shard.
+   *
+   * Attributes:
+   *     old: The previous primary.
+   *     new: The new primary.
+   *     at_s: The time of the failover, in seconds after the clients started.
+   *     at_risk: The number of writes that the failover could have lost and whose keys were read
+   *         later, so that a loss would have been detected. They were acknowledged shortly before
+   *         the failover while the new primary lagged, or by the old primary afterwards.
    */
   interface FailoverRecord {
     shard: string;
@@ -669,12 +687,13 @@ declare namespace data {
   }
 
   /**
-   * An interval on a lane.
+   * A time interval that is drawn as a bar on a lane of the time axis.
    *
    * Attributes:
    *     kind: `lost`, `outage` or `fault`. On a node's lane: `primary` (clients were routed to the
    *         node), `claims` (it reported the primary role, but clients were not routed to it) or
    *         `restart` (an instant).
+   *     sentence: The full description of the interval.
    *     labels: Alternative labels for the bar, the longest first.
    */
   interface Period {
@@ -699,7 +718,11 @@ declare namespace data {
   }
 
   /**
-   * A row in the table of faults. `did` describes the action, `effect` its measured effect.
+   * A row in the table of faults.
+   *
+   * Attributes:
+   *     did: A description of the fault's action.
+   *     effect: A description of the fault's measured effect.
    */
   interface FaultRow {
     fault: string;
@@ -717,7 +740,7 @@ declare namespace data {
    *
    * Attributes:
    *     what: The event's name.
-   *     said: Its description, without a final period.
+   *     said: The event's description, without a final period.
    */
   interface EventRow {
     time_s: number;
@@ -729,12 +752,12 @@ declare namespace data {
    * The lost writes that a node acknowledged during one term as the primary.
    *
    * Attributes:
-   *     from_s: When the first of them was acknowledged.
-   *     until_s: When the last of them was acknowledged.
+   *     from_s: When the first lost write was acknowledged.
+   *     until_s: When the last lost write was acknowledged.
    *     next: The next primary and when it was promoted; the same node if it restarted.
    *     faults: The faults that were active meanwhile, each with its number and start time.
    *     alike: The groups of affected keys, long-lived keys first.
-   *     others: The number of keys in further groups.
+   *     others: The number of affected keys that are in none of these groups.
    */
   interface Term {
     node: string;
@@ -751,13 +774,13 @@ declare namespace data {
    * Keys with similar names on which lost writes had the same effect.
    *
    * Attributes:
-   *     name: The pattern of their names, with * for the parts that differ.
+   *     name: The pattern of the key names, with * for the parts that differ.
    *     count: The number of keys.
-   *     keys: Their names, cut off if there are many.
-   *     writes: The number of lost writes to them.
-   *     first: The first of these writes.
+   *     keys: The key names, truncated if there are many.
+   *     writes: The number of lost writes to these keys.
+   *     first: The first of the lost writes.
    *     effect: What the loss did to the keys; None if that is not known.
-   *     ttl_s: The longest TTL among them after a lost write; None if one has no TTL.
+   *     ttl_s: The longest TTL of any key after a lost write; None if a key has no TTL.
    */
   interface KeyGroup {
     name: string;
@@ -770,13 +793,13 @@ declare namespace data {
   }
 
   /**
-   * The result of checking the reads of one source against each consistency model.
+   * The result of checking the reads from one source against each consistency model.
    *
    * Attributes:
-   *     where: The source: a node, or one of `NOT_NODES`.
-   *     held: The models that held, without those that they imply.
+   *     where: The source of the reads: a node's name, or one of `AGGREGATE_SOURCES`.
+   *     held: The strongest models that held. The models that these imply are omitted.
    *     broke: The models that were violated, each with the reason.
-   *     unknown: The models that could not be decided; all of them if no read returned a value.
+   *     unknown: The models that could not be decided. Lists all models if no read returned a value.
    */
   interface SourceResult {
     where: string;

@@ -32,12 +32,12 @@ BAD_TYPE = (
 )
 
 
-def _string(call: Call, key: bytes) -> bytes:
-    value: bytes | None = call.look(key, bytes)
+def _string_or_empty(call: Call, key: bytes) -> bytes:
+    value: bytes | None = call.lookup_typed(key, bytes)
     return b"" if value is None else value
 
 
-def _offset(arg: bytes, width: int = 0) -> int:
+def _parse_bit_offset(arg: bytes, width: int = 0) -> int:
     """Parse a bit offset; with `width`, `#n` means n times the width."""
     scale = width if width and arg[:1] == b"#" else 1
     offset = scale * integer(arg.removeprefix(b"#") if width else arg, BAD_OFFSET)
@@ -46,25 +46,25 @@ def _offset(arg: bytes, width: int = 0) -> int:
     return offset
 
 
-def _bit(value: bytes | bytearray, offset: int) -> int:
+def _bit_at(value: bytes | bytearray, offset: int) -> int:
     at = offset >> 3
     return value[at] >> (7 - (offset & 7)) & 1 if at < len(value) else 0
 
 
 @COMMANDS.command("GETBIT", 3, "readonly fast", ONE)
 def _getbit(call: Call, cmd: Command) -> Any:
-    offset = _offset(cmd[2])
-    return _bit(_string(call, cmd[1]), offset)
+    offset = _parse_bit_offset(cmd[2])
+    return _bit_at(_string_or_empty(call, cmd[1]), offset)
 
 
 @COMMANDS.command("SETBIT", 4, "write denyoom", ONE)
 def _setbit(call: Call, cmd: Command) -> Any:
-    offset, bit = _offset(cmd[2]), integer(cmd[3], BAD_BIT)
+    offset, bit = _parse_bit_offset(cmd[2]), integer(cmd[3], BAD_BIT)
     if bit not in (0, 1):
         raise Error(BAD_BIT)
-    before = _string(call, cmd[1])
+    before = _string_or_empty(call, cmd[1])
     value = bytearray(before.ljust((offset >> 3) + 1, b"\0"))
-    previous, mask = _bit(value, offset), 0x80 >> (offset & 7)
+    previous, mask = _bit_at(value, offset), 0x80 >> (offset & 7)
     if len(value) == len(before) and previous == bit:
         return previous
     value[offset >> 3] = value[offset >> 3] & ~mask | (mask if bit else 0)
@@ -72,14 +72,14 @@ def _setbit(call: Call, cmd: Command) -> Any:
     return previous
 
 
-class _Span(NamedTuple):
+class _BitRange(NamedTuple):
     """An inclusive range of bits."""
 
     first: int
     last: int
 
 
-def _span(args: Command, size: int, *, unit_first: bool = False) -> _Span:
+def _parse_bit_range(args: Command, size: int, *, unit_first: bool = False) -> _BitRange:
     """Parse `start [end [BYTE | BIT]]` for a string of `size` bytes.
 
     With `unit_first`, the unit is validated before the end, as BITPOS does.
@@ -94,10 +94,10 @@ def _span(args: Command, size: int, *, unit_first: bool = False) -> _Span:
     last = (rest[0] if rest else integer(args[1])) if len(args) > 1 else total - 1
     first = max(0, first + total if first < 0 else first)
     last = min(max(0, last + total if last < 0 else last), total - 1)
-    return _Span(first * unit, last * unit + unit - 1)
+    return _BitRange(first * unit, last * unit + unit - 1)
 
 
-def _bits_of(value: bytes, span: _Span) -> int:
+def _extract_bits(value: bytes, span: _BitRange) -> int:
     """Return a range of the bits of a string as an unsigned integer."""
     last = span.last >> 3
     number = int.from_bytes(value[span.first >> 3 : last + 1])
@@ -105,7 +105,7 @@ def _bits_of(value: bytes, span: _Span) -> int:
     return number & ((1 << (span.last - span.first + 1)) - 1)
 
 
-def _check_span(call: Call, args: Command) -> None:
+def _check_bitcount_range(call: Call, args: Command) -> None:
     """Validate the arguments of BITCOUNT that follow the key.
 
     Newer servers validate them before they look up the key. Older servers check the unit last, and
@@ -125,13 +125,13 @@ def _check_span(call: Call, args: Command) -> None:
 @COMMANDS.command("BITCOUNT", -2, "readonly", ONE)
 def _bitcount(call: Call, cmd: Command) -> Any:
     if call.version.since((7, 4), (8, 0)):
-        _check_span(call, cmd[2:])
-    value = call.look(cmd[1], bytes)
+        _check_bitcount_range(call, cmd[2:])
+    value = call.lookup_typed(cmd[1], bytes)
     if value is None:
         return 0
     if len(cmd) == 2:
         return int.from_bytes(value).bit_count()
-    _check_span(call, cmd[2:])
+    _check_bitcount_range(call, cmd[2:])
     if (
         len(cmd) > 3
         and integer(cmd[2]) < 0
@@ -139,8 +139,8 @@ def _bitcount(call: Call, cmd: Command) -> Any:
         and (integer(cmd[2]) > integer(cmd[3]))
     ):
         return 0
-    span = _span(cmd[2:], len(value))
-    return 0 if span.first > span.last else _bits_of(value, span).bit_count()
+    span = _parse_bit_range(cmd[2:], len(value))
+    return 0 if span.first > span.last else _extract_bits(value, span).bit_count()
 
 
 @COMMANDS.command("BITPOS", -3, "readonly", ONE)
@@ -152,20 +152,20 @@ def _bitpos(call: Call, cmd: Command) -> Any:
         if len(cmd) > 6:
             raise BadSyntax
         if len(cmd) > 3:
-            _span(cmd[3:], 0, unit_first=True)
-    value = call.look(cmd[1], bytes)
+            _parse_bit_range(cmd[3:], 0, unit_first=True)
+    value = call.lookup_typed(cmd[1], bytes)
     if value is None:
         return -1 if bit else 0
     if len(cmd) > (6 if call.version.since((7, 0), (0, 0)) else 5):
         raise BadSyntax
     span = (
-        _span(cmd[3:], len(value), unit_first=True)
+        _parse_bit_range(cmd[3:], len(value), unit_first=True)
         if len(cmd) > 3
-        else _Span(0, len(value) * 8 - 1)
+        else _BitRange(0, len(value) * 8 - 1)
     )
     if span.first > span.last:
         return -1
-    number, width = _bits_of(value, span), span.last - span.first + 1
+    number, width = _extract_bits(value, span), span.last - span.first + 1
     if not bit:
         number ^= (1 << width) - 1
     if number:
@@ -177,32 +177,32 @@ def _bitpos(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("BITOP", -4, "write denyoom", (2, -1, 1))
 def _bitop(call: Call, cmd: Command) -> Any:
     operation = cmd[1].upper()
-    newer = operation in _TWO_OR_MORE or operation == b"ONE"
+    newer = operation in _MULTI_SOURCE_OPERATIONS or operation == b"ONE"
     if operation not in (b"AND", b"OR", b"XOR", b"NOT") and not (
         newer and call.version.since((8, 2))
     ):
         raise BadSyntax
     if operation == b"NOT" and len(cmd) != 4:
         raise Error("ERR BITOP NOT must be called with a single source key.")
-    if operation in _TWO_OR_MORE and len(cmd) < 5:
+    if operation in _MULTI_SOURCE_OPERATIONS and len(cmd) < 5:
         name = operation.decode()
         raise Error(f"ERR BITOP {name} must be called with at least two source keys.")
-    values = [_string(call, key) for key in cmd[3:]]
+    values = [_string_or_empty(call, key) for key in cmd[3:]]
     size = max(map(len, values))
     numbers = [int.from_bytes(value.ljust(size, b"\0")) for value in values]
     if size:
         call.peek(cmd[2])
-        result = _combined(operation, numbers, (1 << 8 * size) - 1)
+        result = _apply_bitop(operation, numbers, (1 << 8 * size) - 1)
         call.put(cmd[2], result.to_bytes(size), keep_ttl=False)
     else:
         call.remove(cmd[2])
     return size
 
 
-_TWO_OR_MORE: Final = (b"DIFF", b"DIFF1", b"ANDOR")
+_MULTI_SOURCE_OPERATIONS: Final = (b"DIFF", b"DIFF1", b"ANDOR")
 
 
-def _combined(operation: bytes, numbers: list[int], ones: int) -> int:
+def _apply_bitop(operation: bytes, numbers: list[int], ones: int) -> int:
     """Apply a BITOP operation. `ones` is an all-ones mask as long as the operands."""
     result, others = numbers[0], 0
     if operation == b"NOT":
@@ -231,7 +231,7 @@ def _combined(operation: bytes, numbers: list[int], ones: int) -> int:
 # --- BITFIELD: integers of any width
 
 
-class _Operation(NamedTuple):
+class _BitfieldOperation(NamedTuple):
     kind: bytes
     signed: bool
     width: int
@@ -243,7 +243,7 @@ class _Operation(NamedTuple):
 _ARG_COUNTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 
 
-def _operations(args: list[bytes]) -> Iterable[_Operation]:
+def _parse_bitfield_operations(args: list[bytes]) -> Iterable[_BitfieldOperation]:
     overflow = b"WRAP"
     while args:
         kind = args.pop(0).upper()
@@ -254,13 +254,13 @@ def _operations(args: list[bytes]) -> Iterable[_Operation]:
             continue
         if len(args) < _ARG_COUNTS.get(kind, 1 << 30):
             raise BadSyntax
-        signed, width = _width(args.pop(0))
-        offset = _offset(args.pop(0), width)
+        signed, width = _parse_field_type(args.pop(0))
+        offset = _parse_bit_offset(args.pop(0), width)
         value = integer(args.pop(0)) if kind != b"GET" else 0
-        yield _Operation(kind, signed, width, offset, value, overflow)
+        yield _BitfieldOperation(kind, signed, width, offset, value, overflow)
 
 
-def _width(arg: bytes) -> tuple[bool, int]:
+def _parse_field_type(arg: bytes) -> tuple[bool, int]:
     """Parse a BITFIELD type, such as `i16` or `u8`, into (signed, width in bits)."""
     signed = arg[:1] == b"i"
     width = integer(arg[1:], BAD_TYPE) if arg[:1] in (b"i", b"u") else 0
@@ -269,7 +269,7 @@ def _width(arg: bytes) -> tuple[bool, int]:
     return signed, width
 
 
-def _read_field(value: bytes | bytearray, o: _Operation) -> int:
+def _read_field(value: bytes | bytearray, o: _BitfieldOperation) -> int:
     end = o.offset + o.width
     part = bytes(value[o.offset >> 3 : (end + 7) >> 3]).ljust(((end + 7) >> 3) - (o.offset >> 3),
                                                              b"\0")  # fmt: skip
@@ -277,7 +277,7 @@ def _read_field(value: bytes | bytearray, o: _Operation) -> int:
     return number - (1 << o.width) if o.signed and number >> (o.width - 1) else number
 
 
-def _write_field(value: bytearray, o: _Operation, number: int) -> None:
+def _write_field(value: bytearray, o: _BitfieldOperation, number: int) -> None:
     end = o.offset + o.width
     first, last = o.offset >> 3, (end + 7) >> 3
     mask = ((1 << o.width) - 1) << (-end & 7)
@@ -286,7 +286,7 @@ def _write_field(value: bytearray, o: _Operation, number: int) -> None:
     value[first:last] = after.to_bytes(last - first)
 
 
-def _apply_overflow(o: _Operation, number: int) -> int | None:
+def _apply_overflow(o: _BitfieldOperation, number: int) -> int | None:
     """Apply the operation's OVERFLOW mode to a number; return None if FAIL rejects the number."""
     high = (1 << (o.width - 1 if o.signed else o.width)) - 1
     low = -high - 1 if o.signed else 0
@@ -302,8 +302,8 @@ def _apply_overflow(o: _Operation, number: int) -> int | None:
 
 @COMMANDS.command("BITFIELD", -2, "write denyoom", ONE)
 def _bitfield(call: Call, cmd: Command) -> Any:
-    operations = list(_operations(list(cmd[2:])))
-    before = _string(call, cmd[1])
+    operations = list(_parse_bitfield_operations(list(cmd[2:])))
+    before = _string_or_empty(call, cmd[1])
     ends = [o.offset + o.width for o in operations if o.kind != b"GET"]
     value = bytearray(before.ljust((max(ends, default=0) + 7) >> 3, b"\0"))
     changed = len(value) > len(before)
@@ -331,8 +331,8 @@ def _bitfield(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("BITFIELD_RO", -2, "readonly fast", ONE)
 def _bitfield_ro(call: Call, cmd: Command) -> Any:
-    operations = list(_operations(list(cmd[2:])))
+    operations = list(_parse_bitfield_operations(list(cmd[2:])))
     if any(o.kind != b"GET" for o in operations):
         raise Error("ERR BITFIELD_RO only supports the GET subcommand")
-    value = _string(call, cmd[1])
+    value = _string_or_empty(call, cmd[1])
     return [_read_field(value, o) for o in operations]

@@ -13,16 +13,16 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.hashes import delete_field, fields_of, store_or_delete
+from targets.engine.datatypes.hashes import delete_field, lookup_hash, store_or_delete
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
-from targets.engine.table import ONE, wrong_number
+from targets.engine.table import ONE, arity_error
 from targets.engine.values import Hash
 
 COMMANDS: Commands = Commands()
 
 MAX_EXPIRY_MS: Final = 2**46 - 1  # the latest expiry time that Redis accepts for a field
-MISSING, UNMET, DONE, DELETED = -2, 0, 1, 2  # per-field replies of HEXPIRE
+MISSING, CONDITION_NOT_MET, DONE, DELETED = -2, 0, 1, 2  # per-field replies of HEXPIRE
 NO_TTL: Final = -1
 UNITS: Final = (b"EX", b"PX", b"EXAT", b"PXAT")
 NUMFIELDS = "ERR numfields should be greater than 0 and match the provided number of fields"
@@ -37,7 +37,7 @@ def _is_valkey(call: Call) -> bool:
 
 
 def _parse_fields(
-    call: Call, args: Command, positive: str, args_per_field: int = 1
+    call: Call, args: Command, bad_count_error: str, args_per_field: int = 1
 ) -> Sequence[bytes]:
     """Parse `FIELDS numfields …` and return the arguments after the count, which must match."""
     if not args or args[0].upper() != b"FIELDS":
@@ -52,57 +52,63 @@ def _parse_fields(
     except Error:
         count = 0
     if count <= 0:
-        raise Error(positive)
+        raise Error(bad_count_error)
     if len(rest) != args_per_field * count:
         raise Error(FIELDS_MATCH)
     return rest
 
 
-def _expiry_ms(call: Call, arg: bytes, name: str, *, seconds: bool, absolute: bool) -> int:
+def _parse_expiry_ms(call: Call, arg: bytes, name: str, *, seconds: bool, absolute: bool) -> int:
     """Parse a time argument into an expiry time, in Unix milliseconds."""
     amount = integer(arg)
     redis = not _is_valkey(call)
     if amount < 0:
-        raise Error("ERR invalid expire time, must be >= 0" if redis else _invalid(name))
+        raise Error(
+            "ERR invalid expire time, must be >= 0" if redis else _invalid_expiry_message(name)
+        )
     expiry_ms = amount * (1000 if seconds else 1)
     max_ms = MAX_EXPIRY_MS if redis else INT64 - 1
     if expiry_ms > max_ms:
-        raise Error(_invalid(name))
+        raise Error(_invalid_expiry_message(name))
     expiry_ms += 0 if absolute else call.time_ms
     if expiry_ms > max_ms:
-        raise Error(_invalid(name))
+        raise Error(_invalid_expiry_message(name))
     return expiry_ms
 
 
-def _invalid(name: str) -> str:
+def _invalid_expiry_message(name: str) -> str:
     return f"ERR invalid expire time in '{name}' command"
 
 
 # --- HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT
 
 
-def _expire(name: str, *, seconds: bool, absolute: bool) -> Callable[[Call, Command], Any]:
+def _make_hexpire_command(
+    name: str, *, seconds: bool, absolute: bool
+) -> Callable[[Call, Command], Any]:
     def run(call: Call, cmd: Command) -> Any:
         if _is_valkey(call):
             at = next((i for i in range(3, len(cmd)) if cmd[i].upper() == b"FIELDS"), len(cmd))
-            condition = _conditions(cmd[3:at])
+            condition = _parse_expiry_conditions(cmd[3:at])
             fields = _parse_fields(call, cmd[at:], NUMFIELDS)
-            expiry_ms = _expiry_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
-            value = call.look(cmd[1], Hash)
+            expiry_ms = _parse_expiry_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
+            value = call.lookup_typed(cmd[1], Hash)
         else:
-            value = call.look(cmd[1], Hash)
-            expiry_ms = _expiry_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
+            value = call.lookup_typed(cmd[1], Hash)
+            expiry_ms = _parse_expiry_ms(call, cmd[2], name, seconds=seconds, absolute=absolute)
             arg = cmd[3].upper()
             condition = frozenset({arg} & {b"NX", b"XX", b"GT", b"LT"})
             fields = _parse_fields(
                 call, cmd[4 if condition else 3 :], "ERR Parameter `numFields` should be greater "
                 "than 0"
             )  # fmt: skip
-        value = fields_of(call, cmd[1])
+        value = lookup_hash(call, cmd[1])
         # Valkey 9.0 ignores NX, XX, GT and LT if the expiry time has already passed.
-        ignores = call.version == ("valkey", (9, 0)) and expiry_ms <= call.time_ms
+        ignores_conditions = call.version == ("valkey", (9, 0)) and expiry_ms <= call.time_ms
         replies = [
-            _expire_field(call, value, f, expiry_ms, frozenset() if ignores else condition)
+            _expire_field(
+                call, value, f, expiry_ms, frozenset() if ignores_conditions else condition
+            )
             for f in fields
         ]
         if any(reply in (DONE, DELETED) for reply in replies):
@@ -112,7 +118,7 @@ def _expire(name: str, *, seconds: bool, absolute: bool) -> Callable[[Call, Comm
     return run
 
 
-def _conditions(args: Sequence[bytes]) -> frozenset[bytes]:
+def _parse_expiry_conditions(args: Sequence[bytes]) -> frozenset[bytes]:
     flags = frozenset(arg.upper() for arg in args)
     if not flags <= {b"NX", b"XX", b"GT", b"LT"}:
         raise Error(f"ERR Unsupported option {args[0].decode('utf-8', 'replace')}")
@@ -136,7 +142,7 @@ def _expire_field(
         or (b"LT" in condition and before is not None and expiry_ms >= before)
     )
     if unmet:
-        return UNMET
+        return CONDITION_NOT_MET
     if expiry_ms <= call.time_ms:
         delete_field(value, field)
         return DELETED
@@ -151,7 +157,7 @@ for _name, _seconds, _absolute in (
     ("HPEXPIREAT", False, True),
 ):
     COMMANDS.command(_name, -6, "write fast", ONE)(
-        _expire(_name.lower(), seconds=_seconds, absolute=_absolute)
+        _make_hexpire_command(_name.lower(), seconds=_seconds, absolute=_absolute)
     )
 
 
@@ -164,21 +170,21 @@ def _requested_fields(call: Call, cmd: Command, *, error: str | None = None) -> 
     `error` is Valkey's message for a wrong number of fields.
     """
     if not _is_valkey(call):
-        call.look(cmd[1], Hash)
+        call.lookup_typed(cmd[1], Hash)
         return _parse_fields(call, cmd[2:], FIELDS_POSITIVE)
     if cmd[2].upper() != b"FIELDS" and call.version.number > (9, 0):
         raise BadSyntax
     count = integer(cmd[3])
     if count <= 0 or len(cmd) - 4 != count:
         raise BadSyntax if error is None else Error(error)
-    call.look(cmd[1], Hash)
+    call.lookup_typed(cmd[1], Hash)
     return cmd[4:]
 
 
-def _time_to_live(*, seconds: bool, absolute: bool) -> Callable[[Call, Command], Any]:
+def _make_httl_command(*, seconds: bool, absolute: bool) -> Callable[[Call, Command], Any]:
     def run(call: Call, cmd: Command) -> Any:
         fields = _requested_fields(call, cmd)
-        value = fields_of(call, cmd[1])
+        value = lookup_hash(call, cmd[1])
         return [_field_ttl(call, value, f, seconds=seconds, absolute=absolute) for f in fields]
 
     return run
@@ -202,14 +208,14 @@ for _name, _seconds, _absolute in (
     ("HPEXPIRETIME", False, True),
 ):
     COMMANDS.command(_name, -5, "readonly fast", ONE)(
-        _time_to_live(seconds=_seconds, absolute=_absolute)
+        _make_httl_command(seconds=_seconds, absolute=_absolute)
     )
 
 
 @COMMANDS.command("HPERSIST", -5, "write fast", ONE)
 def _hpersist(call: Call, cmd: Command) -> Any:
     fields = _requested_fields(call, cmd, error=NUMFIELDS)
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     replies = []
     for f in fields:
         if f not in value:
@@ -227,7 +233,7 @@ def _hpersist(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("HGETDEL", -5, "write fast", ONE)
 def _hgetdel(call: Call, cmd: Command) -> Any:
     fields = _requested_fields(call, cmd, error=NUMFIELDS)
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     replies = []
     for f in fields:
         replies.append(value.get(f))
@@ -237,7 +243,7 @@ def _hgetdel(call: Call, cmd: Command) -> Any:
     return replies
 
 
-class _Options(NamedTuple):
+class _FieldOptions(NamedTuple):
     """The options of HGETEX or HSETEX that precede FIELDS.
 
     Attributes:
@@ -251,9 +257,13 @@ class _Options(NamedTuple):
     at: int  # the index of FIELDS
 
 
-def _options(
-    call: Call, cmd: Command, alone: frozenset[bytes], conditions: frozenset[bytes], unknown: str
-) -> _Options:
+def _parse_field_options(
+    call: Call,
+    cmd: Command,
+    ttl_flags: frozenset[bytes],
+    conditions: frozenset[bytes],
+    unknown_option_error: str,
+) -> _FieldOptions:
     """Parse the options of HGETEX or HSETEX.
 
     Args:
@@ -275,7 +285,7 @@ def _options(
                 integer(time)
             i += 2
             continue
-        if arg in alone:
+        if arg in ttl_flags:
             if unit is not None and (not valkey or unit != arg):
                 raise Error(CONFLICTING_EXPIRY) if not valkey else BadSyntax
             unit = arg
@@ -286,15 +296,15 @@ def _options(
             if flags >= {b"FNX", b"FXX"} or flags >= {b"NX", b"XX"}:
                 raise BadSyntax
         else:
-            raise BadSyntax if valkey else Error(unknown)
+            raise BadSyntax if valkey else Error(unknown_option_error)
         i += 1
-    return _Options(unit, time, flags, i)
+    return _FieldOptions(unit, time, flags, i)
 
 
-def _expiry_from_options(call: Call, o: _Options, name: str) -> int | None:
+def _expiry_from_options(call: Call, o: _FieldOptions, name: str) -> int | None:
     if o.unit not in UNITS:
         return None
-    return _expiry_ms(
+    return _parse_expiry_ms(
         call, o.time, name, seconds=o.unit[:1] == b"E", absolute=o.unit.endswith(b"AT")
     )
 
@@ -303,14 +313,14 @@ def _expiry_from_options(call: Call, o: _Options, name: str) -> int | None:
 def _hgetex(call: Call, cmd: Command) -> Any:
     valkey = _is_valkey(call)
     if not valkey:
-        call.look(cmd[1], Hash)
-    o = _options(call, cmd, frozenset({b"PERSIST"}), frozenset(), FIELDS_MISSING)
+        call.lookup_typed(cmd[1], Hash)
+    o = _parse_field_options(call, cmd, frozenset({b"PERSIST"}), frozenset(), FIELDS_MISSING)
     expiry_ms = None if valkey else _expiry_from_options(call, o, "hgetex")
     fields = _parse_fields(call, cmd[o.at :], FIELDS_POSITIVE)
-    call.look(cmd[1], Hash)
+    call.lookup_typed(cmd[1], Hash)
     if valkey:
         expiry_ms = _expiry_from_options(call, o, "hgetex")
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     replies, changed = [], False
     for f in fields:
         replies.append(value.get(f))
@@ -335,14 +345,16 @@ def _hsetex(call: Call, cmd: Command) -> Any:
     conditions = {b"FNX", b"FXX"}
     if call.version.since(valkey=(9, 1)):
         conditions |= {b"NX", b"XX"}
-    o = _options(call, cmd, frozenset({b"KEEPTTL"}), frozenset(conditions), "ERR unknown argument")
+    o = _parse_field_options(
+        call, cmd, frozenset({b"KEEPTTL"}), frozenset(conditions), "ERR unknown argument"
+    )
     expiry_ms = None if valkey else _expiry_from_options(call, o, "hsetex")
     counted = _parse_fields(call, cmd[o.at :], NUMFIELDS, args_per_field=2) if valkey else None
-    pairs = _redis_pairs(cmd, o.at) if counted is None else counted
-    stored = call.look(cmd[1], Hash)
+    pairs = _parse_redis_hsetex_pairs(cmd, o.at) if counted is None else counted
+    stored = call.lookup_typed(cmd[1], Hash)
     if valkey:
         expiry_ms = _expiry_from_options(call, o, "hsetex")
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     exists = stored is not None and bool(value)
     names = pairs[::2]
     if (b"NX" in o.conditions and exists) or (b"XX" in o.conditions and not exists):
@@ -366,7 +378,7 @@ def _hsetex(call: Call, cmd: Command) -> Any:
     return 1
 
 
-def _redis_pairs(cmd: Command, at: int) -> Sequence[bytes]:
+def _parse_redis_hsetex_pairs(cmd: Command, at: int) -> Sequence[bytes]:
     """Return the fields and values after FIELDS at index `at`, with Redis's error replies."""
     args = cmd[at:]
     try:
@@ -376,5 +388,5 @@ def _redis_pairs(cmd: Command, at: int) -> Sequence[bytes]:
     if count <= 0:
         raise Error("ERR invalid number of fields")
     if len(args) - 2 != 2 * count:
-        raise wrong_number("hsetex")
+        raise arity_error("hsetex")
     return args[2:]

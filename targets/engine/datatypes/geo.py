@@ -24,14 +24,14 @@ UNITS: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 NO_MEMBER = "ERR could not decode requested zset member"
 
 
-def _position(longitude: bytes, latitude: bytes) -> tuple[float, float]:
+def _parse_position(longitude: bytes, latitude: bytes) -> tuple[float, float]:
     x, y = floating(longitude), floating(latitude)
     if abs(x) > geohash.LONGITUDE_MAX or abs(y) > geohash.LATITUDE_MAX:
         raise Error(f"ERR invalid longitude,latitude pair {x:.6f},{y:.6f}")
     return x, y
 
 
-def _unit(call: Call, arg: bytes) -> float:
+def _parse_unit_metres(call: Call, arg: bytes) -> float:
     any_case = call.version.since((7, 0), (0, 0))  # 6.2 accepts only lower case
     metres = UNITS.get(arg.upper())
     if metres is None or (not any_case and not arg.islower()):
@@ -39,24 +39,24 @@ def _unit(call: Call, arg: bytes) -> float:
     return metres
 
 
-def _sorted_set(call: Call, key: bytes) -> SortedSet:
-    value = call.look(key, SortedSet)
+def _sorted_set_or_empty(call: Call, key: bytes) -> SortedSet:
+    value = call.lookup_typed(key, SortedSet)
     return SortedSet() if value is None else value
 
 
 def _member_position(value: SortedSet, member: bytes) -> tuple[float, float] | None:
     score = value.scores.get(member)
-    return None if score is None else geohash.decode(geohash.of_score(score))
+    return None if score is None else geohash.decode(geohash.from_score(score))
 
 
-def _coordinate(call: Call, number: float) -> Formatted:
+def _format_coordinate(call: Call, number: float) -> Formatted:
     if call.version.since((8, 0)):
         return Formatted(number_text(number, shortest=True))
     text = f"{number:.17f}".rstrip("0").rstrip(".")
     return Formatted((text if text not in ("-0", "") else "0").encode())
 
 
-def _metres(distance: float) -> bytes:
+def _format_distance(distance: float) -> bytes:
     return b"%.4f" % distance
 
 
@@ -69,8 +69,8 @@ def _geoadd(call: Call, cmd: Command) -> Any:
     if (len(cmd) - i) % 3 or len(cmd) == i or options >= {b"NX", b"XX"}:
         raise BadSyntax
     triples = [cmd[k : k + 3] for k in range(i, len(cmd), 3)]
-    scores = [float(geohash.encode(*_position(x, y))) for x, y, _ in triples]
-    value = call.look(cmd[1], SortedSet)
+    scores = [float(geohash.encode(*_parse_position(x, y))) for x, y, _ in triples]
+    value = call.lookup_typed(cmd[1], SortedSet)
     stored = value is not None
     value = SortedSet() if value is None else value
     added = changed = 0
@@ -84,27 +84,29 @@ def _geoadd(call: Call, cmd: Command) -> Any:
     if added or changed:
         call.put(cmd[1], value)
         args = [w for s, t in zip(scores, triples, strict=True) for w in (number_text(s), t[2])]
-        call.instead((b"ZADD", cmd[1], *cmd[2:i], *args))
+        call.propagate_instead((b"ZADD", cmd[1], *cmd[2:i], *args))
     elif stored:
-        call.instead()
+        call.propagate_instead()
     return added + changed if b"CH" in options else added
 
 
 @COMMANDS.command("GEOPOS", -2, "readonly", ONE)
 def _geopos(call: Call, cmd: Command) -> Any:
-    value = _sorted_set(call, cmd[1])
+    value = _sorted_set_or_empty(call, cmd[1])
     positions = [_member_position(value, member) for member in cmd[2:]]
     return [
-        NIL_ARRAY if position is None else [_coordinate(call, number) for number in position]
+        NIL_ARRAY if position is None else [_format_coordinate(call, number) for number in position]
         for position in positions
     ]
 
 
 @COMMANDS.command("GEOHASH", -2, "readonly", ONE)
 def _geohash(call: Call, cmd: Command) -> Any:
-    value = _sorted_set(call, cmd[1])
+    value = _sorted_set_or_empty(call, cmd[1])
     return [
-        geohash.text(geohash.of_score(value.scores[member])) if member in value.scores else None
+        geohash.to_base32(geohash.from_score(value.scores[member]))
+        if member in value.scores
+        else None
         for member in cmd[2:]
     ]
 
@@ -113,19 +115,19 @@ def _geohash(call: Call, cmd: Command) -> Any:
 def _geodist(call: Call, cmd: Command) -> Any:
     if len(cmd) > 5:
         raise BadSyntax
-    metres = _unit(call, cmd[4]) if len(cmd) == 5 else 1.0
-    value = _sorted_set(call, cmd[1])
+    metres = _parse_unit_metres(call, cmd[4]) if len(cmd) == 5 else 1.0
+    value = _sorted_set_or_empty(call, cmd[1])
     one, other = (_member_position(value, member) for member in cmd[2:4])
     if one is None or other is None:
         return None
-    return _metres(geohash.distance(*one, *other) / metres)
+    return _format_distance(geohash.distance(*one, *other) / metres)
 
 
 # --- searches
 
 
 @dataclass(slots=True)
-class _Search:
+class _SearchQuery:
     """The arguments of a search in `source`. Lengths are in metres.
 
     Attributes:
@@ -151,20 +153,20 @@ class _Search:
     store_dist: bool = False
 
 
-def _number(arg: bytes, what: str) -> float:
+def _parse_length(arg: bytes, what: str) -> float:
     return floating(arg, f"ERR need numeric {what}")
 
 
-def _radius(call: Call, s: _Search, arg: bytes, unit: bytes) -> None:
-    radius = _number(arg, "radius")
+def _parse_radius(call: Call, s: _SearchQuery, arg: bytes, unit: bytes) -> None:
+    radius = _parse_length(arg, "radius")
     if radius < 0:
         raise Error("ERR radius cannot be negative")
-    s.metres = _unit(call, unit)
+    s.metres = _parse_unit_metres(call, unit)
     s.radius = radius * s.metres
 
 
-def _options(
-    call: Call, s: _Search, args: list[bytes], *, searching: bool, storing: bool, reading: bool
+def _parse_search_options(
+    call: Call, s: _SearchQuery, args: list[bytes], *, searching: bool, storing: bool, reading: bool
 ) -> None:
     """Parse the trailing options into `s`.
 
@@ -192,32 +194,34 @@ def _options(
         elif storing and arg == b"STOREDIST":
             s.store_dist = True
         elif searching:
-            _shape(call, s, arg, args)
+            _parse_center_or_shape(call, s, arg, args)
         else:
             raise BadSyntax
 
 
-def _shape(call: Call, s: _Search, arg: bytes, args: list[bytes]) -> None:
+def _parse_center_or_shape(call: Call, s: _SearchQuery, arg: bytes, args: list[bytes]) -> None:
     center = s.center is not None or s.member is not None
     shape = s.radius is not None or s.width is not None
     if arg == b"FROMMEMBER" and args and not center:
-        _from_member(s, args.pop(0))
+        _center_on_member(s, args.pop(0))
     elif arg == b"FROMLONLAT" and len(args) >= 2 and not center:
-        s.center = _position(args.pop(0), args.pop(0))
+        s.center = _parse_position(args.pop(0), args.pop(0))
     elif arg == b"BYRADIUS" and len(args) >= 2 and not shape:
-        _radius(call, s, args.pop(0), args.pop(0))
+        _parse_radius(call, s, args.pop(0), args.pop(0))
     elif arg == b"BYBOX" and len(args) >= 3 and not shape:
-        width = _number(args.pop(0), "width")
-        height = _number(args.pop(0), "height")
+        width = _parse_length(args.pop(0), "width")
+        height = _parse_length(args.pop(0), "height")
         if width < 0 or height < 0:
             raise Error("ERR height or width cannot be negative")
-        s.metres = _unit(call, args.pop(0))
+        s.metres = _parse_unit_metres(call, args.pop(0))
         s.width, s.height = width * s.metres, height * s.metres
     else:
         raise BadSyntax
 
 
-def _inside(s: _Search, x: float, y: float, position: tuple[float, float]) -> float | None:
+def _distance_if_inside(
+    s: _SearchQuery, x: float, y: float, position: tuple[float, float]
+) -> float | None:
     """Return a position's distance from the centre; None if it is outside the shape."""
     if s.width is not None:
         if geohash.latitude_distance(position[1], y) > s.height / 2:
@@ -229,18 +233,18 @@ def _inside(s: _Search, x: float, y: float, position: tuple[float, float]) -> fl
     return distance if s.radius is not None and distance <= s.radius else None
 
 
-def _matches(s: _Search, value: SortedSet) -> list[tuple[float, float, bytes]]:
+def _find_matches(s: _SearchQuery, value: SortedSet) -> list[tuple[float, float, bytes]]:
     """Return (distance in metres, score, member) for each match, in the requested order."""
     assert s.center is not None
     x, y = s.center
     found = []
     for score, member in value.order:
-        if not 0 <= score < 1 << 2 * geohash.STEPS:
+        if not 0 <= score < 1 << 2 * geohash.BITS_PER_COORDINATE:
             continue  # Redis scans only score ranges that are valid geohashes
-        position = geohash.decode(geohash.of_score(score))
+        position = geohash.decode(geohash.from_score(score))
         if x == geohash.LONGITUDE_MAX and position[0] < 0:
             continue  # Redis does not wrap around from the last cell to the first
-        distance = _inside(s, x, y, position)
+        distance = _distance_if_inside(s, x, y, position)
         if distance is not None:
             found.append((distance, score, member))
             if s.any and len(found) == s.count:
@@ -251,7 +255,7 @@ def _matches(s: _Search, value: SortedSet) -> list[tuple[float, float, bytes]]:
     return found[: s.count] if s.count else found
 
 
-def _from_member(s: _Search, member: bytes) -> None:
+def _center_on_member(s: _SearchQuery, member: bytes) -> None:
     """Centre the search on a member, which is looked up immediately if the key exists."""
     s.member = member
     if s.source is not None:
@@ -260,7 +264,7 @@ def _from_member(s: _Search, member: bytes) -> None:
             raise Error(NO_MEMBER)
 
 
-def _run_search(call: Call, s: _Search) -> Any:
+def _run_search(call: Call, s: _SearchQuery) -> Any:
     """Run the search, and return or store the results."""
     if s.any and not s.count:
         raise Error("ERR the ANY argument requires COUNT argument")
@@ -268,29 +272,29 @@ def _run_search(call: Call, s: _Search) -> Any:
     if s.store is not None and with_details:
         raise Error("ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and "
                     "WITHCOORD options")  # fmt: skip
-    found = [] if s.source is None else _matches(s, s.source)
+    found = [] if s.source is None else _find_matches(s, s.source)
     if s.store is not None:
         return _store_results(call, s, found)
     return [_result_entry(call, s, *each) for each in found]
 
 
-def _result_entry(call: Call, s: _Search, distance: float, score: float, member: bytes) -> Any:
+def _result_entry(call: Call, s: _SearchQuery, distance: float, score: float, member: bytes) -> Any:
     entry: list[Any] = [member]
     if s.with_dist:
-        entry.append(_metres(distance / s.metres))
+        entry.append(_format_distance(distance / s.metres))
     if s.with_hash:
-        entry.append(geohash.of_score(score))
+        entry.append(geohash.from_score(score))
     if s.with_coord:
-        position = geohash.decode(geohash.of_score(score))
-        entry.append([_coordinate(call, number) for number in position])
+        position = geohash.decode(geohash.from_score(score))
+        entry.append([_format_coordinate(call, number) for number in position])
     return entry if len(entry) > 1 else member
 
 
-def _store_results(call: Call, s: _Search, found: list[tuple[float, float, bytes]]) -> int:
+def _store_results(call: Call, s: _SearchQuery, found: list[tuple[float, float, bytes]]) -> int:
     assert s.store is not None
     if not found:
         if call.remove(s.store):
-            call.instead((b"DEL", s.store))
+            call.propagate_instead((b"DEL", s.store))
         return 0
     result = SortedSet()
     for distance, score, member in found:
@@ -298,29 +302,31 @@ def _store_results(call: Call, s: _Search, found: list[tuple[float, float, bytes
     call.peek(s.store)
     call.put(s.store, result, keep_ttl=False)
     args = [arg for score, member in result.order for arg in (number_text(score), member)]
-    call.instead((b"DEL", s.store), (b"ZADD", s.store, *args))
+    call.propagate_instead((b"DEL", s.store), (b"ZADD", s.store, *args))
     return len(found)
 
 
-def _georadius(*, reading: bool, by_member: bool) -> Callable[[Call, Command], Any]:
+def _make_georadius_command(*, reading: bool, by_member: bool) -> Callable[[Call, Command], Any]:
     def run(call: Call, cmd: Command) -> Any:
-        value = call.look(cmd[1], SortedSet)
-        s = _Search(value)
+        value = call.lookup_typed(cmd[1], SortedSet)
+        s = _SearchQuery(value)
         rest = 3 if by_member else 4
         if by_member and value is not None:
-            _from_member(s, cmd[2])
+            _center_on_member(s, cmd[2])
         if not by_member:
-            s.center = _position(cmd[2], cmd[3])
+            s.center = _parse_position(cmd[2], cmd[3])
         # For a missing key, Redis does not parse the radius.
         if not by_member or value is not None:
-            _radius(call, s, cmd[rest], cmd[rest + 1])
-        _options(call, s, list(cmd[rest + 2 :]), searching=False, storing=False, reading=reading)
+            _parse_radius(call, s, cmd[rest], cmd[rest + 1])
+        _parse_search_options(
+            call, s, list(cmd[rest + 2 :]), searching=False, storing=False, reading=reading
+        )
         return _run_search(call, s)
 
     return run
 
 
-def _destination(args: Sequence[bytes], *, reading: bool) -> bytes | None:
+def _find_store_key(args: Sequence[bytes], *, reading: bool) -> bytes | None:
     """Return the destination key of GEORADIUS, or None."""
     found = None
     for i, arg in enumerate(args[:-1]):
@@ -329,29 +335,31 @@ def _destination(args: Sequence[bytes], *, reading: bool) -> bytes | None:
     return found
 
 
-def _keys_of(by_member: bool) -> Callable[[Command], Sequence[bytes]]:
+def _georadius_key_finder(by_member: bool) -> Callable[[Command], Sequence[bytes]]:
     def keys(cmd: Command) -> Sequence[bytes]:
-        stored = _destination(cmd[5 if by_member else 6 :], reading=False)
+        stored = _find_store_key(cmd[5 if by_member else 6 :], reading=False)
         return [cmd[1]] if stored is None else [cmd[1], stored]
 
     return keys
 
 
-COMMANDS.command("GEORADIUS", -6, "write denyoom", ONE, _keys_of(False))(
-    _georadius(reading=False, by_member=False)
+COMMANDS.command("GEORADIUS", -6, "write denyoom", ONE, _georadius_key_finder(False))(
+    _make_georadius_command(reading=False, by_member=False)
 )
-COMMANDS.command("GEORADIUS_RO", -6, "readonly", ONE)(_georadius(reading=True, by_member=False))
-COMMANDS.command("GEORADIUSBYMEMBER", -5, "write denyoom", ONE, _keys_of(True))(
-    _georadius(reading=False, by_member=True)
+COMMANDS.command("GEORADIUS_RO", -6, "readonly", ONE)(
+    _make_georadius_command(reading=True, by_member=False)
+)
+COMMANDS.command("GEORADIUSBYMEMBER", -5, "write denyoom", ONE, _georadius_key_finder(True))(
+    _make_georadius_command(reading=False, by_member=True)
 )
 COMMANDS.command("GEORADIUSBYMEMBER_RO", -5, "readonly", ONE)(
-    _georadius(reading=True, by_member=True)
+    _make_georadius_command(reading=True, by_member=True)
 )
 
 
-def _search(call: Call, key: bytes, args: list[bytes], store: bytes | None) -> Any:
-    s = _Search(call.look(key, SortedSet))
-    _options(call, s, args, searching=True, storing=store is not None, reading=False)
+def _parse_and_run_geosearch(call: Call, key: bytes, args: list[bytes], store: bytes | None) -> Any:
+    s = _SearchQuery(call.lookup_typed(key, SortedSet))
+    _parse_search_options(call, s, args, searching=True, storing=store is not None, reading=False)
     s.store = store
     if s.center is None and s.member is None:
         raise Error("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH")
@@ -365,9 +373,9 @@ def _search(call: Call, key: bytes, args: list[bytes], store: bytes | None) -> A
 
 @COMMANDS.command("GEOSEARCH", -7, "readonly", ONE)
 def _geosearch(call: Call, cmd: Command) -> Any:
-    return _search(call, cmd[1], list(cmd[2:]), None)
+    return _parse_and_run_geosearch(call, cmd[1], list(cmd[2:]), None)
 
 
 @COMMANDS.command("GEOSEARCHSTORE", -8, "write denyoom", (1, 2, 1))
 def _geosearchstore(call: Call, cmd: Command) -> Any:
-    return _search(call, cmd[2], list(cmd[3:]), cmd[1])
+    return _parse_and_run_geosearch(call, cmd[2], list(cmd[3:]), cmd[1])

@@ -14,11 +14,11 @@ from typing import Final
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878  # the latitude limit of the Web Mercator projection
 EARTH_RADIUS_M: Final = 6372797.560856
-STEPS: Final = 26
+BITS_PER_COORDINATE: Final = 26
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 
 
-def _spread(bits: int) -> int:
+def _spread_bits(bits: int) -> int:
     """Insert a zero after every bit of a 32-bit number."""
     bits = (bits | bits << 16) & 0x0000FFFF0000FFFF
     bits = (bits | bits << 8) & 0x00FF00FF00FF00FF
@@ -27,7 +27,7 @@ def _spread(bits: int) -> int:
     return (bits | bits << 1) & 0x5555555555555555
 
 
-def _gathered(bits: int) -> int:
+def _gather_even_bits(bits: int) -> int:
     """Extract the even bits of a 64-bit number; the inverse of `_spread_bits`."""
     bits &= 0x5555555555555555
     bits = (bits | bits >> 1) & 0x3333333333333333
@@ -41,14 +41,17 @@ def encode(longitude: float, latitude: float, latitude_max: float = LATITUDE_MAX
     """Return the geohash of a position: latitude in the even bits, longitude in the odd bits."""
     across = (longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX)
     up = (latitude + latitude_max) / (2 * latitude_max)
-    scale = 1 << STEPS
-    return _spread(int(up * scale) & 0xFFFFFFFF) | _spread(int(across * scale) & 0xFFFFFFFF) << 1
+    scale = 1 << BITS_PER_COORDINATE
+    return (
+        _spread_bits(int(up * scale) & 0xFFFFFFFF)
+        | _spread_bits(int(across * scale) & 0xFFFFFFFF) << 1
+    )
 
 
 def decode(number: int) -> tuple[float, float]:
     """Return the (longitude, latitude) of the centre of a geohash's box."""
-    up, across = _gathered(number), _gathered(number >> 1)
-    scale = float(1 << STEPS)
+    up, across = _gather_even_bits(number), _gather_even_bits(number >> 1)
+    scale = float(1 << BITS_PER_COORDINATE)
     low = -LATITUDE_MAX + up / scale * (2 * LATITUDE_MAX)
     high = -LATITUDE_MAX + (up + 1) / scale * (2 * LATITUDE_MAX)
     left = -LONGITUDE_MAX + across / scale * (2 * LONGITUDE_MAX)
@@ -57,14 +60,14 @@ def decode(number: int) -> tuple[float, float]:
     return longitude, max(-LATITUDE_MAX, min((low + high) / 2, LATITUDE_MAX))
 
 
-def of_score(score: float) -> int:
+def from_score(score: float) -> int:
     """Convert a sorted set's score to a geohash, like a C cast to a 64-bit integer."""
     if not math.isfinite(score):
         return 0 if score > 0 else 1 << 63
     return int(score) & 0xFFFFFFFFFFFFFFFF
 
 
-def text(number: int) -> bytes:
+def to_base32(number: int) -> bytes:
     """Return the standard geohash of 11 characters, whose latitudes range to 90 degrees."""
     longitude, latitude = decode(number)
     bits = encode(longitude, latitude, 90.0)

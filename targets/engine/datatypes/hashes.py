@@ -15,9 +15,9 @@ from targets.engine.values import Hash
 COMMANDS: Commands = Commands()
 
 
-def fields_of(call: Call, key: bytes) -> Hash:
+def lookup_hash(call: Call, key: bytes) -> Hash:
     """Return the hash at a key after removing its expired fields, or a new, unstored hash."""
-    value = call.look(key, Hash)
+    value = call.lookup_typed(key, Hash)
     if value is None:
         return Hash()
     found: Hash = value
@@ -38,12 +38,12 @@ def store_or_delete(call: Call, key: bytes, value: Hash) -> None:
     if value:
         call.put(key, value)
     elif call.peek(key) is not None:
-        call.settle(key, value)
+        call.touch_or_delete_empty(key, value)
 
 
 def _set_fields(call: Call, cmd: Command) -> int:
     """Set a command's fields and clear their TTLs; return the number of new fields."""
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     before = len(value)
     value.update(zip(cmd[2::2], cmd[3::2], strict=True))
     if value.ends:
@@ -70,67 +70,67 @@ def _hmset(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("HSETNX", 4, "write denyoom fast", ONE)
 def _hsetnx(call: Call, cmd: Command) -> Any:
-    if cmd[2] in fields_of(call, cmd[1]):
+    if cmd[2] in lookup_hash(call, cmd[1]):
         return 0
     return _set_fields(call, cmd)
 
 
 @COMMANDS.command("HGET", 3, "readonly fast", ONE)
 def _hget(call: Call, cmd: Command) -> Any:
-    return fields_of(call, cmd[1]).get(cmd[2])
+    return lookup_hash(call, cmd[1]).get(cmd[2])
 
 
 @COMMANDS.command("HMGET", -3, "readonly fast", ONE)
 def _hmget(call: Call, cmd: Command) -> Any:
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     return [value.get(f) for f in cmd[2:]]
 
 
 @COMMANDS.command("HGETALL", 2, "readonly", ONE)
 def _hgetall(call: Call, cmd: Command) -> Any:
-    return Map(fields_of(call, cmd[1]).items())
+    return Map(lookup_hash(call, cmd[1]).items())
 
 
 @COMMANDS.command("HKEYS", 2, "readonly", ONE)
 def _hkeys(call: Call, cmd: Command) -> Any:
-    return list(fields_of(call, cmd[1]))
+    return list(lookup_hash(call, cmd[1]))
 
 
 @COMMANDS.command("HVALS", 2, "readonly", ONE)
 def _hvals(call: Call, cmd: Command) -> Any:
-    return list(fields_of(call, cmd[1]).values())
+    return list(lookup_hash(call, cmd[1]).values())
 
 
 @COMMANDS.command("HLEN", 2, "readonly fast", ONE)
 def _hlen(call: Call, cmd: Command) -> Any:
-    return len(fields_of(call, cmd[1]))
+    return len(lookup_hash(call, cmd[1]))
 
 
 @COMMANDS.command("HEXISTS", 3, "readonly fast", ONE)
 def _hexists(call: Call, cmd: Command) -> Any:
-    return int(cmd[2] in fields_of(call, cmd[1]))
+    return int(cmd[2] in lookup_hash(call, cmd[1]))
 
 
 @COMMANDS.command("HSTRLEN", 3, "readonly fast", ONE)
 def _hstrlen(call: Call, cmd: Command) -> Any:
-    return len(fields_of(call, cmd[1]).get(cmd[2], b""))
+    return len(lookup_hash(call, cmd[1]).get(cmd[2], b""))
 
 
 @COMMANDS.command("HDEL", -3, "write fast", ONE)
 def _hdel(call: Call, cmd: Command) -> Any:
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     fields = [f for f in dict.fromkeys(cmd[2:]) if f in value]
     for f in fields:
         delete_field(value, f)
     if fields:
-        call.settle(cmd[1], value)
+        call.touch_or_delete_empty(cmd[1], value)
     return len(fields)
 
 
 @COMMANDS.command("HINCRBY", 4, "write denyoom fast", ONE)
 def _hincrby(call: Call, cmd: Command) -> Any:
     by = integer(cmd[3])
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     before = value.get(cmd[2])
     after = by + (0 if before is None else integer(before, "ERR hash value is not an integer"))
     if not -INT64 <= after < INT64:
@@ -145,28 +145,28 @@ def _hincrbyfloat(call: Call, cmd: Command) -> Any:
     if cmd[3].lower().lstrip(b"+-") in (b"inf", b"infinity"):
         raise Error("ERR value is NaN or Infinity")
     by = parse_long_double(cmd[3], NOT_A_FLOAT)
-    value = fields_of(call, cmd[1])
+    value = lookup_hash(call, cmd[1])
     after = add_long_double(
         parse_long_double(value.get(cmd[2], b"0"), "ERR hash value is not a float"), by
     )
     value[cmd[2]] = after
     call.put(cmd[1], value)
     # Propagate the result, so that replicas do not repeat the floating-point arithmetic.
-    call.instead((b"HSET", cmd[1], cmd[2], after))
+    call.propagate_instead((b"HSET", cmd[1], cmd[2], after))
     return after
 
 
 @COMMANDS.command("HRANDFIELD", -2, "readonly", ONE)
 def _hrandfield(call: Call, cmd: Command) -> Any:
-    count, with_values = random_count(cmd, b"WITHVALUES")
-    value = fields_of(call, cmd[1])
+    count, with_values = parse_random_count(cmd, b"WITHVALUES")
+    value = lookup_hash(call, cmd[1])
     fields = random_members(call, list(value), 1 if count is None else count)
     if count is None:
         return fields[0] if fields else None
     return Pairs((f, value[f]) for f in fields) if with_values else fields
 
 
-def random_count(cmd: Command, option: bytes) -> tuple[int | None, bool]:
+def parse_random_count(cmd: Command, option: bytes) -> tuple[int | None, bool]:
     """Parse HRANDFIELD or ZRANDMEMBER into (count or None, whether `option` is present)."""
     if len(cmd) == 2:
         return None, False

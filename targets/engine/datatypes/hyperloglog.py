@@ -20,14 +20,14 @@ from typing import Any, Final
 
 from harness.redis.resp import OK, Command, Error, Simple
 from targets.engine.execution import Call, Commands
-from targets.engine.parsing import printable
+from targets.engine.parsing import quote_for_error
 from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()
 
 # hash bits that select a register
-BITS: Final = 14
-REGISTERS: Final = 1 << BITS
+INDEX_BITS: Final = 14
+REGISTERS: Final = 1 << INDEX_BITS
 HEADER_BYTES: Final = 16
 DENSE, SPARSE = 0, 1
 MAX_SPARSE_BYTES: Final = 3000  # hll-sparse-max-bytes, without the header
@@ -36,25 +36,25 @@ INVALID = "INVALIDOBJ Corrupted HLL object detected"
 NOT_A_HYPERLOGLOG = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _NOT_ZERO: Final = re.compile(rb"[^\0]+")
 # Selects the first six-bit register of each 32-bit group.
-_FIRST_OF_FOUR: Final = int.from_bytes(b"\x3f\0\0\0" * (REGISTERS // 4), "little")
+_FIRST_REGISTER_MASK: Final = int.from_bytes(b"\x3f\0\0\0" * (REGISTERS // 4), "little")
 _TOP_BITS: Final = int.from_bytes(b"\x80" * REGISTERS)
 _ALPHA_INF: Final = 0.721347520444481703680
-_M: Final = 0xC6A4A7935BD1E995
+_MURMUR_MULTIPLIER: Final = 0xC6A4A7935BD1E995
 _MASK: Final = (1 << 64) - 1
 
 
 def murmur64(key: bytes, seed: int = 0xADC83B19) -> int:
     """Return the MurmurHash64A of a key."""
-    h = seed ^ (len(key) * _M & _MASK)
+    h = seed ^ (len(key) * _MURMUR_MULTIPLIER & _MASK)
     whole = len(key) & ~7
     for i in range(0, whole, 8):
-        k = int.from_bytes(key[i : i + 8], "little") * _M & _MASK
-        k = (k ^ k >> 47) * _M & _MASK
-        h = (h ^ k) * _M & _MASK
+        k = int.from_bytes(key[i : i + 8], "little") * _MURMUR_MULTIPLIER & _MASK
+        k = (k ^ k >> 47) * _MURMUR_MULTIPLIER & _MASK
+        h = (h ^ k) * _MURMUR_MULTIPLIER & _MASK
     tail = key[whole:]
     if tail:
-        h = (h ^ int.from_bytes(tail, "little")) * _M & _MASK
-    h = (h ^ h >> 47) * _M & _MASK
+        h = (h ^ int.from_bytes(tail, "little")) * _MURMUR_MULTIPLIER & _MASK
+    h = (h ^ h >> 47) * _MURMUR_MULTIPLIER & _MASK
     return h ^ h >> 47
 
 
@@ -66,14 +66,14 @@ def _register_update(element: bytes) -> tuple[int, int]:
     number = murmur64(element)
     index = number & (REGISTERS - 1)
     # The added top bit limits the count if all remaining bits are zero.
-    rest = number >> BITS | 1 << (64 - BITS)
+    rest = number >> INDEX_BITS | 1 << (64 - INDEX_BITS)
     return index, (rest & -rest).bit_length()
 
 
 # --- encodings
 
 
-def _empty() -> bytes:
+def _empty_hyperloglog() -> bytes:
     return b"HYLL" + bytes([SPARSE, 0, 0, 0]) + b"\0" * 8 + b"\x7f\xff"
 
 
@@ -84,10 +84,10 @@ def _is_hyperloglog(value: bytes) -> bool:
     return value[4] != DENSE or len(value) == HEADER_BYTES + (REGISTERS * 6 + 7) // 8
 
 
-def _registers(value: bytes) -> bytes:
+def _decode_registers(value: bytes) -> bytes:
     """Return all registers; raises `Error` if the encoding is damaged."""
     if value[4] == DENSE:
-        return _dense(value[HEADER_BYTES:])
+        return _unpack_dense(value[HEADER_BYTES:])
     found = bytearray()
     body, i = value[HEADER_BYTES:], 0
     while i < len(body):
@@ -107,24 +107,24 @@ def _registers(value: bytes) -> bytes:
     return bytes(found)
 
 
-def _nonzero(registers: bytes | bytearray) -> Iterator[tuple[int, int]]:
+def _nonzero_registers(registers: bytes | bytearray) -> Iterator[tuple[int, int]]:
     """Yield the index and value of each non-zero register. There are usually few."""
     for run in _NOT_ZERO.finditer(registers):
         yield from enumerate(run[0], run.start())
 
 
-def _union(merged: bytearray, registers: bytes) -> None:
+def _merge_registers(merged: bytearray, registers: bytes) -> None:
     """Raise each register of `merged` to the corresponding value in `registers`, if greater.
 
     All bytes are compared in one big-integer subtraction, which borrows the top bit of each byte
     where the value in `registers` is greater.
     """
-    ours, theirs = int.from_bytes(merged), int.from_bytes(registers)
-    ours_mask = ((((ours | _TOP_BITS) - theirs) & _TOP_BITS) >> 7) * 255
-    merged[:] = (ours & ours_mask | theirs & ~ours_mask).to_bytes(REGISTERS)
+    current, incoming = int.from_bytes(merged), int.from_bytes(registers)
+    keep_mask = ((((current | _TOP_BITS) - incoming) & _TOP_BITS) >> 7) * 255
+    merged[:] = (current & keep_mask | incoming & ~keep_mask).to_bytes(REGISTERS)
 
 
-def _dense(body: bytes) -> bytes:
+def _unpack_dense(body: bytes) -> bytes:
     """Unpack a dense encoding, which has four registers in three bytes, to one byte each.
 
     The bits are shifted in one big integer, which avoids a Python loop over the registers.
@@ -133,11 +133,11 @@ def _dense(body: bytes) -> bytes:
     for i in range(3):
         spread[i::4] = body[i::3]
     number = int.from_bytes(spread, "little")
-    found = sum((number & _FIRST_OF_FOUR << 6 * i) << 2 * i for i in range(4))
+    found = sum((number & _FIRST_REGISTER_MASK << 6 * i) << 2 * i for i in range(4))
     return found.to_bytes(REGISTERS, "little")
 
 
-def _as_dense(header: bytes, registers: Sequence[int]) -> bytes:
+def _encode_dense(header: bytes, registers: Sequence[int]) -> bytes:
     parts = bytearray((REGISTERS * 6 + 7) // 8 + 1)
     for index, value in enumerate(registers):
         at, shift = divmod(index * 6, 8)
@@ -147,7 +147,7 @@ def _as_dense(header: bytes, registers: Sequence[int]) -> bytes:
     return header[:4] + bytes([DENSE]) + header[5:HEADER_BYTES] + bytes(parts[:-1])
 
 
-class _Sparse:
+class _SparseEncoding:
     """A mutable sparse encoding, as a list of opcodes.
 
     Attributes:
@@ -175,7 +175,7 @@ class _Sparse:
         self.size = len(body)
         self.firsts = [0, *accumulate(run for _, run, _ in self.codes)]
 
-    def body(self) -> bytes:
+    def to_bytes(self) -> bytes:
         result = bytearray()
         for value, run, extended in self.codes:
             if value:
@@ -186,7 +186,7 @@ class _Sparse:
                 result.append(run - 1)
         return bytes(result) + self.tail
 
-    def set(self, index: int, count: int) -> bool | None:
+    def raise_register(self, index: int, count: int) -> bool | None:
         """Raise a register to `count`, and return whether it changed.
 
         Returns None if the result does not fit the sparse encoding, which must then become dense.
@@ -206,20 +206,20 @@ class _Sparse:
             before, after = index - first, first + run - 1 - index
             result = []
             if before:
-                result.append(_run(value, before))
+                result.append(_run_opcode(value, before))
             result.append((count, 1, False))
             if after:
-                result.append(_run(value, after))
+                result.append(_run_opcode(value, after))
         growth = sum(1 + extended for _, _, extended in result) - 1 - self.codes[at][2]
         if growth > 0 and self.size + growth > MAX_SPARSE_BYTES:
             return None
         self.size += growth
         self.codes[at : at + 1] = result
         self.firsts[at : at + 2] = accumulate((run for _, run, _ in result), initial=first)
-        self._merge(at)
+        self._merge_adjacent_runs(at)
         return True
 
-    def _merge(self, at: int) -> None:
+    def _merge_adjacent_runs(self, at: int) -> None:
         """Merge adjacent runs of equal value, starting at the opcode before index `at`."""
         # Like Redis's hllSparseSet, examine at most five opcodes.
         i, scanned = max(0, at - 1), 0
@@ -236,7 +236,7 @@ class _Sparse:
             i += 1
 
 
-def _run(value: int, run: int) -> tuple[int, int, bool]:
+def _run_opcode(value: int, run: int) -> tuple[int, int, bool]:
     """Return the opcode for a run of equal registers. More than 64 zeros need an XZERO."""
     return value, run, not value and run > 64
 
@@ -244,7 +244,7 @@ def _run(value: int, run: int) -> tuple[int, int, bool]:
 # --- the estimate
 
 
-def _tau(x: float) -> float:
+def _ertl_tau(x: float) -> float:
     """Return the estimator's correction for saturated registers; hllTau in Redis."""
     if x in (0.0, 1.0):
         return 0.0
@@ -258,7 +258,7 @@ def _tau(x: float) -> float:
             return z / 3
 
 
-def _sigma(x: float) -> float:
+def _ertl_sigma(x: float) -> float:
     """Return the estimator's correction for zero registers; hllSigma in Redis."""
     if x == 1.0:
         return math.inf
@@ -277,14 +277,14 @@ def estimate(registers: bytes | bytearray) -> int:
     raised = registers.translate(None, b"\0")  # only the non-zero registers, which are usually few
     histogram = [REGISTERS - len(raised), *(raised.count(value) for value in range(1, 64))]
     m = float(REGISTERS)
-    z = m * _tau((m - histogram[64 - BITS + 1]) / m)
-    for j in range(64 - BITS, 0, -1):
+    z = m * _ertl_tau((m - histogram[64 - INDEX_BITS + 1]) / m)
+    for j in range(64 - INDEX_BITS, 0, -1):
         z = (z + histogram[j]) * 0.5
-    z += m * _sigma(histogram[0] / m)
-    return _rounded(_ALPHA_INF * m * m / z)
+    z += m * _ertl_sigma(histogram[0] / m)
+    return _round_half_up(_ALPHA_INF * m * m / z)
 
 
-def _rounded(number: float) -> int:
+def _round_half_up(number: float) -> int:
     """Round half away from zero, as llroundl does."""
     return math.floor(number + 0.5)
 
@@ -292,29 +292,30 @@ def _rounded(number: float) -> int:
 # --- commands
 
 
-def _lookup(call: Call, key: bytes) -> bytes | None:
-    value: bytes | None = call.look(key, bytes)
+def _lookup_hyperloglog(call: Call, key: bytes) -> bytes | None:
+    value: bytes | None = call.lookup_typed(key, bytes)
     if value is not None and not _is_hyperloglog(value):
         raise Error(NOT_A_HYPERLOGLOG)
     return value
 
 
-def _updated(value: bytes, updates: Iterable[tuple[int, int]]) -> bytes | None:
+def _apply_updates(value: bytes, updates: Iterable[tuple[int, int]]) -> bytes | None:
     """Apply (register, count) updates; None if nothing changed. The cached count is untouched."""
     remaining, changed = iter(updates), False
     if value[4] == SPARSE:
-        sparse = _Sparse(value[HEADER_BYTES:])
+        sparse = _SparseEncoding(value[HEADER_BYTES:])
         for update in remaining:
-            raised = sparse.set(*update)
+            raised = sparse.raise_register(*update)
             if raised is None:
-                value = _as_dense(
-                    value[:HEADER_BYTES], _registers(value[:HEADER_BYTES] + sparse.body())
+                value = _encode_dense(
+                    value[:HEADER_BYTES],
+                    _decode_registers(value[:HEADER_BYTES] + sparse.to_bytes()),
                 )
                 remaining = chain([update], remaining)
                 break
             changed = changed or raised
         else:
-            return value[:HEADER_BYTES] + sparse.body() if changed else None
+            return value[:HEADER_BYTES] + sparse.to_bytes() if changed else None
     body = bytearray(value[HEADER_BYTES:] + b"\0")
     for index, count in remaining:
         at, shift = divmod(index * 6, 8)
@@ -325,18 +326,18 @@ def _updated(value: bytes, updates: Iterable[tuple[int, int]]) -> bytes | None:
     return value[:HEADER_BYTES] + bytes(body[:-1]) if changed else None
 
 
-def _uncached(value: bytes) -> bytes:
+def _invalidate_cached_count(value: bytes) -> bytes:
     """Mark the cached count as stale, leaving its other bits unchanged."""
     return value[:15] + bytes([value[15] | 0x80]) + value[16:]
 
 
 @COMMANDS.command("PFADD", -2, "write denyoom fast", ONE)
 def _pfadd(call: Call, cmd: Command) -> Any:
-    value = _lookup(call, cmd[1])
-    raised = _updated(value or _empty(), map(_register_update, cmd[2:]))
+    value = _lookup_hyperloglog(call, cmd[1])
+    raised = _apply_updates(value or _empty_hyperloglog(), map(_register_update, cmd[2:]))
     if raised is None and value is not None:
         return 0
-    call.put(cmd[1], _uncached(raised or _empty()))
+    call.put(cmd[1], _invalidate_cached_count(raised or _empty_hyperloglog()))
     return 1
 
 
@@ -345,16 +346,16 @@ def _pfcount(call: Call, cmd: Command) -> Any:
     if len(cmd) > 2:
         merged = bytearray(REGISTERS)
         for key in cmd[1:]:
-            value = _lookup(call, key)
+            value = _lookup_hyperloglog(call, key)
             if value is not None:
-                _union(merged, _registers(value))
+                _merge_registers(merged, _decode_registers(value))
         return estimate(merged)
-    value = _lookup(call, cmd[1])
+    value = _lookup_hyperloglog(call, cmd[1])
     if value is None:
         return 0
     if not value[15] & 0x80:
         return int.from_bytes(value[8:16], "little")
-    count = estimate(_registers(value))
+    count = estimate(_decode_registers(value))
     if call.expiring:  # a primary caches the count, and propagates this command
         call.put(cmd[1], value[:8] + count.to_bytes(8, "little") + value[16:])
     return count
@@ -365,14 +366,17 @@ def _pfmerge(call: Call, cmd: Command) -> Any:
     merged = bytearray(REGISTERS)
     dense = False
     for key in cmd[1:]:
-        value = _lookup(call, key)
+        value = _lookup_hyperloglog(call, key)
         if value is not None:
             dense = dense or value[4] == DENSE
-            _union(merged, _registers(value))
-    result = _lookup(call, cmd[1]) or _empty()
+            _merge_registers(merged, _decode_registers(value))
+    result = _lookup_hyperloglog(call, cmd[1]) or _empty_hyperloglog()
     if dense and result[4] == SPARSE:
-        result = _as_dense(result[:HEADER_BYTES], _registers(result))
-    call.put(cmd[1], _uncached(_updated(result, _nonzero(merged)) or result))
+        result = _encode_dense(result[:HEADER_BYTES], _decode_registers(result))
+    call.put(
+        cmd[1],
+        _invalidate_cached_count(_apply_updates(result, _nonzero_registers(merged)) or result),
+    )
     return OK
 
 
@@ -383,7 +387,7 @@ DEBUG_COMMANDS: Commands = Commands()
 
 @DEBUG_COMMANDS.command("PFDEBUG", 3, "write denyoom admin", (2, 2, 1))
 def _pfdebug(call: Call, cmd: Command) -> Any:
-    what, value = cmd[1].upper(), _lookup(call, cmd[2])
+    what, value = cmd[1].upper(), _lookup_hyperloglog(call, cmd[2])
     if value is None:
         raise Error("ERR The specified key does not exist")
     sparse = value[4] == SPARSE
@@ -394,13 +398,13 @@ def _pfdebug(call: Call, cmd: Command) -> Any:
             raise Error("ERR HLL encoding is not sparse")
         return b" ".join(
             b"v:%d,%d" % (count, run) if count else b"%s:%d" % (b"Z" if long else b"z", run)
-            for count, run, long in _Sparse(value[HEADER_BYTES:]).codes
+            for count, run, long in _SparseEncoding(value[HEADER_BYTES:]).codes
         )
     if what not in (b"GETREG", b"TODENSE"):
-        raise Error(f"ERR Unknown PFDEBUG subcommand '{printable(cmd[1])}'")
-    registers = _registers(value)
+        raise Error(f"ERR Unknown PFDEBUG subcommand '{quote_for_error(cmd[1])}'")
+    registers = _decode_registers(value)
     if sparse:
-        call.put(cmd[2], _as_dense(value[:HEADER_BYTES], registers))
+        call.put(cmd[2], _encode_dense(value[:HEADER_BYTES], registers))
     return list(registers) if what == b"GETREG" else int(sparse)
 
 
@@ -408,8 +412,8 @@ def _pfdebug(call: Call, cmd: Command) -> Any:
 def _pfselftest(call: Call, cmd: Command) -> Any:
     """Check that both encodings yield the same registers, and that the estimate is within 5 %."""
     updates = [_register_update(b"%d" % i) for i in range(1000)]
-    both = _empty(), _as_dense(_empty(), bytes(REGISTERS))
-    sparse, dense = (_registers(_updated(each, updates) or each) for each in both)
+    both = _empty_hyperloglog(), _encode_dense(_empty_hyperloglog(), bytes(REGISTERS))
+    sparse, dense = (_decode_registers(_apply_updates(each, updates) or each) for each in both)
     if sparse != dense:
         raise Error("TESTFAILED dense/sparse disagree")
     return OK if abs(estimate(dense) - 1000) <= 50 else Error("TESTFAILED Too big error")

@@ -15,7 +15,7 @@ from typing import Any
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Simple
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
-from targets.engine.parsing import INT64, integer, printable
+from targets.engine.parsing import INT64, integer, quote_for_error
 from targets.engine.table import ALL, ONE
 from targets.engine.values import KINDS, VectorSet
 
@@ -95,12 +95,12 @@ def _keys(call: Call, cmd: Command) -> Any:
     An expired key is omitted only if `Call.peek` deletes or hides it.
     """
     call.whole = True
-    found = [key for key in call.state.values if matches(key, cmd[1])]
+    found = [key for key in call.state.values if matches_glob(key, cmd[1])]
     expired = {key for key in found if call.state.is_expired(key, call.time_ms)}
     return [key for key in found if key not in expired or call.peek(key) is not None]
 
 
-def matches(text: bytes, pattern: bytes) -> bool:
+def matches_glob(text: bytes, pattern: bytes) -> bool:
     """Match Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]`; a backslash escapes."""
     p = t = stars = 0
     backtrack: tuple[int, int] | None = None  # pattern and text positions after the last star
@@ -112,7 +112,9 @@ def matches(text: bytes, pattern: bytes) -> bool:
             if p == len(pattern) or stars > MAX_STARS:
                 return stars <= MAX_STARS
             continue
-        matched, after = _match_one(pattern, p, text[t]) if p < len(pattern) else (False, p)
+        matched, after = (
+            _match_pattern_element(pattern, p, text[t]) if p < len(pattern) else (False, p)
+        )
         if matched:
             p, t = after, t + 1
         elif backtrack is None:
@@ -122,7 +124,7 @@ def matches(text: bytes, pattern: bytes) -> bool:
     return not pattern[p:].strip(b"*")
 
 
-def _match_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
+def _match_pattern_element(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
     """Match a byte against the pattern element at `p`; return (matched, next pattern index)."""
     one = pattern[p : p + 1]
     if one == b"?":
@@ -149,25 +151,25 @@ def _match_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
     return matched != negated, min(p + 1, len(pattern))
 
 
-def _flush(call: Call, cmd: Command) -> Any:
+def _flush_keyspace(call: Call, cmd: Command) -> Any:
     if len(cmd) > 2 or (len(cmd) == 2 and cmd[1].upper() not in (b"SYNC", b"ASYNC")):
         raise BadSyntax
     call.whole = True
     for key in list(call.state.values):
         call.touch(key)
     call.state.clear()
-    call.instead(cmd)
+    call.propagate_instead(cmd)
     return OK
 
 
 @COMMANDS.command("FLUSHALL", -1, "write")
 def _flushall(call: Call, cmd: Command) -> Any:
-    return _flush(call, cmd)
+    return _flush_keyspace(call, cmd)
 
 
 @COMMANDS.command("FLUSHDB", -1, "write")
 def _flushdb(call: Call, cmd: Command) -> Any:
-    return _flush(call, cmd)
+    return _flush_keyspace(call, cmd)
 
 
 # --- renaming and copying
@@ -206,7 +208,7 @@ def _renamed(call: Call, old: bytes, new: bytes, *, replace: bool) -> bool | Non
     call.remove(old)
     call.put(new, value)
     if end is not None:
-        call.state.expire(new, end)
+        call.state.set_expiry(new, end)
     return True
 
 
@@ -237,45 +239,45 @@ def _copy(call: Call, cmd: Command) -> Any:
         call.remove(cmd[2])
     call.put(cmd[2], copy.deepcopy(value), keep_ttl=False)
     if cmd[1] in call.state.expires:
-        call.state.expire(cmd[2], call.state.expires[cmd[1]])
+        call.state.set_expiry(cmd[2], call.state.expires[cmd[1]])
     return 1
 
 
 # --- expiry
 
 
-def _expire_at(call: Call, cmd: Command, scale: int, base_ms: int) -> int:
+def _set_key_expiry(call: Call, cmd: Command, scale: int, base_ms: int) -> int:
     """Execute a command of the EXPIRE family.
 
     Args:
         scale: The milliseconds per unit of the command's time argument.
         base_ms: The current time if that argument is relative, or 0 if it is absolute.
     """
-    conditions = _conditions(cmd)
+    conditions = _parse_expiry_conditions(cmd)
     key, amount = cmd[1], integer(cmd[2])
     expiry_ms = amount * scale + base_ms
     if not -INT64 <= amount * scale < INT64 or not -INT64 <= expiry_ms < INT64:
-        name = printable(cmd[0]).lower()
+        name = quote_for_error(cmd[0]).lower()
         raise Error(f"ERR invalid expire time in '{name}' command")
-    if call.peek(key) is None or not _may_expire(
+    if call.peek(key) is None or not _expiry_conditions_hold(
         call.state.expires.get(key), expiry_ms, conditions
     ):
         return 0
     if expiry_ms <= call.time_ms:
         call.remove(key)
-        call.instead((b"DEL", key))
+        call.propagate_instead((b"DEL", key))
     else:
-        call.state.expire(key, expiry_ms)
+        call.state.set_expiry(key, expiry_ms)
         call.touch(key)
-        call.instead((b"PEXPIREAT", key, b"%d" % expiry_ms, *cmd[3:]))
+        call.propagate_instead((b"PEXPIREAT", key, b"%d" % expiry_ms, *cmd[3:]))
     return 1
 
 
-def _conditions(cmd: Command) -> dict[bytes, None]:
+def _parse_expiry_conditions(cmd: Command) -> dict[bytes, None]:
     flags: dict[bytes, None] = {}
     for arg in cmd[3:]:
         if arg.upper() not in (b"NX", b"XX", b"GT", b"LT"):
-            raise Error(f"ERR Unsupported option {printable(arg)}")
+            raise Error(f"ERR Unsupported option {quote_for_error(arg)}")
         flags[arg.upper()] = None
     if b"NX" in flags and len(flags) > 1:
         raise Error("ERR NX and XX, GT or LT options at the same time are not compatible")
@@ -284,7 +286,7 @@ def _conditions(cmd: Command) -> dict[bytes, None]:
     return flags
 
 
-def _may_expire(before: int | None, expiry_ms: int, flags: dict[bytes, None]) -> bool:
+def _expiry_conditions_hold(before: int | None, expiry_ms: int, flags: dict[bytes, None]) -> bool:
     if b"NX" in flags:
         return before is None
     if b"XX" in flags and before is None:
@@ -297,22 +299,22 @@ def _may_expire(before: int | None, expiry_ms: int, flags: dict[bytes, None]) ->
 
 @COMMANDS.command("EXPIRE", -3, "write fast", ONE)
 def _expire(call: Call, cmd: Command) -> Any:
-    return _expire_at(call, cmd, 1000, call.time_ms)
+    return _set_key_expiry(call, cmd, 1000, call.time_ms)
 
 
 @COMMANDS.command("PEXPIRE", -3, "write fast", ONE)
 def _pexpire(call: Call, cmd: Command) -> Any:
-    return _expire_at(call, cmd, 1, call.time_ms)
+    return _set_key_expiry(call, cmd, 1, call.time_ms)
 
 
 @COMMANDS.command("EXPIREAT", -3, "write fast", ONE)
 def _expireat(call: Call, cmd: Command) -> Any:
-    return _expire_at(call, cmd, 1000, 0)
+    return _set_key_expiry(call, cmd, 1000, 0)
 
 
 @COMMANDS.command("PEXPIREAT", -3, "write fast", ONE)
 def _pexpireat(call: Call, cmd: Command) -> Any:
-    return _expire_at(call, cmd, 1, 0)
+    return _set_key_expiry(call, cmd, 1, 0)
 
 
 @COMMANDS.command("PERSIST", 2, "write fast", ONE)

@@ -22,7 +22,7 @@ from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, floating, integer
 from targets.engine.protocol import Blocked
-from targets.engine.table import ONE, counted_keys
+from targets.engine.table import ONE, numkeys_finder
 from targets.engine.values import List
 
 COMMANDS: Commands = Commands()
@@ -31,7 +31,7 @@ NOT_POSITIVE = "ERR value is out of range, must be positive"
 
 
 def _push(call: Call, cmd: Command, *, left: bool, create: bool = True) -> int:
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is None:
         if not create:
             return 0
@@ -67,7 +67,7 @@ def _lpushx(call: Call, cmd: Command) -> Any:
 def _pop_elements(call: Call, key: bytes, value: List, count: int, *, left: bool) -> list[bytes]:
     """Pop and return up to `count` elements."""
     popped = [value.popleft() if left else value.pop() for _ in range(min(count, len(value)))]
-    call.settle(key, value)
+    call.touch_or_delete_empty(key, value)
     return popped
 
 
@@ -79,7 +79,7 @@ def _pop(call: Call, cmd: Command, *, left: bool) -> Any:
         count = integer(cmd[2], NOT_POSITIVE)
         if count < 0:
             raise Error(NOT_POSITIVE)
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is None:
         return None if count is None else NIL_ARRAY
     if count == 0:
@@ -100,10 +100,10 @@ def _rpop(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("LLEN", 2, "readonly fast", ONE)
 def _llen(call: Call, cmd: Command) -> Any:
-    return len(call.look(cmd[1], deque) or ())
+    return len(call.lookup_typed(cmd[1], deque) or ())
 
 
-def span(first: int, last: int, size: int) -> tuple[int, int]:
+def slice_bounds(first: int, last: int, size: int) -> tuple[int, int]:
     """Convert an inclusive Redis index range to the (start, end) of a Python slice.
 
     Negative indices count from the end.
@@ -116,13 +116,13 @@ def span(first: int, last: int, size: int) -> tuple[int, int]:
 @COMMANDS.command("LRANGE", 4, "readonly", ONE)
 def _lrange(call: Call, cmd: Command) -> Any:
     first, last = integer(cmd[2]), integer(cmd[3])
-    value = call.look(cmd[1], deque) or ()
-    return list(islice(value, *span(first, last, len(value))))
+    value = call.lookup_typed(cmd[1], deque) or ()
+    return list(islice(value, *slice_bounds(first, last, len(value))))
 
 
 @COMMANDS.command("LINDEX", 3, "readonly", ONE)
 def _lindex(call: Call, cmd: Command) -> Any:
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is None:
         return None
     index = integer(cmd[2])
@@ -131,7 +131,7 @@ def _lindex(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("LSET", 4, "write denyoom", ONE)
 def _lset(call: Call, cmd: Command) -> Any:
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is None:
         raise Error(NO_SUCH_KEY)
     index = integer(cmd[2])
@@ -147,7 +147,7 @@ def _linsert(call: Call, cmd: Command) -> Any:
     where = cmd[2].upper()
     if where not in (b"BEFORE", b"AFTER"):
         raise BadSyntax
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is None:
         return 0
     if cmd[3] not in value:
@@ -160,7 +160,7 @@ def _linsert(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("LREM", 4, "write", ONE)
 def _lrem(call: Call, cmd: Command) -> Any:
     count = integer(cmd[2])
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is None:
         return 0
     left = abs(count) or len(value)
@@ -174,20 +174,20 @@ def _lrem(call: Call, cmd: Command) -> Any:
     if removed:
         value.clear()
         value.extend(reversed(remaining) if count < 0 else remaining)
-        call.settle(cmd[1], value)
+        call.touch_or_delete_empty(cmd[1], value)
     return removed
 
 
 @COMMANDS.command("LTRIM", 4, "write", ONE)
 def _ltrim(call: Call, cmd: Command) -> Any:
     first, last = integer(cmd[2]), integer(cmd[3])
-    value = call.look(cmd[1], deque)
+    value = call.lookup_typed(cmd[1], deque)
     if value is not None:
-        remaining = list(islice(value, *span(first, last, len(value))))
+        remaining = list(islice(value, *slice_bounds(first, last, len(value))))
         if len(remaining) != len(value):
             value.clear()
             value.extend(remaining)
-            call.settle(cmd[1], value)
+            call.touch_or_delete_empty(cmd[1], value)
     return OK
 
 
@@ -219,14 +219,16 @@ def _lpos(call: Call, cmd: Command) -> Any:
             max_len = integer(option_value, "ERR MAXLEN can't be negative")
             if max_len < 0:
                 raise Error("ERR MAXLEN can't be negative")
-    value = call.look(cmd[1], deque)
-    found = [] if value is None else _indices(value, cmd[2], rank, count, max_len)
+    value = call.lookup_typed(cmd[1], deque)
+    found = [] if value is None else _matching_indices(value, cmd[2], rank, count, max_len)
     if count is None:
         return found[0] if found else None
     return found
 
 
-def _indices(value: List, wanted: bytes, rank: int, count: int | None, max_len: int) -> list[int]:
+def _matching_indices(
+    value: List, wanted: bytes, rank: int, count: int | None, max_len: int
+) -> list[int]:
     """Return the indices of an element, for LPOS.
 
     Args:
@@ -262,11 +264,11 @@ def is_left(arg: bytes) -> bool:
 
 
 def _move(call: Call, source: bytes, target: bytes, from_left: bool, to_left: bool) -> Any:
-    value = call.awaited(source, deque)
+    value = call.lookup_for_blocking(source, deque)
     if value is None:
         return None
     # Check the destination's type before popping, so that WRONGTYPE changes nothing.
-    into = call.look(target, deque)
+    into = call.lookup_typed(target, deque)
     element = value.popleft() if from_left else value.pop()
     if into is None:
         into = deque()
@@ -278,7 +280,7 @@ def _move(call: Call, source: bytes, target: bytes, from_left: bool, to_left: bo
         call.touch(source)
         return element
     call.put(target, into)
-    call.settle(source, value)
+    call.touch_or_delete_empty(source, value)
     return element
 
 
@@ -292,18 +294,18 @@ def _rpoplpush(call: Call, cmd: Command) -> Any:
     return _move(call, cmd[1], cmd[2], False, True)
 
 
-def _pop_any(call: Call, keys: Sequence[bytes], count: int, *, left: bool) -> Any:
+def _pop_first_nonempty(call: Call, keys: Sequence[bytes], count: int, *, left: bool) -> Any:
     """Return LMPOP's reply, or None if none of the keys exists."""
     for key in keys:
-        value = call.awaited(key, deque)
+        value = call.lookup_for_blocking(key, deque)
         if value is not None:
             popped = _pop_elements(call, key, value, count, left=left)
-            call.instead((b"LPOP" if left else b"RPOP", key, b"%d" % len(popped)))
+            call.propagate_instead((b"LPOP" if left else b"RPOP", key, b"%d" % len(popped)))
             return [key, popped]
     return None
 
 
-def count_option(args: Sequence[bytes]) -> int:
+def parse_count_option(args: Sequence[bytes]) -> int:
     """Parse an optional `COUNT n`; the default is 1."""
     if not args:
         return 1
@@ -327,11 +329,11 @@ def split_numkeys(cmd: Command, index: int) -> tuple[Sequence[bytes], Sequence[b
     return cmd[index + 1 : index + 1 + count], cmd[index + 1 + count :]
 
 
-@COMMANDS.command("LMPOP", -4, "write", movable=counted_keys(1))
+@COMMANDS.command("LMPOP", -4, "write", movable=numkeys_finder(1))
 def _lmpop(call: Call, cmd: Command) -> Any:
     keys, args = split_numkeys(cmd, 1)
     left = is_left(args[0])
-    popped = _pop_any(call, keys, count_option(args[1:]), left=left)
+    popped = _pop_first_nonempty(call, keys, parse_count_option(args[1:]), left=left)
     return NIL_ARRAY if popped is None else popped
 
 
@@ -364,26 +366,26 @@ def single_key_retry(cmd: Command, args: Sequence[bytes]) -> Callable[[bytes], C
     return lambda key: (cmd[0], cmd[1], b"1", key, *args)
 
 
-def _bpop(call: Call, cmd: Command, *, left: bool) -> Any:
+def _blocking_pop(call: Call, cmd: Command, *, left: bool) -> Any:
     timeout_ms = parse_timeout_ms(cmd[-1])
     keys = cmd[1:-1]
     for key in keys:
-        value = call.awaited(key, deque)
+        value = call.lookup_for_blocking(key, deque)
         if value is not None:
             popped = _pop_elements(call, key, value, 1, left=left)
-            call.instead((b"LPOP" if left else b"RPOP", key))
+            call.propagate_instead((b"LPOP" if left else b"RPOP", key))
             return [key, popped[0]]
     return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, lambda key: (cmd[0], key, cmd[-1]))
 
 
 @COMMANDS.command("BLPOP", -3, "write noscript blocking", (1, -2, 1))
 def _blpop(call: Call, cmd: Command) -> Any:
-    return _bpop(call, cmd, left=True)
+    return _blocking_pop(call, cmd, left=True)
 
 
 @COMMANDS.command("BRPOP", -3, "write noscript blocking", (1, -2, 1))
 def _brpop(call: Call, cmd: Command) -> Any:
-    return _bpop(call, cmd, left=False)
+    return _blocking_pop(call, cmd, left=False)
 
 
 @COMMANDS.command("BLMOVE", 6, "write denyoom noscript blocking", (1, 2, 1))
@@ -393,7 +395,7 @@ def _blmove(call: Call, cmd: Command) -> Any:
     moved = _move(call, cmd[1], cmd[2], from_left, to_left)
     if moved is None:
         return block_or_nil(call, cmd[1:2], timeout_ms, None, lambda key: cmd)
-    call.instead((b"LMOVE", *cmd[1:5]))
+    call.propagate_instead((b"LMOVE", *cmd[1:5]))
     return moved
 
 
@@ -403,16 +405,16 @@ def _brpoplpush(call: Call, cmd: Command) -> Any:
     moved = _move(call, cmd[1], cmd[2], False, True)
     if moved is None:
         return block_or_nil(call, cmd[1:2], timeout_ms, None, lambda key: cmd)
-    call.instead((b"RPOPLPUSH", *cmd[1:3]))
+    call.propagate_instead((b"RPOPLPUSH", *cmd[1:3]))
     return moved
 
 
-@COMMANDS.command("BLMPOP", -5, "write blocking", movable=counted_keys(2))
+@COMMANDS.command("BLMPOP", -5, "write blocking", movable=numkeys_finder(2))
 def _blmpop(call: Call, cmd: Command) -> Any:
     keys, args = split_numkeys(cmd, 2)
-    left, count = is_left(args[0]), count_option(args[1:])
+    left, count = is_left(args[0]), parse_count_option(args[1:])
     timeout_ms = parse_timeout_ms(cmd[1])  # parsed last, as in Redis
-    popped = _pop_any(call, keys, count, left=left)
+    popped = _pop_first_nonempty(call, keys, count, left=left)
     if popped is not None:
         return popped
     return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, single_key_retry(cmd, args))

@@ -18,11 +18,11 @@ UNITS = (b"EX", b"PX", b"EXAT", b"PXAT")
 
 @COMMANDS.command("DELIFEQ", 3, "write fast", ONE)
 def _delifeq(call: Call, cmd: Command) -> Any:
-    value = call.look(cmd[1], bytes)
+    value = call.lookup_typed(cmd[1], bytes)
     if value is None or value != cmd[2]:
         return 0
     call.remove(cmd[1])
-    call.instead((b"DEL", cmd[1]))
+    call.propagate_instead((b"DEL", cmd[1]))
     return 1
 
 
@@ -39,7 +39,7 @@ def _delex(call: Call, cmd: Command) -> Any:
     return int(call.remove(cmd[1]))
 
 
-def _increx_options(args: list[bytes]) -> dict[bytes, bytes]:
+def _parse_increx_options(args: list[bytes]) -> dict[bytes, bytes]:
     options: dict[bytes, bytes] = {}
     while args:
         arg = args.pop(0).upper()
@@ -64,21 +64,21 @@ def _increx_options(args: list[bytes]) -> dict[bytes, bytes]:
 @COMMANDS.command("INCREX", -2, "write denyoom fast", ONE)
 def _increx(call: Call, cmd: Command) -> Any:
     """Increment within bounds, and set a TTL."""
-    key, options = cmd[1], _increx_options(list(cmd[2:]))
+    key, options = cmd[1], _parse_increx_options(list(cmd[2:]))
     unit = next((unit for unit in UNITS if unit in options), None)
     expiry_ms = None if unit is None else parse_expiry_ms(call, unit, options[unit], "increx")
-    stored = call.look(key, bytes)
+    stored = call.lookup_typed(key, bytes)
     stored = b"0" if stored is None else stored
     reply: list[Any]
     if b"BYFLOAT" in options:
         old, by = (parse_long_double(arg, NOT_A_FLOAT) for arg in (stored, options[b"BYFLOAT"]))
-        within = old + by
+        clamped = old + by
         for bound, nearest in ((b"LBOUND", max), (b"UBOUND", min)):
             if bound in options:
-                within = nearest(within, parse_long_double(options[bound], NOT_A_FLOAT))
-        if within != old + by and b"SATURATE" not in options:
+                clamped = nearest(clamped, parse_long_double(options[bound], NOT_A_FLOAT))
+        if clamped != old + by and b"SATURATE" not in options:
             return [add_long_double(old, old * 0), b"0"]
-        by = within - old
+        by = clamped - old
         value = add_long_double(old, by)
         reply = [value, add_long_double(by, by * 0)]
     else:
@@ -95,20 +95,20 @@ def _increx(call: Call, cmd: Command) -> Any:
         if expiry_ms <= call.time_ms:
             call.remove(key)
         else:
-            call.state.expire(key, expiry_ms)
+            call.state.set_expiry(key, expiry_ms)
     return reply
 
 
-def paired_keys(cmd: Command) -> Sequence[bytes]:
+def msetex_keys(cmd: Command) -> Sequence[bytes]:
     """Return the keys of MSETEX, the first of each of its `numkeys` pairs."""
     try:
-        count = _count(cmd)
+        count = _parse_msetex_numkeys(cmd)
     except Error:
         return ()
     return cmd[2 : 2 + 2 * count : 2]
 
 
-def _count(cmd: Command) -> int:
+def _parse_msetex_numkeys(cmd: Command) -> int:
     try:
         count = integer(cmd[1])
     except Error:
@@ -120,9 +120,9 @@ def _count(cmd: Command) -> int:
     return count
 
 
-@COMMANDS.command("MSETEX", -4, "write denyoom", movable=paired_keys)
+@COMMANDS.command("MSETEX", -4, "write denyoom", movable=msetex_keys)
 def _msetex(call: Call, cmd: Command) -> Any:
-    count = _count(cmd)
+    count = _parse_msetex_numkeys(cmd)
     condition: bytes | None = None
     unit: bytes | None = None
     time = b""
@@ -149,9 +149,9 @@ def _msetex(call: Call, cmd: Command) -> Any:
             call.remove(key)
             effects.append((b"DEL", key))
         elif expiry_ms is not None:
-            call.state.expire(key, expiry_ms)
+            call.state.set_expiry(key, expiry_ms)
             effects.append((b"SET", key, value, b"PXAT", b"%d" % expiry_ms))
         else:
             effects.append((b"SET", key, value, *([b"KEEPTTL"] if unit else [])))
-    call.instead(*effects)
+    call.propagate_instead(*effects)
     return 1

@@ -23,13 +23,13 @@ add_container(COMMANDS, "MEMORY")
 
 
 @COMMANDS.command("OBJECT|ENCODING", 3, "readonly", KEY_AT_TWO)
-def _encoding(call: Call, cmd: Command) -> Any:
+def _object_encoding(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
-    return None if value is None else call.state.encodings.of(value, call.version)
+    return None if value is None else call.state.encodings.encoding_of(value, call.version)
 
 
 @COMMANDS.command("OBJECT|REFCOUNT", 3, "readonly", KEY_AT_TWO)
-def _refcount(call: Call, cmd: Command) -> Any:
+def _object_refcount(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
     if value is None:
         return None
@@ -38,13 +38,13 @@ def _refcount(call: Call, cmd: Command) -> Any:
 
 
 @COMMANDS.command("OBJECT|IDLETIME", 3, "readonly", KEY_AT_TWO)
-def _idletime(call: Call, cmd: Command) -> Any:
+def _object_idletime(call: Call, cmd: Command) -> Any:
     """Return 0: access times are not tracked, since nothing is evicted."""
     return None if call.peek(cmd[2]) is None else 0
 
 
 @COMMANDS.command("OBJECT|FREQ", 3, "readonly", KEY_AT_TWO)
-def _freq(call: Call, cmd: Command) -> Any:
+def _object_freq(call: Call, cmd: Command) -> Any:
     if call.peek(cmd[2]) is None:
         return None
     raise Error(
@@ -67,10 +67,10 @@ def _memory_usage(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
     if value is None:
         return None
-    return sys.getsizeof(cmd[2]) + _size(value, samples or sys.maxsize)
+    return sys.getsizeof(cmd[2]) + _estimate_value_bytes(value, samples or sys.maxsize)
 
 
-def _size(value: Value, samples: int) -> int:
+def _estimate_value_bytes(value: Value, samples: int) -> int:
     if isinstance(value, bytes):
         return sys.getsizeof(value)
     if isinstance(value, SortedSet):

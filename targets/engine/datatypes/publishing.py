@@ -17,7 +17,7 @@ def _publish(call: Call, cmd: Command, *, sharded: bool) -> Any:
     if call.deny is not None:
         raise call.deny
     call.publish(Message(sharded, cmd[1], cmd[2]))
-    call.instead(cmd)
+    call.propagate_instead(cmd)
     return call.context.audience(sharded, cmd[1])
 
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from harness.redis.resp import BadSyntax, Command, Error, number_text
-from targets.engine.datatypes.keys import matches
+from targets.engine.datatypes.keys import matches_glob
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
@@ -27,17 +27,17 @@ COMMANDS: Commands = Commands()
 MAX_UNPAGED_SIZE = 512  # smaller collections are returned in one reply
 
 
-class _Options(NamedTuple):
+class _ScanOptions(NamedTuple):
     pattern: bytes | None
     page_size: int
     kind: bytes | None
     bare: bool  # NOVALUES or NOSCORES: return only the names
 
-    def fits(self, name: bytes) -> bool:
-        return self.pattern is None or matches(name, self.pattern)
+    def matches_pattern(self, name: bytes) -> bool:
+        return self.pattern is None or matches_glob(name, self.pattern)
 
 
-def _cursor(arg: bytes) -> int:
+def _parse_cursor(arg: bytes) -> int:
     """Parse a cursor as C's strtoul does. An empty argument means 0."""
     digits = arg[1:] if arg[:1] in (b"+", b"-") else arg
     if arg and (not digits.isdigit() or int(digits) >= 2**64):
@@ -45,7 +45,9 @@ def _cursor(arg: bytes) -> int:
     return int(arg or b"0") % 2**64
 
 
-def _options(args: list[bytes], *, kinds: bool = False, bare_by: bytes | None = None) -> _Options:
+def _parse_scan_options(
+    args: list[bytes], *, kinds: bool = False, bare_by: bytes | None = None
+) -> _ScanOptions:
     pattern, count, kind, bare = None, 10, None, False
     while args:
         arg = args.pop(0).upper()
@@ -63,10 +65,10 @@ def _options(args: list[bytes], *, kinds: bool = False, bare_by: bytes | None = 
             kind = args.pop(0).lower()
         else:
             raise BadSyntax
-    return _Options(pattern, count, kind, bare)
+    return _ScanOptions(pattern, count, kind, bare)
 
 
-def _step(order: Sequence[bytes], cursor: int, count: int) -> tuple[int, Sequence[bytes]]:
+def _next_page(order: Sequence[bytes], cursor: int, count: int) -> tuple[int, Sequence[bytes]]:
     """Return (next cursor, names) for one page of a scan. The cursor is 0 after the last page.
 
     Names with the same hash are returned together, because a cursor cannot point between them.
@@ -80,13 +82,13 @@ def _step(order: Sequence[bytes], cursor: int, count: int) -> tuple[int, Sequenc
 
 @COMMANDS.command("SCAN", -2, "readonly")
 def _scan(call: Call, cmd: Command) -> Any:
-    cursor, options = _cursor(cmd[1]), _options(list(cmd[2:]), kinds=True)
+    cursor, options = _parse_cursor(cmd[1]), _parse_scan_options(list(cmd[2:]), kinds=True)
     call.whole = True
     state = call.state
-    next_cursor, page = _step(state.by_hash(), cursor, options.page_size)
+    next_cursor, page = _next_page(state.keys_in_scan_order(), cursor, options.page_size)
     found = []
     for key in page:
-        if not options.fits(key):
+        if not options.matches_pattern(key):
             continue
         value = call.peek(key)
         if value is not None and options.kind in (None, KINDS[type(value)]):
@@ -94,16 +96,16 @@ def _scan(call: Call, cmd: Command) -> Any:
     return [b"%d" % next_cursor, found]
 
 
-def _scan_of(call: Call, cmd: Command, kind: type, bare_by: bytes | None = None) -> Any:
+def _scan_collection(call: Call, cmd: Command, kind: type, bare_by: bytes | None = None) -> Any:
     """Scan a collection; return (next cursor or 0, names, collection).
 
     The collection is None if it is missing, or if the option `bare_by`, such as NOVALUES, is set.
     """
-    cursor = _cursor(cmd[2])
-    value = call.look(cmd[1], kind)
+    cursor = _parse_cursor(cmd[2])
+    value = call.lookup_typed(cmd[1], kind)
     if value is None:
         return 0, [], None
-    options = _options(list(cmd[3:]), bare_by=bare_by)
+    options = _parse_scan_options(list(cmd[3:]), bare_by=bare_by)
     names: Sequence[bytes] = (
         [member for _, member in value.order] if kind is SortedSet else list(value)
     )
@@ -111,24 +113,24 @@ def _scan_of(call: Call, cmd: Command, kind: type, bare_by: bytes | None = None)
     if len(value) > MAX_UNPAGED_SIZE:
         if cursor == 0 or value.scanned is None:
             value.scanned = sorted(value, key=crc32)
-        next_cursor, names = _step(value.scanned, cursor, options.page_size)
+        next_cursor, names = _next_page(value.scanned, cursor, options.page_size)
         if next_cursor == 0:
             value.scanned = None
     present = value.scores if kind is SortedSet else value
-    found = [name for name in names if name in present and options.fits(name)]
+    found = [name for name in names if name in present and options.matches_pattern(name)]
     return next_cursor, found, None if options.bare else value
 
 
 @COMMANDS.command("SSCAN", -3, "readonly", ONE)
 def _sscan(call: Call, cmd: Command) -> Any:
-    next_cursor, members, _ = _scan_of(call, cmd, Set)
+    next_cursor, members, _ = _scan_collection(call, cmd, Set)
     return [b"%d" % next_cursor, members]
 
 
 @COMMANDS.command("HSCAN", -3, "readonly", ONE)
 def _hscan(call: Call, cmd: Command) -> Any:
     bare_by = b"NOVALUES" if call.version.since((7, 4), (8, 0)) else None
-    next_cursor, fields, value = _scan_of(call, cmd, Hash, bare_by)
+    next_cursor, fields, value = _scan_collection(call, cmd, Hash, bare_by)
     if value is None:
         return [b"%d" % next_cursor, fields]
     return [b"%d" % next_cursor, [arg for field in fields for arg in (field, value[field])]]
@@ -137,7 +139,7 @@ def _hscan(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("ZSCAN", -3, "readonly", ONE)
 def _zscan(call: Call, cmd: Command) -> Any:
     bare_by = b"NOSCORES" if call.version.since(valkey=(8, 0)) else None
-    next_cursor, members, value = _scan_of(call, cmd, SortedSet, bare_by)
+    next_cursor, members, value = _scan_collection(call, cmd, SortedSet, bare_by)
     if value is None:
         return [b"%d" % next_cursor, members]
     pairs = [(member, number_text(value.scores[member])) for member in members]

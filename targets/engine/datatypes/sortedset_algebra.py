@@ -7,17 +7,17 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.sets import cardinality_arguments
+from targets.engine.datatypes.sets import parse_intercard_arguments
 from targets.engine.datatypes.sortedsets import members_reply, store_scores
 from targets.engine.execution import WRONG_TYPE, Call, Commands
-from targets.engine.parsing import floating, integer, printable
-from targets.engine.table import ONE, counted_keys
+from targets.engine.parsing import floating, integer, quote_for_error
+from targets.engine.table import ONE, numkeys_finder
 from targets.engine.values import Set, SortedSet
 
 COMMANDS: Commands = Commands()
 
 
-class Algebra(NamedTuple):
+class SetOperationArguments(NamedTuple):
     """The arguments of ZUNION, ZINTER, ZDIFF and their STORE variants.
 
     Attributes:
@@ -31,22 +31,22 @@ class Algebra(NamedTuple):
     counts: bool = False  # AGGREGATE COUNT: every member has the score 1
 
 
-def _sum(a: float, b: float) -> float:
+def _sum_scores(a: float, b: float) -> float:
     total = a + b
     # As in Redis, inf + -inf is 0, since a score cannot be NaN.
     return 0.0 if math.isnan(total) else total
 
 
-def _minimum(target: float, value: float) -> float:
+def _min_score(target: float, value: float) -> float:
     return value if value < target else target
 
 
-def _maximum(target: float, value: float) -> float:
+def _max_score(target: float, value: float) -> float:
     return value if value > target else target
 
 
 _AGGREGATES: dict[bytes, Callable[[float, float], float]] = {
-    b"SUM": _sum, b"MIN": _minimum, b"MAX": _maximum,
+    b"SUM": _sum_scores, b"MIN": _min_score, b"MAX": _max_score,
 }  # fmt: skip
 
 
@@ -57,7 +57,7 @@ def _input_keys(call: Call, cmd: Command, index: int) -> Sequence[bytes]:
     """
     count = integer(cmd[index])
     if count < 1:
-        name = printable(cmd[0]).lower()
+        name = quote_for_error(cmd[0]).lower()
         raise Error(f"ERR at least 1 input key is needed for '{name}' command")
     if count > len(cmd) - index - 1:
         raise BadSyntax
@@ -69,9 +69,9 @@ def _input_keys(call: Call, cmd: Command, index: int) -> Sequence[bytes]:
     return keys
 
 
-def _algebra(
+def _parse_set_operation(
     call: Call, cmd: Command, index: int, *, storing: bool, plain: bool = False
-) -> Algebra:
+) -> SetOperationArguments:
     """Parse the arguments of ZUNION, ZINTER, ZDIFF or a STORE variant.
 
     Args:
@@ -84,7 +84,7 @@ def _algebra(
     rest = list(cmd[index + 1 + count :])
     weights, aggregate, scores = [1.0] * count, _AGGREGATES[b"SUM"], False
     counts = False
-    choices = {**_AGGREGATES, b"COUNT": _sum} if call.version.since((8, 8)) else _AGGREGATES
+    choices = {**_AGGREGATES, b"COUNT": _sum_scores} if call.version.since((8, 8)) else _AGGREGATES
     while rest:
         arg = rest.pop(0).upper()
         if arg == b"WEIGHTS" and len(rest) >= count and not plain:
@@ -97,109 +97,117 @@ def _algebra(
             scores = True
         else:
             raise BadSyntax
-    return Algebra(keys, weights, aggregate, scores, counts)
+    return SetOperationArguments(keys, weights, aggregate, scores, counts)
 
 
-def _operands(call: Call, algebra: Algebra, *, raw: bool = False) -> list[dict[bytes, float]]:
+def _weighted_operands(
+    call: Call, operation: SetOperationArguments, *, raw: bool = False
+) -> list[dict[bytes, float]]:
     """Return the weighted scores of each input key. Members of a plain set have the score 1.
 
     A weighted score of NaN becomes 0, unless `raw` is set.
     """
     operands: list[dict[bytes, float]] = []
-    for key, weight in zip(algebra.keys, algebra.weights, strict=True):
+    for key, weight in zip(operation.keys, operation.weights, strict=True):
         value = call.peek(key)
         if value is None:
             operands.append({})
-        elif isinstance(value, SortedSet) and not algebra.counts:
-            operands.append({m: _weighted(s, weight, raw) for m, s in value.scores.items()})
+        elif isinstance(value, SortedSet) and not operation.counts:
+            operands.append({m: _weighted_score(s, weight, raw) for m, s in value.scores.items()})
         elif isinstance(value, SortedSet | Set):
             operands.append(dict.fromkeys(value, weight))
     return operands
 
 
-def _weighted(score: float, weight: float, raw: bool) -> float:
+def _weighted_score(score: float, weight: float, raw: bool) -> float:
     product = score * weight
     return 0.0 if math.isnan(product) and not raw else product
 
 
-def _zunion_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
+def _union_scores(call: Call, operation: SetOperationArguments) -> dict[bytes, float]:
     result: dict[bytes, float] = {}
     # Redis aggregates from the smallest input up, and the order affects floating-point sums.
-    for scores in sorted(_operands(call, algebra), key=len):
+    for scores in sorted(_weighted_operands(call, operation), key=len):
         for member, score in scores.items():
             before = result.get(member)
-            result[member] = score if before is None else algebra.aggregate(before, score)
+            result[member] = score if before is None else operation.aggregate(before, score)
     return result
 
 
-def _zinter_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
+def _intersection_scores(call: Call, operation: SetOperationArguments) -> dict[bytes, float]:
     """Return the aggregated score of each member that is in every input.
 
     As in Redis, a weighted score that is NaN becomes 0 only in the smallest input.
     """
-    first, *others = sorted(_operands(call, algebra, raw=True), key=len)
+    first, *others = sorted(_weighted_operands(call, operation, raw=True), key=len)
     first = {m: 0.0 if math.isnan(s) else s for m, s in first.items()}
     result = {}
     for member, score in first.items():
         if all(member in scores for scores in others):
             for scores in others:
-                score = algebra.aggregate(score, scores[member])
+                score = operation.aggregate(score, scores[member])
             result[member] = score
     return result
 
 
-def _zdiff_of(call: Call, algebra: Algebra) -> dict[bytes, float]:
-    first, *others = _operands(call, algebra)
+def _difference_scores(call: Call, operation: SetOperationArguments) -> dict[bytes, float]:
+    first, *others = _weighted_operands(call, operation)
     return {m: s for m, s in first.items() if not any(m in scores for scores in others)}
 
 
-def _in_order(scores: dict[bytes, float], with_scores: bool) -> Any:
+def _sorted_members_reply(scores: dict[bytes, float], with_scores: bool) -> Any:
     return members_reply(sorted((score, member) for member, score in scores.items()), with_scores)
 
 
-@COMMANDS.command("ZUNION", -3, "readonly", movable=counted_keys(1))
+@COMMANDS.command("ZUNION", -3, "readonly", movable=numkeys_finder(1))
 def _zunion(call: Call, cmd: Command) -> Any:
-    algebra = _algebra(call, cmd, 1, storing=False)
-    return _in_order(_zunion_of(call, algebra), algebra.scores)
+    operation = _parse_set_operation(call, cmd, 1, storing=False)
+    return _sorted_members_reply(_union_scores(call, operation), operation.scores)
 
 
-@COMMANDS.command("ZINTER", -3, "readonly", movable=counted_keys(1))
+@COMMANDS.command("ZINTER", -3, "readonly", movable=numkeys_finder(1))
 def _zinter(call: Call, cmd: Command) -> Any:
-    algebra = _algebra(call, cmd, 1, storing=False)
-    return _in_order(_zinter_of(call, algebra), algebra.scores)
+    operation = _parse_set_operation(call, cmd, 1, storing=False)
+    return _sorted_members_reply(_intersection_scores(call, operation), operation.scores)
 
 
-@COMMANDS.command("ZDIFF", -3, "readonly", movable=counted_keys(1))
+@COMMANDS.command("ZDIFF", -3, "readonly", movable=numkeys_finder(1))
 def _zdiff(call: Call, cmd: Command) -> Any:
-    algebra = _algebra(call, cmd, 1, storing=False, plain=True)
-    return _in_order(_zdiff_of(call, algebra), algebra.scores)
+    operation = _parse_set_operation(call, cmd, 1, storing=False, plain=True)
+    return _sorted_members_reply(_difference_scores(call, operation), operation.scores)
 
 
-@COMMANDS.command("ZINTERCARD", -3, "readonly", movable=counted_keys(1))
+@COMMANDS.command("ZINTERCARD", -3, "readonly", movable=numkeys_finder(1))
 def _zintercard(call: Call, cmd: Command) -> Any:
     _input_keys(call, cmd, 1)
-    keys, limit = cardinality_arguments(cmd, BadSyntax())
-    algebra = Algebra(keys, [1.0] * len(keys), _sum, False)
-    found = len(_zinter_of(call, algebra))
+    keys, limit = parse_intercard_arguments(cmd, BadSyntax())
+    operation = SetOperationArguments(keys, [1.0] * len(keys), _sum_scores, False)
+    found = len(_intersection_scores(call, operation))
     return min(found, limit) if limit else found
 
 
-def _stored_keys(cmd: Command) -> Sequence[bytes]:
-    return (cmd[1], *counted_keys(2)(cmd))
+def _destination_and_input_keys(cmd: Command) -> Sequence[bytes]:
+    return (cmd[1], *numkeys_finder(2)(cmd))
 
 
-@COMMANDS.command("ZUNIONSTORE", -4, "write denyoom", ONE, movable=_stored_keys)
+@COMMANDS.command("ZUNIONSTORE", -4, "write denyoom", ONE, movable=_destination_and_input_keys)
 def _zunionstore(call: Call, cmd: Command) -> Any:
-    return store_scores(call, cmd[1], _zunion_of(call, _algebra(call, cmd, 2, storing=True)))
+    return store_scores(
+        call, cmd[1], _union_scores(call, _parse_set_operation(call, cmd, 2, storing=True))
+    )
 
 
-@COMMANDS.command("ZINTERSTORE", -4, "write denyoom", ONE, movable=_stored_keys)
+@COMMANDS.command("ZINTERSTORE", -4, "write denyoom", ONE, movable=_destination_and_input_keys)
 def _zinterstore(call: Call, cmd: Command) -> Any:
-    return store_scores(call, cmd[1], _zinter_of(call, _algebra(call, cmd, 2, storing=True)))
+    return store_scores(
+        call, cmd[1], _intersection_scores(call, _parse_set_operation(call, cmd, 2, storing=True))
+    )
 
 
-@COMMANDS.command("ZDIFFSTORE", -4, "write denyoom", ONE, movable=_stored_keys)
+@COMMANDS.command("ZDIFFSTORE", -4, "write denyoom", ONE, movable=_destination_and_input_keys)
 def _zdiffstore(call: Call, cmd: Command) -> Any:
     return store_scores(
-        call, cmd[1], _zdiff_of(call, _algebra(call, cmd, 2, storing=True, plain=True))
+        call,
+        cmd[1],
+        _difference_scores(call, _parse_set_operation(call, cmd, 2, storing=True, plain=True)),
     )

@@ -16,19 +16,19 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from harness.redis.resp import NIL_ARRAY, BadSyntax, Command, Double, Error, Pairs
-from targets.engine.datatypes.hashes import random_count, random_members
+from targets.engine.datatypes.hashes import parse_random_count, random_members
 from targets.engine.datatypes.lists import (
     NOT_POSITIVE,
     block_or_nil,
-    count_option,
+    parse_count_option,
     parse_timeout_ms,
     single_key_retry,
-    span,
+    slice_bounds,
     split_numkeys,
 )
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import floating, integer
-from targets.engine.table import ONE, counted_keys
+from targets.engine.table import ONE, numkeys_finder
 from targets.engine.values import SortedSet
 
 COMMANDS: Commands = Commands()
@@ -38,9 +38,9 @@ NOT_A_LEX_RANGE = "ERR min or max not valid string range item"
 NAN = "ERR resulting score is not a number (NaN)"
 
 
-def _sorted_set(call: Call, key: bytes) -> SortedSet:
+def _sorted_set_or_empty(call: Call, key: bytes) -> SortedSet:
     """Return the sorted set at a key, or a new empty one that is not stored."""
-    value = call.look(key, SortedSet)
+    value = call.lookup_typed(key, SortedSet)
     return SortedSet() if value is None else value
 
 
@@ -57,9 +57,9 @@ def _zadd(call: Call, cmd: Command) -> Any:
     args = cmd[i:]
     if not args or len(args) % 2:
         raise BadSyntax
-    _check_zadd(options, args)
+    _check_zadd_options(options, args)
     scores = [floating(arg) for arg in args[::2]]
-    value = call.look(cmd[1], SortedSet)
+    value = call.lookup_typed(cmd[1], SortedSet)
     if value is None and b"XX" in options:
         return None if b"INCR" in options else 0
     value = SortedSet() if value is None else value
@@ -80,7 +80,7 @@ def _zadd(call: Call, cmd: Command) -> Any:
     return added + changed if b"CH" in options else added
 
 
-def _check_zadd(options: dict[bytes, None], args: Sequence[bytes]) -> None:
+def _check_zadd_options(options: dict[bytes, None], args: Sequence[bytes]) -> None:
     if b"NX" in options and b"XX" in options:
         raise Error("ERR XX and NX options at the same time are not compatible")
     if sum(arg in options for arg in (b"GT", b"LT", b"NX")) > 1:
@@ -105,7 +105,7 @@ def _new_score(before: float | None, new_score: float, options: dict[bytes, None
 @COMMANDS.command("ZINCRBY", 4, "write denyoom fast", ONE)
 def _zincrby(call: Call, cmd: Command) -> Any:
     by = floating(cmd[2])
-    value = _sorted_set(call, cmd[1])
+    value = _sorted_set_or_empty(call, cmd[1])
     before = value.scores.get(cmd[3])
     score = by if before is None else before + by
     if math.isnan(score):
@@ -121,25 +121,25 @@ def _zincrby(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("ZSCORE", 3, "readonly fast", ONE)
 def _zscore(call: Call, cmd: Command) -> Any:
-    score = _sorted_set(call, cmd[1]).scores.get(cmd[2])
+    score = _sorted_set_or_empty(call, cmd[1]).scores.get(cmd[2])
     return None if score is None else Double(score)
 
 
 @COMMANDS.command("ZMSCORE", -3, "readonly fast", ONE)
 def _zmscore(call: Call, cmd: Command) -> Any:
-    scores = _sorted_set(call, cmd[1]).scores
+    scores = _sorted_set_or_empty(call, cmd[1]).scores
     return [Double(scores[m]) if m in scores else None for m in cmd[2:]]
 
 
 @COMMANDS.command("ZCARD", 2, "readonly fast", ONE)
 def _zcard(call: Call, cmd: Command) -> Any:
-    return len(_sorted_set(call, cmd[1]))
+    return len(_sorted_set_or_empty(call, cmd[1]))
 
 
-def _rank(call: Call, cmd: Command, *, reverse: bool) -> Any:
+def _rank_reply(call: Call, cmd: Command, *, reverse: bool) -> Any:
     if len(cmd) > 4 or (len(cmd) == 4 and cmd[3].upper() != b"WITHSCORE"):
         raise BadSyntax
-    value = _sorted_set(call, cmd[1])
+    value = _sorted_set_or_empty(call, cmd[1])
     rank = value.rank(cmd[2])
     if rank is None:
         return NIL_ARRAY if len(cmd) == 4 else None
@@ -149,27 +149,27 @@ def _rank(call: Call, cmd: Command, *, reverse: bool) -> Any:
 
 @COMMANDS.command("ZRANK", 3, "readonly fast", ONE)
 def _zrank(call: Call, cmd: Command) -> Any:
-    return _rank(call, cmd, reverse=False)
+    return _rank_reply(call, cmd, reverse=False)
 
 
 @COMMANDS.command("ZREVRANK", 3, "readonly fast", ONE)
 def _zrevrank(call: Call, cmd: Command) -> Any:
-    return _rank(call, cmd, reverse=True)
+    return _rank_reply(call, cmd, reverse=True)
 
 
 @COMMANDS.command("ZREM", -3, "write fast", ONE)
 def _zrem(call: Call, cmd: Command) -> Any:
-    value = _sorted_set(call, cmd[1])
+    value = _sorted_set_or_empty(call, cmd[1])
     removed = sum([value.discard(m) for m in cmd[2:]])
     if removed:
-        call.settle(cmd[1], value)
+        call.touch_or_delete_empty(cmd[1], value)
     return removed
 
 
 # --- ranges
 
 
-class Range(NamedTuple):
+class IndexRange(NamedTuple):
     """A half-open range of indices into the members, in score order."""
 
     start: int
@@ -179,7 +179,7 @@ class Range(NamedTuple):
 Bound = tuple[Any, bool]  # (value, whether it is exclusive)
 
 
-def _score_bound(arg: bytes) -> Bound:
+def _parse_score_bound(arg: bytes) -> Bound:
     """Parse a bound of a score range into (score, whether it is exclusive).
 
     As with C's strtod, leading blanks are skipped, a NUL ends the text, and an empty text is 0.
@@ -200,22 +200,25 @@ def _score_bound(arg: bytes) -> Bound:
     return value, exclusive
 
 
-def _by_score(value: SortedSet, low: bytes, high: bytes) -> Range:
-    (min_score, above), (max_score, below) = _score_bound(low), _score_bound(high)
+def _range_by_score(value: SortedSet, low: bytes, high: bytes) -> IndexRange:
+    (min_score, min_exclusive), (max_score, max_exclusive) = (
+        _parse_score_bound(low),
+        _parse_score_bound(high),
+    )
     # `(score, b"")` sorts before every member with that score. To skip those members, search for
     # the next larger double instead.
     start = value.order.bisect_left(
-        (math.nextafter(min_score, math.inf) if above else min_score, b"")
+        (math.nextafter(min_score, math.inf) if min_exclusive else min_score, b"")
     )
-    if above and min_score == math.inf:
+    if min_exclusive and min_score == math.inf:
         start = len(value)
-    if below:
+    if max_exclusive:
         end = value.order.bisect_left((max_score, b""))
     elif max_score == math.inf:
         end = len(value)
     else:
         end = value.order.bisect_left((math.nextafter(max_score, math.inf), b""))
-    return Range(start, max(start, end))
+    return IndexRange(start, max(start, end))
 
 
 def _lex_index(value: SortedSet, arg: bytes, *, end: bool) -> int:
@@ -236,16 +239,16 @@ def _lex_index(value: SortedSet, arg: bytes, *, end: bool) -> int:
     return low
 
 
-def _by_lex(value: SortedSet, low: bytes, high: bytes) -> Range:
+def _range_by_lex(value: SortedSet, low: bytes, high: bytes) -> IndexRange:
     start = _lex_index(value, low, end=False)
-    return Range(start, max(start, _lex_index(value, high, end=True)))
+    return IndexRange(start, max(start, _lex_index(value, high, end=True)))
 
 
-def _by_rank(value: SortedSet, first: bytes, last: bytes) -> Range:
-    return Range(*span(integer(first), integer(last), len(value)))
+def _range_by_rank(value: SortedSet, first: bytes, last: bytes) -> IndexRange:
+    return IndexRange(*slice_bounds(integer(first), integer(last), len(value)))
 
 
-class Query(NamedTuple):
+class RangeQuery(NamedTuple):
     """The parsed arguments of ZRANGE or one of its relatives.
 
     Attributes:
@@ -262,7 +265,7 @@ class Query(NamedTuple):
     limit: tuple[int, int] | None
 
 
-def _query(
+def _parse_range_query(
     low: bytes,
     high: bytes,
     args: Sequence[bytes],
@@ -270,7 +273,7 @@ def _query(
     by: str | None = None,
     reverse: bool | None = None,
     scores_allowed: bool = True,
-) -> Query:
+) -> RangeQuery:
     """Parse the bounds and options of ZRANGE or one of its relatives.
 
     Args:
@@ -300,27 +303,27 @@ def _query(
     # A reversed range by score or name gives its maximum first.
     if backwards and kind != "rank":
         low, high = high, low
-    return Query(kind, low, high, backwards, scores, limit)
+    return RangeQuery(kind, low, high, backwards, scores, limit)
 
 
-def _check(query: Query) -> None:
+def _check_bounds(query: RangeQuery) -> None:
     """Raise `Error` for malformed bounds, before the key is read."""
     empty = SortedSet()
-    _RANGES[query.by](empty, query.low, query.high)
+    _RANGE_RESOLVERS[query.by](empty, query.low, query.high)
 
 
-_RANGES: dict[str, Callable[[SortedSet, bytes, bytes], Range]] = {
-    "rank": _by_rank, "score": _by_score, "lex": _by_lex,
+_RANGE_RESOLVERS: dict[str, Callable[[SortedSet, bytes, bytes], IndexRange]] = {
+    "rank": _range_by_rank, "score": _range_by_score, "lex": _range_by_lex,
 }  # fmt: skip
 
 
-def _select(value: SortedSet, query: Query) -> list[tuple[float, bytes]]:
+def _select_range(value: SortedSet, query: RangeQuery) -> list[tuple[float, bytes]]:
     """Return the matching (score, member) pairs in the requested order."""
     if query.by == "rank" and query.reverse:
-        first, last = span(integer(query.low), integer(query.high), len(value))
+        first, last = slice_bounds(integer(query.low), integer(query.high), len(value))
         start, end = len(value) - last, len(value) - first
     else:
-        start, end = _RANGES[query.by](value, query.low, query.high)
+        start, end = _RANGE_RESOLVERS[query.by](value, query.low, query.high)
     found = list(value.order.islice(start, end, query.reverse))
     if query.limit is None or query.by == "rank":
         return found
@@ -337,51 +340,51 @@ def members_reply(found: Iterable[tuple[float, bytes]], scores: bool) -> Any:
     return [member for _, member in found]
 
 
-def _range_reply(call: Call, key: bytes, query: Query) -> Any:
-    _check(query)
-    return members_reply(_select(_sorted_set(call, key), query), query.scores)
+def _range_reply(call: Call, key: bytes, query: RangeQuery) -> Any:
+    _check_bounds(query)
+    return members_reply(_select_range(_sorted_set_or_empty(call, key), query), query.scores)
 
 
 @COMMANDS.command("ZRANGE", -4, "readonly", ONE)
 def _zrange(call: Call, cmd: Command) -> Any:
-    return _range_reply(call, cmd[1], _query(cmd[2], cmd[3], cmd[4:]))
+    return _range_reply(call, cmd[1], _parse_range_query(cmd[2], cmd[3], cmd[4:]))
 
 
 @COMMANDS.command("ZREVRANGE", -4, "readonly", ONE)
 def _zrevrange(call: Call, cmd: Command) -> Any:
-    query = _query(cmd[2], cmd[3], cmd[4:], by="rank", reverse=True)
+    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="rank", reverse=True)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZRANGEBYSCORE", -4, "readonly", ONE)
 def _zrangebyscore(call: Call, cmd: Command) -> Any:
-    query = _query(cmd[2], cmd[3], cmd[4:], by="score", reverse=False)
+    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="score", reverse=False)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZREVRANGEBYSCORE", -4, "readonly", ONE)
 def _zrevrangebyscore(call: Call, cmd: Command) -> Any:
-    query = _query(cmd[2], cmd[3], cmd[4:], by="score", reverse=True)
+    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="score", reverse=True)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZRANGEBYLEX", -4, "readonly", ONE)
 def _zrangebylex(call: Call, cmd: Command) -> Any:
-    query = _query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=False)
+    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=False)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZREVRANGEBYLEX", -4, "readonly", ONE)
 def _zrevrangebylex(call: Call, cmd: Command) -> Any:
-    query = _query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=True)
+    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=True)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZRANGESTORE", -5, "write denyoom", (1, 2, 1))
 def _zrangestore(call: Call, cmd: Command) -> Any:
-    query = _query(cmd[3], cmd[4], cmd[5:], scores_allowed=False)
-    _check(query)
-    found = _select(_sorted_set(call, cmd[2]), query)
+    query = _parse_range_query(cmd[3], cmd[4], cmd[5:], scores_allowed=False)
+    _check_bounds(query)
+    found = _select_range(_sorted_set_or_empty(call, cmd[2]), query)
     return store_scores(call, cmd[1], {member: score for score, member in found})
 
 
@@ -398,32 +401,32 @@ def store_scores(call: Call, key: bytes, scores: dict[bytes, float]) -> int:
     return len(scores)
 
 
-def _count(call: Call, cmd: Command, by: str) -> int:
+def _count_in_range(call: Call, cmd: Command, by: str) -> int:
     # Reject malformed bounds before the key is looked up.
-    _RANGES[by](SortedSet(), cmd[2], cmd[3])
-    start, end = _RANGES[by](_sorted_set(call, cmd[1]), cmd[2], cmd[3])
+    _RANGE_RESOLVERS[by](SortedSet(), cmd[2], cmd[3])
+    start, end = _RANGE_RESOLVERS[by](_sorted_set_or_empty(call, cmd[1]), cmd[2], cmd[3])
     return end - start
 
 
 @COMMANDS.command("ZCOUNT", 4, "readonly fast", ONE)
 def _zcount(call: Call, cmd: Command) -> Any:
-    return _count(call, cmd, "score")
+    return _count_in_range(call, cmd, "score")
 
 
 @COMMANDS.command("ZLEXCOUNT", 4, "readonly fast", ONE)
 def _zlexcount(call: Call, cmd: Command) -> Any:
-    return _count(call, cmd, "lex")
+    return _count_in_range(call, cmd, "lex")
 
 
 def _remove_range(call: Call, cmd: Command, by: str) -> int:
     # Reject malformed bounds before the key is looked up.
-    _RANGES[by](SortedSet(), cmd[2], cmd[3])
-    value = _sorted_set(call, cmd[1])
-    found = list(value.order.islice(*_RANGES[by](value, cmd[2], cmd[3])))
+    _RANGE_RESOLVERS[by](SortedSet(), cmd[2], cmd[3])
+    value = _sorted_set_or_empty(call, cmd[1])
+    found = list(value.order.islice(*_RANGE_RESOLVERS[by](value, cmd[2], cmd[3])))
     for _, member in found:
         value.discard(member)
     if found:
-        call.settle(cmd[1], value)
+        call.touch_or_delete_empty(cmd[1], value)
     return len(found)
 
 
@@ -452,11 +455,11 @@ def _pop_members(
     for _ in range(min(count, len(value))):
         found.append(value.order[0 if lowest else -1])
         value.discard(found[-1][1])
-    call.settle(key, value)
+    call.touch_or_delete_empty(key, value)
     return found
 
 
-def _zpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
+def _pop_min_or_max(call: Call, cmd: Command, *, lowest: bool) -> Any:
     if len(cmd) > 3:
         raise BadSyntax
     count = integer(cmd[2], NOT_POSITIVE) if len(cmd) == 3 else 1
@@ -465,7 +468,7 @@ def _zpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
     # Redis 6.2 replies to a count of 0 without checking the key's type.
     if count == 0 and not call.version.since((7, 0), (0, 0)):
         return []
-    value = call.look(cmd[1], SortedSet)
+    value = call.lookup_typed(cmd[1], SortedSet)
     if value is None or count == 0:
         return []
     pairs = members_reply(_pop_members(call, cmd[1], value, count, lowest=lowest), True)
@@ -474,33 +477,33 @@ def _zpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
 
 @COMMANDS.command("ZPOPMIN", -2, "write fast", ONE)
 def _zpopmin(call: Call, cmd: Command) -> Any:
-    return _zpop(call, cmd, lowest=True)
+    return _pop_min_or_max(call, cmd, lowest=True)
 
 
 @COMMANDS.command("ZPOPMAX", -2, "write fast", ONE)
 def _zpopmax(call: Call, cmd: Command) -> Any:
-    return _zpop(call, cmd, lowest=False)
+    return _pop_min_or_max(call, cmd, lowest=False)
 
 
-def _bzpop(call: Call, cmd: Command, *, lowest: bool) -> Any:
+def _blocking_pop_min_or_max(call: Call, cmd: Command, *, lowest: bool) -> Any:
     timeout_ms = parse_timeout_ms(cmd[-1])
     for key in cmd[1:-1]:
-        value = call.awaited(key, SortedSet)
+        value = call.lookup_for_blocking(key, SortedSet)
         if value is not None:
             ((score, member),) = _pop_members(call, key, value, 1, lowest=lowest)
-            call.instead((b"ZPOPMIN" if lowest else b"ZPOPMAX", key))
+            call.propagate_instead((b"ZPOPMIN" if lowest else b"ZPOPMAX", key))
             return [key, member, Double(score)]
     return block_or_nil(call, cmd[1:-1], timeout_ms, NIL_ARRAY, lambda key: (cmd[0], key, cmd[-1]))
 
 
 @COMMANDS.command("BZPOPMIN", -3, "write noscript blocking fast", (1, -2, 1))
 def _bzpopmin(call: Call, cmd: Command) -> Any:
-    return _bzpop(call, cmd, lowest=True)
+    return _blocking_pop_min_or_max(call, cmd, lowest=True)
 
 
 @COMMANDS.command("BZPOPMAX", -3, "write noscript blocking fast", (1, -2, 1))
 def _bzpopmax(call: Call, cmd: Command) -> Any:
-    return _bzpop(call, cmd, lowest=False)
+    return _blocking_pop_min_or_max(call, cmd, lowest=False)
 
 
 def _parse_min_max(arg: bytes) -> bytes:
@@ -509,31 +512,31 @@ def _parse_min_max(arg: bytes) -> bytes:
     return arg.upper()
 
 
-def _zmpop_of(call: Call, keys: Sequence[bytes], end: bytes, count: int) -> Any:
+def _pop_first_nonempty(call: Call, keys: Sequence[bytes], end: bytes, count: int) -> Any:
     """Return ZMPOP's reply, or None if none of the keys exists."""
     for key in keys:
-        value = call.awaited(key, SortedSet)
+        value = call.lookup_for_blocking(key, SortedSet)
         if value is not None:
             found = _pop_members(call, key, value, count, lowest=end == b"MIN")
-            call.instead((b"ZPOP" + end, key, b"%d" % len(found)))
+            call.propagate_instead((b"ZPOP" + end, key, b"%d" % len(found)))
             return [key, [[member, Double(score)] for score, member in found]]
     return None
 
 
-@COMMANDS.command("ZMPOP", -4, "write", movable=counted_keys(1))
+@COMMANDS.command("ZMPOP", -4, "write", movable=numkeys_finder(1))
 def _zmpop(call: Call, cmd: Command) -> Any:
     keys, args = split_numkeys(cmd, 1)
     end = _parse_min_max(args[0])
-    popped = _zmpop_of(call, keys, end, count_option(args[1:]))
+    popped = _pop_first_nonempty(call, keys, end, parse_count_option(args[1:]))
     return NIL_ARRAY if popped is None else popped
 
 
-@COMMANDS.command("BZMPOP", -5, "write blocking", movable=counted_keys(2))
+@COMMANDS.command("BZMPOP", -5, "write blocking", movable=numkeys_finder(2))
 def _bzmpop(call: Call, cmd: Command) -> Any:
     keys, args = split_numkeys(cmd, 2)
-    end, count = _parse_min_max(args[0]), count_option(args[1:])
+    end, count = _parse_min_max(args[0]), parse_count_option(args[1:])
     timeout_ms = parse_timeout_ms(cmd[1])
-    popped = _zmpop_of(call, keys, end, count)
+    popped = _pop_first_nonempty(call, keys, end, count)
     if popped is not None:
         return popped
     return block_or_nil(call, keys, timeout_ms, NIL_ARRAY, single_key_retry(cmd, args))
@@ -541,8 +544,8 @@ def _bzmpop(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("ZRANDMEMBER", -2, "readonly", ONE)
 def _zrandmember(call: Call, cmd: Command) -> Any:
-    count, with_scores = random_count(cmd, b"WITHSCORES")
-    value = _sorted_set(call, cmd[1])
+    count, with_scores = parse_random_count(cmd, b"WITHSCORES")
+    value = _sorted_set_or_empty(call, cmd[1])
     members = random_members(call, [m for _, m in value.order], 1 if count is None else count)
     if count is None:
         return members[0] if members else None

@@ -18,7 +18,7 @@ COMMANDS: Commands = Commands()
 NO_SCORE = "ERR One or more scores can't be converted into double"
 
 
-class _Options(NamedTuple):
+class _SortOptions(NamedTuple):
     descending: bool
     alpha: bool
     offset: int
@@ -28,7 +28,7 @@ class _Options(NamedTuple):
     store: bytes | None
 
 
-def _options(call: Call, args: list[bytes], *, may_store: bool) -> _Options:
+def _parse_sort_options(call: Call, args: list[bytes], *, may_store: bool) -> _SortOptions:
     descending = alpha = False
     offset, count, by, store = 0, -1, None, None
     get: list[bytes] = []
@@ -53,10 +53,10 @@ def _options(call: Call, args: list[bytes], *, may_store: bool) -> _Options:
                 raise Error("ERR GET option of SORT denied in cluster mode.")
         else:
             raise BadSyntax
-    return _Options(descending, alpha, offset, count, by, get, store)
+    return _SortOptions(descending, alpha, offset, count, by, get, store)
 
 
-def sort_keys(cmd: Command) -> Sequence[bytes]:
+def sort_command_keys(cmd: Command) -> Sequence[bytes]:
     """Return the keys of SORT: the source and, with STORE, the destination."""
     keys = [cmd[1]]
     skip = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
@@ -70,11 +70,11 @@ def sort_keys(cmd: Command) -> Sequence[bytes]:
     return keys if store is None else [*keys, store]
 
 
-def read_only_keys(cmd: Command) -> Sequence[bytes]:
+def sort_ro_command_keys(cmd: Command) -> Sequence[bytes]:
     return cmd[1:2]
 
 
-def _external(call: Call, pattern: bytes, element: bytes) -> bytes | None:
+def _lookup_by_pattern(call: Call, pattern: bytes, element: bytes) -> bytes | None:
     """Return the value that a pattern of BY or GET refers to, or None."""
     if pattern == b"#":
         return element
@@ -89,7 +89,7 @@ def _external(call: Call, pattern: bytes, element: bytes) -> bytes | None:
     return value if type(value) is bytes else None
 
 
-def _window(o: _Options, size: int) -> slice:
+def _limit_slice(o: _SortOptions, size: int) -> slice:
     first = max(0, o.offset)
     last = size - 1 if o.limit < 0 else first + o.limit - 1
     if first >= size:
@@ -97,7 +97,7 @@ def _window(o: _Options, size: int) -> slice:
     return slice(first, max(first, min(last, size - 1) + 1))
 
 
-def _number(call: Call, arg: bytes | None) -> float:
+def _parse_sort_weight(call: Call, arg: bytes | None) -> float:
     """Parse an element or its BY weight as a number, as C's strtod does.
 
     None or an empty text is 0, and a NUL ends the text. Newer servers reject an empty text or a
@@ -115,14 +115,14 @@ def _compare(one: Any, other: Any) -> int:
     return int(one > other) - int(one < other)
 
 
-def _sorted(call: Call, elements: list[bytes], o: _Options) -> list[bytes]:
-    by = None if o.by is None else [_external(call, o.by, each) for each in elements]
+def _sort_elements(call: Call, elements: list[bytes], o: _SortOptions) -> list[bytes]:
+    by = None if o.by is None else [_lookup_by_pattern(call, o.by, each) for each in elements]
     weights: list[Any]
     if o.alpha:
         # Missing weights sort first.
         weights = elements if by is None else [(w is not None, w or b"") for w in by]
     else:
-        weights = [_number(call, arg) for arg in (elements if by is None else by)]
+        weights = [_parse_sort_weight(call, arg) for arg in (elements if by is None else by)]
     order = [(weight, each) for weight, each in zip(weights, elements, strict=True)]
 
     def compare(one: Any, other: Any) -> int:
@@ -134,8 +134,8 @@ def _sorted(call: Call, elements: list[bytes], o: _Options) -> list[bytes]:
     return [each for _, each in sorted(order, key=cmp_to_key(compare))]
 
 
-def _sort(call: Call, cmd: Command, *, may_store: bool) -> Any:
-    o = _options(call, list(cmd[2:]), may_store=may_store)
+def _execute_sort(call: Call, cmd: Command, *, may_store: bool) -> Any:
+    o = _parse_sort_options(call, list(cmd[2:]), may_store=may_store)
     value = call.peek(cmd[1])
     if value is not None and not isinstance(value, deque | Set | SortedSet):
         raise Error(WRONG_TYPE)
@@ -146,15 +146,15 @@ def _sort(call: Call, cmd: Command, *, may_store: bool) -> Any:
     # stored or read by a script, because the order of its members is not deterministic.
     if o.by is not None and b"*" not in o.by:
         if isinstance(value, Set) and (o.store is not None or call.in_script):
-            elements = _sorted(call, elements, o._replace(by=None, alpha=True))
+            elements = _sort_elements(call, elements, o._replace(by=None, alpha=True))
         elif isinstance(value, deque | SortedSet) and o.descending:
             elements.reverse()
     else:
-        elements = _sorted(call, elements, o)
-    elements = elements[_window(o, len(elements))]
+        elements = _sort_elements(call, elements, o)
+    elements = elements[_limit_slice(o, len(elements))]
     reply: list[bytes | None] = list(elements)
     if o.get:
-        reply = [_external(call, pattern, each) for each in elements for pattern in o.get]
+        reply = [_lookup_by_pattern(call, pattern, each) for each in elements for pattern in o.get]
     if o.store is None:
         return reply
     if reply:
@@ -165,11 +165,11 @@ def _sort(call: Call, cmd: Command, *, may_store: bool) -> Any:
     return len(reply)
 
 
-@COMMANDS.command("SORT", -2, "write denyoom", ONE, sort_keys)
-def _sort_store(call: Call, cmd: Command) -> Any:
-    return _sort(call, cmd, may_store=True)
+@COMMANDS.command("SORT", -2, "write denyoom", ONE, sort_command_keys)
+def _sort_command(call: Call, cmd: Command) -> Any:
+    return _execute_sort(call, cmd, may_store=True)
 
 
-@COMMANDS.command("SORT_RO", -2, "readonly", ONE, read_only_keys)
+@COMMANDS.command("SORT_RO", -2, "readonly", ONE, sort_ro_command_keys)
 def _sort_ro(call: Call, cmd: Command) -> Any:
-    return _sort(call, cmd, may_store=False)
+    return _execute_sort(call, cmd, may_store=False)

@@ -17,22 +17,22 @@ from typing import Any, NamedTuple
 from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.datatypes.objects import KEY_AT_TWO
 from targets.engine.datatypes.streams import (
-    entry,
+    entry_reply,
     id_text,
     interval_end,
     interval_start,
-    stream_id,
+    parse_stream_id,
 )
 from targets.engine.execution import Call, Commands, add_container
-from targets.engine.parsing import integer, printable
+from targets.engine.parsing import integer, quote_for_error
 from targets.engine.table import ONE
 from targets.engine.values import (
     COUNT_MAX,
     ENTRIES_READ_UNKNOWN,
     FIRST_ID,
     LAST_ID,
-    Group,
-    Pending,
+    ConsumerGroup,
+    PendingEntry,
     Stream,
     StreamId,
 )
@@ -66,7 +66,7 @@ def has_tombstones(stream: Stream, start: StreamId, version: Version) -> bool:
     return start <= stream.max_deleted
 
 
-def entries_up_to(stream: Stream, entry_id: StreamId, version: Version) -> int:
+def entries_added_up_to(stream: Stream, entry_id: StreamId, version: Version) -> int:
     """Return how many entries were ever added up to an id, or `ENTRIES_READ_UNKNOWN`."""
     if not stream.added:
         return 0
@@ -87,7 +87,7 @@ def entries_up_to(stream: Stream, entry_id: StreamId, version: Version) -> int:
     return ENTRIES_READ_UNKNOWN
 
 
-def lag(stream: Stream, group: Group, version: Version) -> int | None:
+def lag(stream: Stream, group: ConsumerGroup, version: Version) -> int | None:
     """Return how many entries a group has yet to read, or None if that is unknown."""
     if not stream.added:
         return 0
@@ -98,11 +98,13 @@ def lag(stream: Stream, group: Group, version: Version) -> int | None:
             return len(stream)
     if group.read != ENTRIES_READ_UNKNOWN and not has_tombstones(stream, group.last_id, version):
         return stream.added - group.read
-    read = entries_up_to(stream, group.last_id, version)
+    read = entries_added_up_to(stream, group.last_id, version)
     return None if read == ENTRIES_READ_UNKNOWN else stream.added - read
 
 
-def read_after(stream: Stream, group: Group, entry_id: StreamId, version: Version) -> int:
+def entries_read_after_delivery(
+    stream: Stream, group: ConsumerGroup, entry_id: StreamId, version: Version
+) -> int:
     """Return a group's entries-read counter after an entry is delivered to the group.
 
     The result is `ENTRIES_READ_UNKNOWN` if deletions make it impossible to compute.
@@ -112,17 +114,17 @@ def read_after(stream: Stream, group: Group, entry_id: StreamId, version: Versio
         ahead = group.last_id >= stream.first_id
         if known and ahead and not has_tombstones(stream, group.last_id, version):
             return min(group.read + 1, COUNT_MAX)
-        return entries_up_to(stream, entry_id, version)
+        return entries_added_up_to(stream, entry_id, version)
     if known and not has_tombstones(stream, entry_id, version):
         return min(group.read + 1, COUNT_MAX)
-    return entries_up_to(stream, entry_id, version) if stream.added else group.read
+    return entries_added_up_to(stream, entry_id, version) if stream.added else group.read
 
 
 # --- effects
 
 
 def xclaim_effect(
-    key: bytes, name: bytes, group: Group, entry_id: bytes, pending: Pending
+    key: bytes, name: bytes, group: ConsumerGroup, entry_id: bytes, pending: PendingEntry
 ) -> Command:
     """Return the effect of a delivery: an XCLAIM."""
     return (
@@ -132,14 +134,14 @@ def xclaim_effect(
     )  # fmt: skip
 
 
-def setid_effect(key: bytes, name: bytes, group: Group) -> Command:
+def setid_effect(key: bytes, name: bytes, group: ConsumerGroup) -> Command:
     """Return the effect of a group's new position: an XGROUP SETID."""
     return (
         b"XGROUP", b"SETID", key, name, id_text(group.last_id), b"ENTRIESREAD", b"%d" % group.read,
     )  # fmt: skip
 
 
-def mark_seen(call: Call, group: Group, consumer: bytes) -> bool:
+def mark_consumer_seen(call: Call, group: ConsumerGroup, consumer: bytes) -> bool:
     """Update a consumer's seen-time, creating the consumer if needed; return whether it is new.
 
     Effects are applied at the negative time `NEVER_MS`, which must not overwrite the seen-time of
@@ -154,36 +156,40 @@ def mark_seen(call: Call, group: Group, consumer: bytes) -> bool:
 # --- XGROUP
 
 
-def _group(call: Call, cmd: Command, *, needed: bool) -> tuple[Stream, Group | None]:
+def _lookup_xgroup_target(
+    call: Call, cmd: Command, *, needed: bool
+) -> tuple[Stream, ConsumerGroup | None]:
     """Return the stream and the group that an XGROUP subcommand names.
 
     Raises `Error` if the stream is missing, or if the group is missing and `needed` is set.
     """
-    stream = call.look(cmd[2], Stream)
+    stream = call.lookup_typed(cmd[2], Stream)
     if stream is None:
         raise Error(NEEDS_A_KEY)
     group = stream.groups.get(cmd[3])
     if group is None and needed:
         raise Error(
-            f"NOGROUP No such consumer group '{printable(cmd[3])}' for key name "
-            f"'{printable(cmd[2])}'"
+            f"NOGROUP No such consumer group '{quote_for_error(cmd[3])}' for key name "
+            f"'{quote_for_error(cmd[2])}'"
         )
     return stream, group
 
 
-def _group_options(call: Call, cmd: Command, *, make: bool) -> tuple[bool, int]:
+def _parse_xgroup_options(call: Call, cmd: Command, *, creating: bool) -> tuple[bool, int]:
     """Parse the options of XGROUP CREATE or SETID.
 
     Returns whether MKSTREAM is given, and the value of ENTRIESREAD or `ENTRIES_READ_UNKNOWN`.
     """
     args = list(cmd[5:])
-    if len(args) > make and not call.version.since((7, 0), (0, 0)):
-        _group(call, cmd, needed=not make)  # 6.2 looks up the key and the group first
+    if len(args) > creating and not call.version.since((7, 0), (0, 0)):
+        _lookup_xgroup_target(
+            call, cmd, needed=not creating
+        )  # 6.2 looks up the key and the group first
         raise BadSyntax  # 6.2 has no ENTRIESREAD
     create, read = False, ENTRIES_READ_UNKNOWN
     while args:
         arg = args.pop(0).upper()
-        if make and arg == b"MKSTREAM":
+        if creating and arg == b"MKSTREAM":
             create = True
         elif arg == b"ENTRIESREAD" and args:
             read = integer(args.pop(0))
@@ -192,19 +198,19 @@ def _group_options(call: Call, cmd: Command, *, make: bool) -> tuple[bool, int]:
         else:
             raise Error(
                 "ERR unknown subcommand or wrong number of arguments for "
-                f"'{printable(cmd[1])}'. Try XGROUP HELP."
+                f"'{quote_for_error(cmd[1])}'. Try XGROUP HELP."
             )
     return create, read
 
 
 @COMMANDS.command("XGROUP|CREATE", -5, "write denyoom", KEY_AT_TWO)
-def _create(call: Call, cmd: Command) -> Any:
-    create, read = _group_options(call, cmd, make=True)
-    stream = call.look(cmd[2], Stream)
+def _xgroup_create(call: Call, cmd: Command) -> Any:
+    create, read = _parse_xgroup_options(call, cmd, creating=True)
+    stream = call.lookup_typed(cmd[2], Stream)
     if stream is None and not create:
         raise Error(NEEDS_A_KEY)
     end = FIRST_ID if stream is None else stream.last_id
-    entry_id = end if cmd[4] == b"$" else stream_id(cmd[4])
+    entry_id = end if cmd[4] == b"$" else parse_stream_id(cmd[4])
     if stream is None:
         stream = Stream()
         call.put(cmd[2], stream)
@@ -212,27 +218,27 @@ def _create(call: Call, cmd: Command) -> Any:
         raise Error("BUSYGROUP Consumer Group name already exists")
     if call.version.since((8, 2)):
         read = min(read, stream.added)
-    stream.groups[cmd[3]] = Group(entry_id, read)
+    stream.groups[cmd[3]] = ConsumerGroup(entry_id, read)
     call.touch(cmd[2])
     return OK
 
 
 @COMMANDS.command("XGROUP|SETID", -5, "write", KEY_AT_TWO)
-def _setid(call: Call, cmd: Command) -> Any:
-    _, read = _group_options(call, cmd, make=False)
-    stream, group = _group(call, cmd, needed=True)
+def _xgroup_setid(call: Call, cmd: Command) -> Any:
+    _, read = _parse_xgroup_options(call, cmd, creating=False)
+    stream, group = _lookup_xgroup_target(call, cmd, needed=True)
     assert group is not None
     if call.version.since((8, 2)):
         read = min(read, stream.added)
-    group.last_id = stream.last_id if cmd[4] == b"$" else stream_id(cmd[4], strict=False)
+    group.last_id = stream.last_id if cmd[4] == b"$" else parse_stream_id(cmd[4], strict=False)
     group.read = read
     call.touch(cmd[2])
     return OK
 
 
 @COMMANDS.command("XGROUP|DESTROY", 4, "write", KEY_AT_TWO)
-def _destroy(call: Call, cmd: Command) -> Any:
-    stream, group = _group(call, cmd, needed=False)
+def _xgroup_destroy(call: Call, cmd: Command) -> Any:
+    stream, group = _lookup_xgroup_target(call, cmd, needed=False)
     if group is None:
         return 0
     del stream.groups[cmd[3]]
@@ -241,19 +247,19 @@ def _destroy(call: Call, cmd: Command) -> Any:
 
 
 @COMMANDS.command("XGROUP|CREATECONSUMER", 5, "write denyoom", KEY_AT_TWO)
-def _createconsumer(call: Call, cmd: Command) -> Any:
-    _, group = _group(call, cmd, needed=True)
+def _xgroup_createconsumer(call: Call, cmd: Command) -> Any:
+    _, group = _lookup_xgroup_target(call, cmd, needed=True)
     assert group is not None
     if cmd[4] in group.consumers:
         return 0
-    mark_seen(call, group, cmd[4])
+    mark_consumer_seen(call, group, cmd[4])
     call.touch(cmd[2])
     return 1
 
 
 @COMMANDS.command("XGROUP|DELCONSUMER", 5, "write", KEY_AT_TWO)
-def _delconsumer(call: Call, cmd: Command) -> Any:
-    _, group = _group(call, cmd, needed=True)
+def _xgroup_delconsumer(call: Call, cmd: Command) -> Any:
+    _, group = _lookup_xgroup_target(call, cmd, needed=True)
     assert group is not None
     if group.consumers.pop(cmd[4], None) is None:
         return 0
@@ -269,14 +275,14 @@ def _delconsumer(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("XACK", -4, "write fast", ONE)
 def _xack(call: Call, cmd: Command) -> Any:
-    stream = call.look(cmd[1], Stream)
+    stream = call.lookup_typed(cmd[1], Stream)
     group = None if stream is None else stream.groups.get(cmd[2])
     if group is None:
         return 0
     acknowledged = sum(
         [
             group.pending.pop(entry_id, None) is not None
-            for entry_id in [stream_id(w) for w in cmd[3:]]
+            for entry_id in [parse_stream_id(w) for w in cmd[3:]]
         ]
     )
     if acknowledged:
@@ -284,12 +290,13 @@ def _xack(call: Call, cmd: Command) -> Any:
     return acknowledged
 
 
-def _group_of(call: Call, cmd: Command) -> tuple[Stream, Group]:
-    stream = call.look(cmd[1], Stream)
+def _require_stream_and_group(call: Call, cmd: Command) -> tuple[Stream, ConsumerGroup]:
+    stream = call.lookup_typed(cmd[1], Stream)
     group = None if stream is None else stream.groups.get(cmd[2])
     if stream is None or group is None:
         raise Error(
-            f"NOGROUP No such key '{printable(cmd[1])}' or consumer group '{printable(cmd[2])}'"
+            f"NOGROUP No such key '{quote_for_error(cmd[1])}' "
+            f"or consumer group '{quote_for_error(cmd[2])}'"
         )
     return stream, group
 
@@ -299,13 +306,13 @@ class _ClaimOptions(NamedTuple):
     force: bool
     just_id: bool
     time_ms: int
-    tries: int | None
+    retry_count: int | None
     last_id: StreamId
 
 
-def _claim_options(call: Call, cmd: Command) -> _ClaimOptions:
+def _parse_xclaim_options(call: Call, cmd: Command) -> _ClaimOptions:
     i = 5
-    while i < len(cmd) and _is_id(cmd[i]):
+    while i < len(cmd) and _is_stream_id(cmd[i]):
         i += 1
     ids, args = cmd[5:i], list(cmd[i:])
     force = just_id = False
@@ -325,10 +332,10 @@ def _claim_options(call: Call, cmd: Command) -> _ClaimOptions:
             else:
                 delivered = call.time_ms - number if arg == b"IDLE" else number
         elif arg == b"LASTID" and args:
-            last_id = stream_id(args.pop(0))
+            last_id = parse_stream_id(args.pop(0))
         else:
             raise Error(
-                f"ERR Unrecognized XCLAIM option '{printable(cmd[len(cmd) - len(args) - 1])}'"
+                f"ERR Unrecognized XCLAIM option '{quote_for_error(cmd[len(cmd) - len(args) - 1])}'"
             )
     # As in Redis, a negative or future delivery time is ignored. An effect is replayed at a
     # negative time, and its delivery time is always accepted.
@@ -337,9 +344,9 @@ def _claim_options(call: Call, cmd: Command) -> _ClaimOptions:
     return _ClaimOptions(ids, force, just_id, time_ms, count, last_id)
 
 
-def _is_id(arg: bytes) -> bool:
+def _is_stream_id(arg: bytes) -> bool:
     try:
-        stream_id(arg)
+        parse_stream_id(arg)
     except Error:
         return False
     return True
@@ -347,17 +354,17 @@ def _is_id(arg: bytes) -> bool:
 
 @COMMANDS.command("XCLAIM", -6, "write fast", ONE)
 def _xclaim(call: Call, cmd: Command) -> Any:
-    stream, group = _group_of(call, cmd)
+    stream, group = _require_stream_and_group(call, cmd)
     key, name, consumer = cmd[1], cmd[2], cmd[3]
     idle_ms = max(0, integer(cmd[4], "ERR Invalid min-idle-time argument for XCLAIM"))
-    o = _claim_options(call, cmd)
+    o = _parse_xclaim_options(call, cmd)
     moved = o.last_id > group.last_id
     if moved:
         group.last_id = o.last_id
     replies: list[Any] = []
     effects: list[Command] = []
     for arg in o.ids:
-        entry_id = stream_id(arg)
+        entry_id = parse_stream_id(arg)
         pending = group.pending.get(entry_id)
         if entry_id not in stream.entries:
             # The entry was deleted, so it leaves the pending list. The XCLAIM effect makes a
@@ -370,25 +377,25 @@ def _xclaim(call: Call, cmd: Command) -> Any:
             continue
         if pending is not None and idle_ms and call.time_ms - pending.time_ms < idle_ms:
             continue
-        mark_seen(call, group, consumer)
+        mark_consumer_seen(call, group, consumer)
         if call.time_ms < 0:  # replaying an effect: use the primary's time
             group.consumers[consumer] = o.time_ms
         if pending is None:
-            pending = group.pending[entry_id] = Pending(consumer, o.time_ms, 1)
+            pending = group.pending[entry_id] = PendingEntry(consumer, o.time_ms, 1)
         pending.consumer, pending.time_ms = consumer, o.time_ms
-        if o.tries is not None and o.tries >= 0:
-            pending.count = o.tries
+        if o.retry_count is not None and o.retry_count >= 0:
+            pending.count = o.retry_count
         elif not o.just_id:
             pending.count = min(pending.count + 1, COUNT_MAX)
         replies.append(
-            id_text(entry_id) if o.just_id else entry(entry_id, stream.entries[entry_id])
+            id_text(entry_id) if o.just_id else entry_reply(entry_id, stream.entries[entry_id])
         )
         effects.append(xclaim_effect(key, name, group, arg, pending))
     if not effects and moved:
         effects.append(setid_effect(key, name, group))
     if effects:
         call.touch(key)
-        call.instead(*effects)
+        call.propagate_instead(*effects)
     return replies
 
 
@@ -408,14 +415,14 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
             just_id = True
         else:
             raise BadSyntax
-    stream, group = _group_of(call, cmd)
+    stream, group = _require_stream_and_group(call, cmd)
     key, name, consumer = cmd[1], cmd[2], cmd[3]
     replies: list[Any] = []
     deleted: list[bytes] = []
     effects: list[Command] = []
     waiting = iter(list(group.pending.irange(start)))
     left = max_claims
-    for entry_id in _take(waiting, max_claims * EXAMINED_PER_CLAIM):
+    for entry_id in _take_ids(waiting, max_claims * EXAMINED_PER_CLAIM):
         pending = group.pending[entry_id]
         if entry_id not in stream.entries:
             effects.append(xclaim_effect(key, name, group, id_text(entry_id), pending))
@@ -424,11 +431,11 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
         elif idle_ms and call.time_ms - pending.time_ms < idle_ms:
             continue
         else:
-            mark_seen(call, group, consumer)
+            mark_consumer_seen(call, group, consumer)
             pending.consumer, pending.time_ms = consumer, call.time_ms
             pending.count = min(pending.count + (not just_id), COUNT_MAX)
             replies.append(
-                id_text(entry_id) if just_id else entry(entry_id, stream.entries[entry_id])
+                id_text(entry_id) if just_id else entry_reply(entry_id, stream.entries[entry_id])
             )
             effects.append(xclaim_effect(key, name, group, id_text(entry_id), pending))
         left -= 1
@@ -436,11 +443,11 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
             break
     if effects:
         call.touch(key)
-        call.instead(*effects)
+        call.propagate_instead(*effects)
     return [id_text(next(waiting, FIRST_ID)), replies, deleted]
 
 
-def _take(ids: Iterator[StreamId], count: int) -> Iterator[StreamId]:
+def _take_ids(ids: Iterator[StreamId], count: int) -> Iterator[StreamId]:
     """Yield up to `count` ids, leaving the rest in the iterator."""
     for _ in range(count):
         entry_id = next(ids, None)
@@ -464,9 +471,9 @@ def _xpending(call: Call, cmd: Command) -> Any:
         limit = max(0, integer(cmd[at + 2]))
         first, last = interval_start(cmd[at]), interval_end(cmd[at + 1])
         consumer = cmd[at + 3] if len(cmd) > at + 3 else None
-    _, group = _group_of(call, cmd)
+    _, group = _require_stream_and_group(call, cmd)
     if len(cmd) == 3:
-        return _summary(group)
+        return _xpending_summary(group)
     found: list[Any] = []
     for entry_id in group.pending.irange(first, last):
         pending = group.pending[entry_id]
@@ -478,7 +485,7 @@ def _xpending(call: Call, cmd: Command) -> Any:
     return found
 
 
-def _summary(group: Group) -> list[Any]:
+def _xpending_summary(group: ConsumerGroup) -> list[Any]:
     pending = group.pending
     if not pending:
         return [0, None, None, NIL_ARRAY]

@@ -7,10 +7,10 @@ from typing import Any
 from harness.redis.resp import Command, Error, Map
 from targets.engine.datatypes.objects import KEY_AT_TWO
 from targets.engine.datatypes.stream_groups import lag
-from targets.engine.datatypes.streams import between, entry, id_text
+from targets.engine.datatypes.streams import entry_reply, id_text, ids_in_range
 from targets.engine.execution import Call, Commands, add_container
-from targets.engine.parsing import integer, printable
-from targets.engine.values import ENTRIES_READ_UNKNOWN, FIRST_ID, LAST_ID, Group, Stream
+from targets.engine.parsing import integer, quote_for_error
+from targets.engine.values import ENTRIES_READ_UNKNOWN, FIRST_ID, LAST_ID, ConsumerGroup, Stream
 
 COMMANDS: Commands = Commands()
 
@@ -18,8 +18,8 @@ add_container(COMMANDS, "XINFO")
 DEFAULT_FULL_COUNT = 10
 
 
-def _stream(call: Call, cmd: Command) -> Stream:
-    stream: Stream | None = call.look(cmd[2], Stream)
+def _require_stream(call: Call, cmd: Command) -> Stream:
+    stream: Stream | None = call.lookup_typed(cmd[2], Stream)
     if stream is None:
         raise Error("ERR no such key")
     return stream
@@ -28,7 +28,7 @@ def _stream(call: Call, cmd: Command) -> Stream:
 @COMMANDS.command("XINFO|STREAM", -3, "readonly", KEY_AT_TWO)
 def _xinfo_stream(call: Call, cmd: Command) -> Any:
     full, limit = len(cmd) > 3, DEFAULT_FULL_COUNT
-    stream = _stream(call, cmd)
+    stream = _require_stream(call, cmd)
     if full:
         if len(cmd) not in (4, 6) or cmd[3].upper() != b"FULL":
             raise Error(_SUBCOMMAND_SYNTAX)
@@ -47,15 +47,15 @@ def _xinfo_stream(call: Call, cmd: Command) -> Any:
         (b"recorded-first-entry-id", id_text(stream.first_id)),
     ])  # fmt: skip
     if full:
-        found = between(stream, FIRST_ID, LAST_ID, limit)
+        found = ids_in_range(stream, FIRST_ID, LAST_ID, limit)
         reply.append(
-            (b"entries", [entry(entry_id, stream.entries[entry_id]) for entry_id in found])
+            (b"entries", [entry_reply(entry_id, stream.entries[entry_id]) for entry_id in found])
         )
         groups = stream.groups.items()
-        reply.append((b"groups", [_full_group(call, stream, n, g, limit) for n, g in groups]))
+        reply.append((b"groups", [_full_group_reply(call, stream, n, g, limit) for n, g in groups]))
         return reply
     ends = [stream.entries.peekitem(index) for index in (0, -1)] if len(stream) else []
-    first, last = (entry(*end) for end in ends) if ends else (None, None)
+    first, last = (entry_reply(*end) for end in ends) if ends else (None, None)
     reply += [(b"groups", len(stream.groups)), (b"first-entry", first), (b"last-entry", last)]
     return reply
 
@@ -65,22 +65,29 @@ _SUBCOMMAND_SYNTAX = (
 )
 
 
-def _full_group(call: Call, stream: Stream, name: bytes, group: Group, limit: int) -> Map:
+def _full_group_reply(
+    call: Call, stream: Stream, name: bytes, group: ConsumerGroup, limit: int
+) -> Map:
     pending = [
         [id_text(entry_id), p.consumer, p.time_ms, p.count] for entry_id, p in group.pending.items()
     ]
-    return Map([
-        (b"name", name),
-        (b"last-delivered-id", id_text(group.last_id)),
-        (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
-        (b"lag", lag(stream, group, call.version)),
-        (b"pel-count", len(pending)),
-        (b"pending", pending[: limit or None]),
-        (b"consumers", [_full_consumer(group, consumer, limit) for consumer in group.consumers]),
-    ])  # fmt: skip
+    return Map(
+        [
+            (b"name", name),
+            (b"last-delivered-id", id_text(group.last_id)),
+            (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
+            (b"lag", lag(stream, group, call.version)),
+            (b"pel-count", len(pending)),
+            (b"pending", pending[: limit or None]),
+            (
+                b"consumers",
+                [_full_consumer_reply(group, consumer, limit) for consumer in group.consumers],
+            ),
+        ]
+    )
 
 
-def _full_consumer(group: Group, consumer: bytes, limit: int) -> Map:
+def _full_consumer_reply(group: ConsumerGroup, consumer: bytes, limit: int) -> Map:
     pending = [(entry_id, group.pending[entry_id]) for entry_id in group.pending_of(consumer)]
     return Map([
         (b"name", consumer),
@@ -94,9 +101,9 @@ def _full_consumer(group: Group, consumer: bytes, limit: int) -> Map:
 
 @COMMANDS.command("XINFO|GROUPS", 3, "readonly", KEY_AT_TWO)
 def _xinfo_groups(call: Call, cmd: Command) -> Any:
-    stream = _stream(call, cmd)
+    stream = _require_stream(call, cmd)
     # Redis 6.2 lacks the last two fields, entries-read and lag.
-    counts = 6 if call.version.since((7, 0), (0, 0)) else 4
+    field_count = 6 if call.version.since((7, 0), (0, 0)) else 4
     return [
         Map([
             (b"name", name),
@@ -105,18 +112,18 @@ def _xinfo_groups(call: Call, cmd: Command) -> Any:
             (b"last-delivered-id", id_text(group.last_id)),
             (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
             (b"lag", lag(stream, group, call.version)),
-        ][:counts])
+        ][:field_count])
         for name, group in stream.groups.items()
     ]  # fmt: skip
 
 
 @COMMANDS.command("XINFO|CONSUMERS", 4, "readonly", KEY_AT_TWO)
 def _xinfo_consumers(call: Call, cmd: Command) -> Any:
-    group = _stream(call, cmd).groups.get(cmd[3])
+    group = _require_stream(call, cmd).groups.get(cmd[3])
     if group is None:
         raise Error(
-            f"NOGROUP No such consumer group '{printable(cmd[3])}' for key name "
-            f"'{printable(cmd[2])}'"
+            f"NOGROUP No such consumer group '{quote_for_error(cmd[3])}' for key name "
+            f"'{quote_for_error(cmd[2])}'"
         )
     return [
         Map([

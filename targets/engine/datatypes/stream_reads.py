@@ -7,20 +7,27 @@ from typing import Any, NamedTuple
 
 from harness.redis.resp import NIL_ARRAY, BadSyntax, ByName, Command, Error, RefusedInScript
 from targets.engine.datatypes.stream_groups import (
-    mark_seen,
-    read_after,
+    entries_read_after_delivery,
+    mark_consumer_seen,
     setid_effect,
     xclaim_effect,
 )
-from targets.engine.datatypes.streams import after, before, between, entry, id_text, stream_id
+from targets.engine.datatypes.streams import (
+    entry_reply,
+    id_text,
+    ids_in_range,
+    parse_stream_id,
+    predecessor_id,
+    successor_id,
+)
 from targets.engine.execution import Call, Commands
-from targets.engine.parsing import integer, printable
+from targets.engine.parsing import integer, quote_for_error
 from targets.engine.protocol import Blocked
 from targets.engine.values import (
     COUNT_MAX,
     FIRST_ID,
     LAST_ID,
-    Pending,
+    PendingEntry,
     Stream,
     StreamId,
 )
@@ -52,7 +59,7 @@ class ReadOptions(NamedTuple):
     ids: Sequence[bytes]
 
 
-def read_keys(cmd: Command) -> Sequence[bytes]:
+def xread_keys(cmd: Command) -> Sequence[bytes]:
     """Return the keys of XREAD or XREADGROUP: the first half of the arguments after STREAMS."""
     skip = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
     i = 1
@@ -65,7 +72,7 @@ def read_keys(cmd: Command) -> Sequence[bytes]:
     return ()
 
 
-def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
+def parse_read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
     """Parse the arguments of XREAD or XREADGROUP; raises `Error`."""
     block_ms, most, group, acknowledge = None, 0, None, True
     i = 1
@@ -73,7 +80,7 @@ def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
         arg, more = cmd[i].upper(), len(cmd) - i - 1
         if arg == b"BLOCK" and more:
             if call.in_script and not call.version.since((7, 2), (7, 2)):
-                name = printable(cmd[0])
+                name = quote_for_error(cmd[0])
                 raise RefusedInScript(
                     f"ERR {name} command is not allowed with BLOCK option from scripts"
                 )
@@ -119,38 +126,40 @@ def _group_only_error(option: str) -> str:
     return f"ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
 
 
-@COMMANDS.command("XREAD", -4, "readonly blocking", movable=read_keys)
+@COMMANDS.command("XREAD", -4, "readonly blocking", movable=xread_keys)
 def _xread(call: Call, cmd: Command) -> Any:
-    o = read_options(call, cmd, in_group=False)
+    o = parse_read_options(call, cmd, in_group=False)
     starts = []
     for key, arg in zip(o.keys, o.ids, strict=True):
-        stream = call.awaited(key, Stream)
+        stream = call.lookup_for_blocking(key, Stream)
         if arg == b"$":
             starts.append(FIRST_ID if stream is None else stream.last_id)
         elif arg == b"+" and call.version.since((7, 4), (8, 0)):
-            starts.append(_before_the_last(call, stream))
+            starts.append(_id_before_last_entry(call, stream))
         elif arg == b">":
             raise Error(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                 "<group> <consumer> option."
             )
         else:
-            starts.append(stream_id(arg))
+            starts.append(parse_stream_id(arg))
     replies = []
     for key, start in zip(o.keys, starts, strict=True):
-        stream = call.awaited(key, Stream)
-        first = after(start)
+        stream = call.lookup_for_blocking(key, Stream)
+        first = successor_id(start)
         if stream is None or first is None or stream.top_id <= start:
             continue
-        found = between(stream, first, LAST_ID, o.most)
-        replies.append((key, [entry(entry_id, stream.entries[entry_id]) for entry_id in found]))
+        found = ids_in_range(stream, first, LAST_ID, o.most)
+        replies.append(
+            (key, [entry_reply(entry_id, stream.entries[entry_id]) for entry_id in found])
+        )
     if replies:
         return ByName(replies)
     # Retry with resolved ids: `$` would move forward and skip the entry that wakes the client.
-    return _wait(call, o, [id_text(start) for start in starts], cmd)
+    return _block_or_nil(call, o, [id_text(start) for start in starts], cmd)
 
 
-def _before_the_last(call: Call, stream: Stream | None) -> StreamId:
+def _id_before_last_entry(call: Call, stream: Stream | None) -> StreamId:
     """Return the id after which `XREAD … +` starts, so that the command returns the last entry.
 
     Before Redis 8.2, the command returns nothing if the last entry ever added has been deleted.
@@ -161,10 +170,10 @@ def _before_the_last(call: Call, stream: Stream | None) -> StreamId:
         return LAST_ID
     if stream.top_id != stream.last_id and not call.version.since((8, 2)):
         return stream.last_id
-    return before(stream.top_id) or FIRST_ID
+    return predecessor_id(stream.top_id) or FIRST_ID
 
 
-def _wait(call: Call, o: ReadOptions, ids: Sequence[bytes], cmd: Command) -> Any:
+def _block_or_nil(call: Call, o: ReadOptions, ids: Sequence[bytes], cmd: Command) -> Any:
     if o.block_ms is None or not call.context.may_block:
         return NIL_ARRAY
     head = cmd[: len(cmd) - len(o.keys) - len(o.ids)]
@@ -174,22 +183,22 @@ def _wait(call: Call, o: ReadOptions, ids: Sequence[bytes], cmd: Command) -> Any
     return Blocked(tuple(o.keys), o.block_ms, NIL_ARRAY, again)
 
 
-@COMMANDS.command("XREADGROUP", -7, "write blocking", movable=read_keys)
+@COMMANDS.command("XREADGROUP", -7, "write blocking", movable=xread_keys)
 def _xreadgroup(call: Call, cmd: Command) -> Any:
-    o = read_options(call, cmd, in_group=True)
+    o = parse_read_options(call, cmd, in_group=True)
     assert o.group is not None
     name, consumer = o.group
     starts: list[StreamId | None] = []  # None: entries new to the group
     for key, arg in zip(o.keys, o.ids, strict=True):
-        stream = call.awaited(key, Stream)
+        stream = call.lookup_for_blocking(key, Stream)
         if stream is None or name not in stream.groups:
             if call.version.since((7, 2), (7, 2)):
-                call.look(key, Stream)
+                call.lookup_typed(key, Stream)
             elif call.context.resumed:
                 raise STREAM_GONE if stream is None else GROUP_GONE
             raise Error(
-                f"NOGROUP No such key '{printable(key)}' or consumer group '{printable(name)}' in "
-                "XREADGROUP with GROUP option"
+                f"NOGROUP No such key '{quote_for_error(key)}' "
+                f"or consumer group '{quote_for_error(name)}' in XREADGROUP with GROUP option"
             )
         if arg == b"$":
             raise Error(
@@ -197,62 +206,62 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
                 "history of this consumer by specifying a proper ID, or use the > ID to get new "
                 "messages. The $ ID would just return an empty result set."
             )
-        starts.append(None if arg == b">" else stream_id(arg))
+        starts.append(None if arg == b">" else parse_stream_id(arg))
     replies: list[tuple[bytes, list[Any]]] = []
     effects: list[Command] = []
     for key, start in zip(o.keys, starts, strict=True):
-        stream = call.look(key, Stream)
+        stream = call.lookup_typed(key, Stream)
         group = stream.groups[name]
-        nothing = start is None and stream.top_id <= group.last_id
+        no_new_entries = start is None and stream.top_id <= group.last_id
         # Since 7.2, a read that finds no entries still creates the consumer.
-        if nothing and not call.version.since((7, 2), (7, 2)):
+        if no_new_entries and not call.version.since((7, 2), (7, 2)):
             continue
-        new = mark_seen(call, group, consumer)
-        if nothing:
-            if new:
+        is_new_consumer = mark_consumer_seen(call, group, consumer)
+        if no_new_entries:
+            if is_new_consumer:
                 effects.append((b"XGROUP", b"CREATECONSUMER", key, name, consumer))
                 call.touch(key)
             continue
         if start is None:
-            found, key_effects = _deliver(call, key, stream, o)
+            found, key_effects = _deliver_new_entries(call, key, stream, o)
         else:
-            found, key_effects = _redeliver(call, key, stream, o, start)
+            found, key_effects = _redeliver_pending_entries(call, key, stream, o, start)
         # An XCLAIM effect creates its consumer. Without one, the creation needs its own effect.
-        if new and not any(effect[0] == b"XCLAIM" for effect in key_effects):
+        if is_new_consumer and not any(effect[0] == b"XCLAIM" for effect in key_effects):
             key_effects.insert(0, (b"XGROUP", b"CREATECONSUMER", key, name, consumer))
         if key_effects:
             call.touch(key)
         effects += key_effects
         replies.append((key, found))
     if effects:
-        call.instead(*effects)
+        call.propagate_instead(*effects)
     if replies:
         return ByName(replies)
-    return _wait(call, o, o.ids, cmd)
+    return _block_or_nil(call, o, o.ids, cmd)
 
 
-def _deliver(
+def _deliver_new_entries(
     call: Call, key: bytes, stream: Stream, o: ReadOptions
 ) -> tuple[list[Any], list[Command]]:
     """Deliver entries that are new to the group; return (entries, effects)."""
     assert o.group is not None
     name, consumer = o.group
     group = stream.groups[name]
-    first = after(group.last_id)
+    first = successor_id(group.last_id)
     assert first is not None
     effects: list[Command] = []
-    found = between(stream, first, LAST_ID, o.most)
+    found = ids_in_range(stream, first, LAST_ID, o.most)
     for entry_id in found:
-        group.read = read_after(stream, group, entry_id, call.version)
+        group.read = entries_read_after_delivery(stream, group, entry_id, call.version)
         group.last_id = entry_id
         if o.acknowledge:
-            pending = group.pending[entry_id] = Pending(consumer, call.time_ms, 1)
+            pending = group.pending[entry_id] = PendingEntry(consumer, call.time_ms, 1)
             effects.append(xclaim_effect(key, name, group, id_text(entry_id), pending))
     effects.append(setid_effect(key, name, group))
-    return [entry(entry_id, stream.entries[entry_id]) for entry_id in found], effects
+    return [entry_reply(entry_id, stream.entries[entry_id]) for entry_id in found], effects
 
 
-def _redeliver(
+def _redeliver_pending_entries(
     call: Call, key: bytes, stream: Stream, o: ReadOptions, start: StreamId
 ) -> tuple[list[Any], list[Command]]:
     """Redeliver a consumer's pending entries; return (entries, effects).
@@ -264,7 +273,9 @@ def _redeliver(
     group = stream.groups[name]
     found: list[Any] = []
     effects: list[Command] = []
-    for entry_id in group.pending.irange(after(start)) if after(start) is not None else ():
+    for entry_id in (
+        group.pending.irange(successor_id(start)) if successor_id(start) is not None else ()
+    ):
         pending = group.pending[entry_id]
         if pending.consumer != consumer:
             continue
@@ -272,7 +283,7 @@ def _redeliver(
         if fields is None:
             found.append([id_text(entry_id), NIL_ARRAY])
         else:
-            found.append(entry(entry_id, fields))
+            found.append(entry_reply(entry_id, fields))
             pending.time_ms = call.time_ms
             pending.count = min(pending.count + 1, COUNT_MAX)
             pending.count_varies = True

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.streams import remove, stream_id
+from targets.engine.datatypes.streams import parse_stream_id, remove_entry
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
-from targets.engine.values import COUNT_MAX, Group, Pending, Stream, StreamId
+from targets.engine.values import COUNT_MAX, ConsumerGroup, PendingEntry, Stream, StreamId
 
 COMMANDS: Commands = Commands()
 
@@ -21,20 +21,20 @@ POLICIES: Final = (b"KEEPREF", b"DELREF", b"ACKED")
 ABSENT, DELETED, REFERENCED = -1, 1, 2  # the reply codes of XDELEX and XACKDEL for each id
 
 
-def referenced(stream: Stream, entry_id: StreamId) -> bool:
+def is_referenced(stream: Stream, entry_id: StreamId) -> bool:
     """Return whether a group has an entry pending, or has yet to read it."""
     return any(
         entry_id in group.pending or entry_id > group.last_id for group in stream.groups.values()
     )
 
 
-def unreference(stream: Stream, entry_id: StreamId) -> bool:
+def remove_references(stream: Stream, entry_id: StreamId) -> bool:
     """Remove an entry from every group's pending list; return whether it was in any."""
     found = [group.pending.pop(entry_id, None) for group in stream.groups.values()]
     return any(each is not None for each in found)
 
 
-def _arguments(args: Command) -> tuple[bytes, Sequence[bytes]]:
+def _parse_policy_and_ids(args: Command) -> tuple[bytes, Sequence[bytes]]:
     """Return the policy and the ids of `[KEEPREF | DELREF | ACKED] IDS numids id …`."""
     policy: bytes | None = None
     ids: Sequence[bytes] | None = None
@@ -62,26 +62,28 @@ def _arguments(args: Command) -> tuple[bytes, Sequence[bytes]]:
     return policy or b"KEEPREF", ids
 
 
-def _delete(stream: Stream, entry_id: StreamId, policy: bytes) -> int:
+def _delete_entry(stream: Stream, entry_id: StreamId, policy: bytes) -> int:
     """Delete an entry if the reference policy allows it; return the reply code for its id."""
-    if policy == b"ACKED" and referenced(stream, entry_id):
+    if policy == b"ACKED" and is_referenced(stream, entry_id):
         return REFERENCED
-    existed = remove(stream, entry_id)
+    existed = remove_entry(stream, entry_id)
     if existed:
         stream.max_deleted = max(stream.max_deleted, entry_id)
     if policy == b"DELREF":
-        unreference(stream, entry_id)
+        remove_references(stream, entry_id)
     return DELETED if existed else ABSENT
 
 
 @COMMANDS.command("XDELEX", -5, "write fast", ONE)
 def _xdelex(call: Call, cmd: Command) -> Any:
-    stream = call.look(cmd[1], Stream)
-    policy, args = _arguments(cmd[2:])
+    stream = call.lookup_typed(cmd[1], Stream)
+    policy, args = _parse_policy_and_ids(cmd[2:])
     if stream is None:
         return [ABSENT for _ in args]
     # Parse every id first, so that a malformed id leaves the stream unchanged.
-    replies = [_delete(stream, entry_id, policy) for entry_id in [*map(stream_id, args)]]
+    replies = [
+        _delete_entry(stream, entry_id, policy) for entry_id in [*map(parse_stream_id, args)]
+    ]
     if DELETED in replies or policy == b"DELREF":
         call.touch(cmd[1])
     return replies
@@ -89,17 +91,17 @@ def _xdelex(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("XACKDEL", -6, "write fast", ONE)
 def _xackdel(call: Call, cmd: Command) -> Any:
-    stream = call.look(cmd[1], Stream)
-    group: Group | None = None if stream is None else stream.groups.get(cmd[2])
-    policy, args = _arguments(cmd[3:])
+    stream = call.lookup_typed(cmd[1], Stream)
+    group: ConsumerGroup | None = None if stream is None else stream.groups.get(cmd[2])
+    policy, args = _parse_policy_and_ids(cmd[3:])
     if stream is None or group is None:
         return [ABSENT for _ in args]
     replies = []
-    for entry_id in [stream_id(arg) for arg in args]:
+    for entry_id in [parse_stream_id(arg) for arg in args]:
         if group.pending.pop(entry_id, None) is None:
             replies.append(ABSENT)
         else:
-            deleted = _delete(stream, entry_id, policy)
+            deleted = _delete_entry(stream, entry_id, policy)
             replies.append(REFERENCED if deleted == REFERENCED else DELETED)
     if any(reply != ABSENT for reply in replies):
         call.touch(cmd[1])
@@ -109,15 +111,15 @@ def _xackdel(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("XNACK", -7, "write fast", ONE)
 def _xnack(call: Call, cmd: Command) -> Any:
     """Release pending entries, which then belong to no consumer."""
-    stream = call.look(cmd[1], Stream)
-    group: Group | None = None if stream is None else stream.groups.get(cmd[2])
+    stream = call.lookup_typed(cmd[1], Stream)
+    group: ConsumerGroup | None = None if stream is None else stream.groups.get(cmd[2])
     if group is None:
         raise Error("NOGROUP No such key or consumer group")
     mode = cmd[3].upper()
     if mode not in (b"SILENT", b"FAIL", b"FATAL") or cmd[4].upper() != b"IDS":
         raise BadSyntax
     end = 6 + integer(cmd[5])
-    ids, args = [stream_id(arg) for arg in cmd[6:end]], [arg.upper() for arg in cmd[end:]]
+    ids, args = [parse_stream_id(arg) for arg in cmd[6:end]], [arg.upper() for arg in cmd[end:]]
     force = b"FORCE" in args
     args = [arg for arg in args if arg != b"FORCE"]
     if args and (len(args) != 2 or args[0] != b"RETRYCOUNT"):
@@ -126,7 +128,7 @@ def _xnack(call: Call, cmd: Command) -> Any:
     released = 0
     for entry_id in ids:
         if force and entry_id in stream.entries:
-            group.pending.setdefault(entry_id, Pending(b"", 0, 0))
+            group.pending.setdefault(entry_id, PendingEntry(b"", 0, 0))
         if (pending := group.pending.get(entry_id)) is None:
             continue
         pending.consumer, pending.time_ms = b"", 0

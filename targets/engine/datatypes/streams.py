@@ -21,8 +21,8 @@ from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.serialization import listpack
 from targets.engine.state import State
-from targets.engine.table import ONE, wrong_number
-from targets.engine.values import COUNT_MAX, FIRST_ID, LAST_ID, Block, Stream, StreamId
+from targets.engine.table import ONE, arity_error
+from targets.engine.values import COUNT_MAX, FIRST_ID, LAST_ID, Stream, StreamBlock, StreamId
 
 COMMANDS: Commands = Commands()
 
@@ -30,52 +30,55 @@ BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
 # without LIMIT, approximate trimming removes at most this many full blocks
 MAX_TRIMMED_BLOCKS = 100
-_IDEMPOTENT = {b"IDMP": 2, b"IDMPAUTO": 1}  # options of XADD, with their numbers of arguments
+_IDEMPOTENCY_OPTIONS = {
+    b"IDMP": 2,
+    b"IDMPAUTO": 1,
+}  # options of XADD, with their numbers of arguments
 
 # --- ids
 
 _UNSIGNED = re.compile(rb"\+?[0-9]+")
 
 
-def _unsigned(arg: bytes) -> int:
+def _parse_uint64(arg: bytes) -> int:
     if not _UNSIGNED.fullmatch(arg) or int(arg) >= UINT64:
         raise Error(BAD_ID)
     return int(arg)
 
 
-class _Id(NamedTuple):
+class _ParsedId(NamedTuple):
     """A parsed id. `exact` is false for `ms-*`, whose sequence number is generated."""
 
     id: StreamId
     exact: bool
 
 
-def _parsed(arg: bytes, missing: int, *, strict: bool, auto: bool = False) -> _Id:
+def _parse_id(arg: bytes, missing: int, *, strict: bool, auto: bool = False) -> _ParsedId:
     if arg in (b"-", b"+") and not strict:
-        return _Id(FIRST_ID if arg == b"-" else LAST_ID, True)
+        return _ParsedId(FIRST_ID if arg == b"-" else LAST_ID, True)
     if len(arg) > 127:
         raise Error(BAD_ID)
     ms, dash, seq = arg.partition(b"-")
     if auto and dash and seq == b"*":
-        return _Id((_unsigned(ms), 0), False)
-    return _Id((_unsigned(ms), _unsigned(seq) if dash else missing), True)
+        return _ParsedId((_parse_uint64(ms), 0), False)
+    return _ParsedId((_parse_uint64(ms), _parse_uint64(seq) if dash else missing), True)
 
 
-def stream_id(arg: bytes, missing: int = 0, *, strict: bool = True) -> StreamId:
+def parse_stream_id(arg: bytes, missing: int = 0, *, strict: bool = True) -> StreamId:
     """Parse a stream id, `ms` or `ms-seq`. Raises `Error` if it is malformed.
 
     Args:
         missing: The sequence number to use if the id has none.
         strict: Whether to reject the special ids `-` and `+`.
     """
-    return _parsed(arg, missing, strict=strict).id
+    return _parse_id(arg, missing, strict=strict).id
 
 
 def id_text(entry_id: StreamId) -> bytes:
     return b"%d-%d" % entry_id
 
 
-def after(entry_id: StreamId) -> StreamId | None:
+def successor_id(entry_id: StreamId) -> StreamId | None:
     """Return the next possible stream id, or None for the largest id."""
     ms, seq = entry_id
     if seq < UINT64 - 1:
@@ -83,7 +86,7 @@ def after(entry_id: StreamId) -> StreamId | None:
     return (ms + 1, 0) if ms < UINT64 - 1 else None
 
 
-def before(entry_id: StreamId) -> StreamId | None:
+def predecessor_id(entry_id: StreamId) -> StreamId | None:
     """Return the previous possible stream id, or None for 0-0."""
     ms, seq = entry_id
     if seq:
@@ -94,8 +97,8 @@ def before(entry_id: StreamId) -> StreamId | None:
 def interval_start(arg: bytes) -> StreamId:
     """Parse the start of a range: `-`, an id, or `(id` for an exclusive bound."""
     if arg[:1] != b"(" or len(arg) == 1:
-        return _parsed(arg, 0, strict=False).id
-    found = after(stream_id(arg[1:]))
+        return _parse_id(arg, 0, strict=False).id
+    found = successor_id(parse_stream_id(arg[1:]))
     if found is None:
         raise Error("ERR invalid start ID for the interval")
     return found
@@ -104,8 +107,8 @@ def interval_start(arg: bytes) -> StreamId:
 def interval_end(arg: bytes) -> StreamId:
     """Parse the end of a range: `+`, an id, or `(id` for an exclusive bound."""
     if arg[:1] != b"(" or len(arg) == 1:
-        return _parsed(arg, UINT64 - 1, strict=False).id
-    found = before(stream_id(arg[1:], UINT64 - 1))
+        return _parse_id(arg, UINT64 - 1, strict=False).id
+    found = predecessor_id(parse_stream_id(arg[1:], UINT64 - 1))
     if found is None:
         raise Error("ERR invalid end ID for the interval")
     return found
@@ -114,36 +117,38 @@ def interval_end(arg: bytes) -> StreamId:
 # --- blocks
 
 
-def _sizes(args: Iterable[listpack.Element]) -> int:
-    return sum(len(listpack.element(arg)) for arg in args)
+def _listpack_size(args: Iterable[listpack.Element]) -> int:
+    return sum(len(listpack.encode_element(arg)) for arg in args)
 
 
-def wrapped(difference: int) -> int:
+def to_signed_64(difference: int) -> int:
     """Convert a difference of unsigned numbers to a signed 64-bit one, as listpacks store it."""
     return (difference + 2**63) % UINT64 - 2**63
 
 
-def _entry_size(block: Block, entry_id: StreamId, fields: tuple[bytes, ...]) -> int:
+def _entry_size(block: StreamBlock, entry_id: StreamId, fields: tuple[bytes, ...]) -> int:
     """Return the size of an entry in a block's listpack, in bytes."""
     names = fields[::2]
-    ms, seq = (wrapped(a - b) for a, b in zip(entry_id, block.first, strict=True))
+    ms, seq = (to_signed_64(a - b) for a, b in zip(entry_id, block.first, strict=True))
     # An entry with the same field names as the block's first entry stores only its values. The
     # elements are flags, the id relative to the block, the data, and an element count.
     if names == block.fields:
-        return _sizes([2, ms, seq, *fields[1::2], len(names) + 3])
-    return _sizes([0, ms, seq, len(names), *fields, 2 * len(names) + 4])
+        return _listpack_size([2, ms, seq, *fields[1::2], len(names) + 3])
+    return _listpack_size([0, ms, seq, len(names), *fields, 2 * len(names) + 4])
 
 
-def new_block(first: StreamId, names: tuple[bytes, ...]) -> Block:
+def new_block(first: StreamId, names: tuple[bytes, ...]) -> StreamBlock:
     """Return an empty block; `names` are the fields of its first entry."""
-    return Block(first, names, listpack.HEADER + 1 + _sizes([1, 0, len(names), *names, 0]))
+    return StreamBlock(
+        first, names, listpack.HEADER_BYTES + 1 + _listpack_size([1, 0, len(names), *names, 0])
+    )
 
 
-def append(
+def append_entry(
     stream: Stream,
     entry_id: StreamId,
     fields: tuple[bytes, ...],
-    into: Block | None = None,
+    into: StreamBlock | None = None,
     limits: Encodings = DEFAULT,
 ) -> None:
     """Append an entry to a stream.
@@ -167,7 +172,7 @@ def append(
     stream.added = min(stream.added + 1, COUNT_MAX)
 
 
-def _block_of(stream: Stream, entry_id: StreamId) -> int:
+def _block_index(stream: Stream, entry_id: StreamId) -> int:
     low, high = 0, len(stream.blocks)
     while low < high:
         middle = (low + high) // 2
@@ -178,11 +183,11 @@ def _block_of(stream: Stream, entry_id: StreamId) -> int:
     return low - 1
 
 
-def remove(stream: Stream, entry_id: StreamId) -> bool:
+def remove_entry(stream: Stream, entry_id: StreamId) -> bool:
     """Remove an entry, and its block if it becomes empty; return whether the entry existed."""
     if stream.entries.pop(entry_id, None) is None:
         return False
-    index = _block_of(stream, entry_id)
+    index = _block_index(stream, entry_id)
     stream.blocks[index].live -= 1
     if not stream.blocks[index].live:
         del stream.blocks[index]
@@ -212,13 +217,13 @@ class AddOptions(NamedTuple):
     limit: int
     create: bool
     at: int
-    id: _Id | None
+    id: _ParsedId | None
     bound_at: int
     policy: bytes | None = None
     idempotent: bool = False
 
 
-def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
+def parse_add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
     """Parse the options of XADD, or of XTRIM; raises `Error`."""
     strategy: bytes | None = None
     approximate, create, limit, idempotent = False, True, None, False
@@ -242,7 +247,7 @@ def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
                 if max_len < 0:
                     raise Error("ERR The MAXLEN argument must be >= 0.")
             else:
-                min_id = stream_id(cmd[i])
+                min_id = parse_stream_id(cmd[i])
         elif arg == b"LIMIT" and more:
             i += 1
             limit = integer(cmd[i])
@@ -256,11 +261,11 @@ def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
             and state.version.since((8, 2))
         ):
             policy = arg
-        elif adding and arg in _IDEMPOTENT and state.version.since((8, 6)):
+        elif adding and arg in _IDEMPOTENCY_OPTIONS and state.version.since((8, 6)):
             idempotent = True
-            i += _IDEMPOTENT[arg]
+            i += _IDEMPOTENCY_OPTIONS[arg]
         elif adding:
-            explicit_id = _parsed(cmd[i], 0, strict=True, auto=True)
+            explicit_id = _parse_id(cmd[i], 0, strict=True, auto=True)
             break
         else:
             raise BadSyntax
@@ -290,13 +295,13 @@ def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
     )
 
 
-def _trim(stream: Stream, o: AddOptions) -> int:
+def _trim_stream(stream: Stream, o: AddOptions) -> int:
     """Remove whole blocks and then, if the bound is exact, entries; return the number removed."""
     if o.policy in (b"DELREF", b"ACKED") and stream.groups:
         return _trim_with_references(stream, o)
     removed = 0
 
-    def enough(length: int, first: StreamId) -> bool:
+    def is_within_bound(length: int, first: StreamId) -> bool:
         return length <= o.most if o.strategy == b"MAXLEN" else first >= o.least
 
     while stream.blocks:
@@ -306,17 +311,19 @@ def _trim(stream: Stream, o: AddOptions) -> int:
         if o.limit and removed + block.live > o.limit:
             break
         if o.strategy == b"MAXLEN":
-            whole = len(stream) - block.live >= o.most
+            can_remove_block = len(stream) - block.live >= o.most
         else:
-            whole = block.last < o.least
-        if not whole:
+            can_remove_block = block.last < o.least
+        if not can_remove_block:
             break
         for entry_id in list(stream.entries.islice(0, block.live)):
             del stream.entries[entry_id]
         removed += block.live
         del stream.blocks[0]
-    while not o.approximate and stream.entries and not enough(len(stream), stream.first_id):
-        remove(stream, stream.first_id)
+    while (
+        not o.approximate and stream.entries and not is_within_bound(len(stream), stream.first_id)
+    ):
+        remove_entry(stream, stream.first_id)
         removed += 1
     return removed
 
@@ -339,7 +346,7 @@ def _trim_with_references(stream: Stream, o: AddOptions) -> int:
             continue
         for group in groups:
             group.pending.pop(entry_id, None)
-        remove(stream, entry_id)
+        remove_entry(stream, entry_id)
         removed += 1
     return removed
 
@@ -362,13 +369,13 @@ def _as_exact_trim(cmd: Command, o: AddOptions, stream: Stream) -> list[bytes]:
 
 @COMMANDS.command("XADD", -5, "write denyoom fast", ONE)
 def _xadd(call: Call, cmd: Command) -> Any:
-    o = add_options(call.state, cmd, adding=True)
+    o = parse_add_options(call.state, cmd, adding=True)
     fields = cmd[o.at + 1 :]
     if len(fields) < 2 or len(fields) % 2:
-        raise wrong_number("xadd")
-    if o.id == _Id(FIRST_ID, True):
+        raise arity_error("xadd")
+    if o.id == _ParsedId(FIRST_ID, True):
         raise Error("ERR The ID specified in XADD must be greater than 0-0")
-    stream = call.look(cmd[1], Stream)
+    stream = call.lookup_typed(cmd[1], Stream)
     if stream is None:
         if not o.create:
             return None
@@ -376,23 +383,23 @@ def _xadd(call: Call, cmd: Command) -> Any:
     if stream.last_id == LAST_ID:
         raise Error("ERR The stream has exhausted the last possible ID, unable to add more items")
     entry_id = _next_id(stream, o.id, call.time_ms)
-    append(stream, entry_id, fields, limits=call.state.encodings)
+    append_entry(stream, entry_id, fields, limits=call.state.encodings)
     call.put(cmd[1], stream)
     args = list(cmd)
     if o.strategy is not None:
-        _trim(stream, o)
+        _trim_stream(stream, o)
         if o.approximate:
             args = _as_exact_trim(cmd, o, stream)
     if o.id is None or not o.id.exact:
         args[len(args) - len(fields) - 1] = id_text(entry_id)
-    call.instead(tuple(args))
+    call.propagate_instead(tuple(args))
     return id_text(entry_id)
 
 
-def _next_id(stream: Stream, explicit_id: _Id | None, time_ms: int) -> StreamId:
+def _next_id(stream: Stream, explicit_id: _ParsedId | None, time_ms: int) -> StreamId:
     entry_id: StreamId | None
     if explicit_id is None:
-        entry_id = (time_ms, 0) if time_ms > stream.last_id[0] else after(stream.last_id)
+        entry_id = (time_ms, 0) if time_ms > stream.last_id[0] else successor_id(stream.last_id)
     elif explicit_id.exact or explicit_id.id[0] != stream.last_id[0]:
         entry_id = explicit_id.id
     else:
@@ -407,30 +414,30 @@ def _next_id(stream: Stream, explicit_id: _Id | None, time_ms: int) -> StreamId:
 
 @COMMANDS.command("XTRIM", -4, "write", ONE)
 def _xtrim(call: Call, cmd: Command) -> Any:
-    o = add_options(call.state, cmd, adding=False)
-    stream = call.look(cmd[1], Stream)
+    o = parse_add_options(call.state, cmd, adding=False)
+    stream = call.lookup_typed(cmd[1], Stream)
     if stream is None:
         return 0
-    removed = _trim(stream, o)
+    removed = _trim_stream(stream, o)
     if removed:
         call.touch(cmd[1])
         if o.approximate:
-            call.instead(tuple(_as_exact_trim(cmd, o._replace(at=len(cmd) + 1), stream)))
+            call.propagate_instead(tuple(_as_exact_trim(cmd, o._replace(at=len(cmd) + 1), stream)))
     return removed
 
 
 @COMMANDS.command("XLEN", 2, "readonly fast", ONE)
 def _xlen(call: Call, cmd: Command) -> Any:
-    stream = call.look(cmd[1], Stream)
+    stream = call.lookup_typed(cmd[1], Stream)
     return 0 if stream is None else len(stream)
 
 
-def entry(entry_id: StreamId, fields: Sequence[bytes]) -> list[Any]:
+def entry_reply(entry_id: StreamId, fields: Sequence[bytes]) -> list[Any]:
     """Format an entry for a reply: [id, [field, value, …]]."""
     return [id_text(entry_id), list(fields)]
 
 
-def between(
+def ids_in_range(
     stream: Stream, first: StreamId, last: StreamId, limit: int = 0, *, reverse: bool = False
 ) -> list[StreamId]:
     """Return up to `limit` ids (0 for all) in an inclusive range."""
@@ -442,7 +449,7 @@ def between(
     return found
 
 
-def _range(call: Call, cmd: Command, *, reverse: bool) -> Any:
+def _range_reply(call: Call, cmd: Command, *, reverse: bool) -> Any:
     low, high = (cmd[3], cmd[2]) if reverse else (cmd[2], cmd[3])
     first, last = interval_start(low), interval_end(high)
     limit = -1
@@ -451,34 +458,34 @@ def _range(call: Call, cmd: Command, *, reverse: bool) -> Any:
         if args.pop(0).upper() != b"COUNT" or not args:
             raise BadSyntax
         limit = max(0, integer(args.pop(0)))
-    stream = call.look(cmd[1], Stream)
+    stream = call.lookup_typed(cmd[1], Stream)
     if stream is None:
         return []
     if limit == 0:
         return NIL_ARRAY
-    found = between(stream, first, last, max(0, limit), reverse=reverse)
-    return [entry(entry_id, stream.entries[entry_id]) for entry_id in found]
+    found = ids_in_range(stream, first, last, max(0, limit), reverse=reverse)
+    return [entry_reply(entry_id, stream.entries[entry_id]) for entry_id in found]
 
 
 @COMMANDS.command("XRANGE", -4, "readonly", ONE)
 def _xrange(call: Call, cmd: Command) -> Any:
-    return _range(call, cmd, reverse=False)
+    return _range_reply(call, cmd, reverse=False)
 
 
 @COMMANDS.command("XREVRANGE", -4, "readonly", ONE)
 def _xrevrange(call: Call, cmd: Command) -> Any:
-    return _range(call, cmd, reverse=True)
+    return _range_reply(call, cmd, reverse=True)
 
 
 @COMMANDS.command("XDEL", -3, "write fast", ONE)
 def _xdel(call: Call, cmd: Command) -> Any:
-    stream = call.look(cmd[1], Stream)
+    stream = call.lookup_typed(cmd[1], Stream)
     if stream is None:
         return 0
     removed = 0
     # Parse every id first, so that a malformed id leaves the stream unchanged.
-    for entry_id in [stream_id(arg) for arg in cmd[2:]]:
-        if remove(stream, entry_id):
+    for entry_id in [parse_stream_id(arg) for arg in cmd[2:]]:
+        if remove_entry(stream, entry_id):
             stream.max_deleted = max(stream.max_deleted, entry_id)
             removed += 1
     if removed:
@@ -488,7 +495,7 @@ def _xdel(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("XSETID", -3, "write denyoom fast", ONE)
 def _xsetid(call: Call, cmd: Command) -> Any:
-    entry_id = stream_id(cmd[2])
+    entry_id = parse_stream_id(cmd[2])
     added, deleted = None, FIRST_ID
     args = list(cmd[3:])
     while args:
@@ -498,7 +505,7 @@ def _xsetid(call: Call, cmd: Command) -> Any:
             if added < 0:
                 raise Error("ERR entries_added must be positive")
         elif arg == b"MAXDELETEDID" and args:
-            deleted = stream_id(args.pop(0))
+            deleted = parse_stream_id(args.pop(0))
             if entry_id < deleted:
                 raise Error(
                     "ERR The ID specified in XSETID is smaller than the provided "
@@ -506,7 +513,7 @@ def _xsetid(call: Call, cmd: Command) -> Any:
                 )
         else:
             raise BadSyntax
-    stream = call.look(cmd[1], Stream)
+    stream = call.lookup_typed(cmd[1], Stream)
     if stream is None:
         raise Error(NO_SUCH_KEY)
     if call.version.since((7, 2), (7, 2)) and entry_id < stream.max_deleted:

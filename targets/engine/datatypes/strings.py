@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.execution import Call, Commands
-from targets.engine.parsing import INT64, NOT_A_FLOAT, integer, printable
+from targets.engine.parsing import INT64, NOT_A_FLOAT, integer, quote_for_error
 from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()
@@ -31,12 +31,12 @@ _COMPARISONS = {b"IFEQ": ((8, 4), (8, 1)), b"IFNE": ((8, 4), None)}
 
 @COMMANDS.command("GET", 2, "readonly fast", ONE)
 def _get(call: Call, cmd: Command) -> Any:
-    return call.look(cmd[1], bytes)
+    return call.lookup_typed(cmd[1], bytes)
 
 
 @COMMANDS.command("STRLEN", 2, "readonly fast", ONE)
 def _strlen(call: Call, cmd: Command) -> Any:
-    return len(call.look(cmd[1], bytes) or b"")
+    return len(call.lookup_typed(cmd[1], bytes) or b"")
 
 
 @COMMANDS.command("MGET", -2, "readonly fast", ALL)
@@ -60,7 +60,7 @@ class SetOptions(NamedTuple):
     end_ms: int | None
 
 
-def _set_options(call: Call, args: list[bytes]) -> SetOptions:
+def _parse_set_options(call: Call, args: list[bytes]) -> SetOptions:
     condition: bytes | None = None
     expire: tuple[bytes, bytes] | None = None
     equals: bytes | None = None
@@ -102,9 +102,9 @@ def _set(call: Call, cmd: Command) -> Any:
         call.peek(key)
         call.put(key, value, keep_ttl=False)
         return OK
-    options = _set_options(call, list(cmd[3:]))
+    options = _parse_set_options(call, list(cmd[3:]))
     compares = options.get or options.equals is not None
-    before = call.look(key, bytes) if compares else call.peek(key)
+    before = call.lookup_typed(key, bytes) if compares else call.peek(key)
     reply: Any = before if options.get else OK
     exists = call.peek(key) is not None
     if (options.condition == b"NX" and exists) or (options.condition == b"XX" and not exists):
@@ -113,9 +113,9 @@ def _set(call: Call, cmd: Command) -> Any:
         return before if options.get else None
     call.put(key, value, keep_ttl=options.keep_ttl)
     if options.equals is not None:
-        call.instead((b"SET", key, value, *([b"KEEPTTL"] if options.keep_ttl else [])))
+        call.propagate_instead((b"SET", key, value, *([b"KEEPTTL"] if options.keep_ttl else [])))
     elif options.get:
-        call.instead(tuple(w for i, w in enumerate(cmd) if i < 3 or w.upper() != b"GET"))
+        call.propagate_instead(tuple(w for i, w in enumerate(cmd) if i < 3 or w.upper() != b"GET"))
     if options.end_ms is not None:
         _set_expiry(call, key, value, options.end_ms)
     return reply
@@ -125,14 +125,14 @@ def _set_expiry(call: Call, key: bytes, value: bytes, expiry_ms: int) -> None:
     """Set the expiry time of a string that was just stored. A time in the past deletes the key."""
     if expiry_ms <= call.time_ms:
         call.remove(key)
-        call.instead((b"DEL", key))
+        call.propagate_instead((b"DEL", key))
     else:
-        call.state.expire(key, expiry_ms)
-        call.instead((b"SET", key, value, b"PXAT", b"%d" % expiry_ms))
+        call.state.set_expiry(key, expiry_ms)
+        call.propagate_instead((b"SET", key, value, b"PXAT", b"%d" % expiry_ms))
 
 
-def _setex_of(call: Call, cmd: Command, unit: bytes) -> Any:
-    expiry_ms = parse_expiry_ms(call, unit, cmd[2], printable(cmd[0]).lower())
+def _set_with_ttl(call: Call, cmd: Command, unit: bytes) -> Any:
+    expiry_ms = parse_expiry_ms(call, unit, cmd[2], quote_for_error(cmd[0]).lower())
     call.peek(cmd[1])
     call.put(cmd[1], cmd[3], keep_ttl=False)
     _set_expiry(call, cmd[1], cmd[3], expiry_ms)
@@ -141,12 +141,12 @@ def _setex_of(call: Call, cmd: Command, unit: bytes) -> Any:
 
 @COMMANDS.command("SETEX", 4, "write denyoom", ONE)
 def _setex(call: Call, cmd: Command) -> Any:
-    return _setex_of(call, cmd, b"EX")
+    return _set_with_ttl(call, cmd, b"EX")
 
 
 @COMMANDS.command("PSETEX", 4, "write denyoom", ONE)
 def _psetex(call: Call, cmd: Command) -> Any:
-    return _setex_of(call, cmd, b"PX")
+    return _set_with_ttl(call, cmd, b"PX")
 
 
 @COMMANDS.command("SETNX", 3, "write denyoom fast", ONE)
@@ -159,46 +159,46 @@ def _setnx(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("GETSET", 3, "write denyoom fast", ONE)
 def _getset(call: Call, cmd: Command) -> Any:
-    before = call.look(cmd[1], bytes)
+    before = call.lookup_typed(cmd[1], bytes)
     call.put(cmd[1], cmd[2], keep_ttl=False)
-    call.instead((b"SET", cmd[1], cmd[2]))
+    call.propagate_instead((b"SET", cmd[1], cmd[2]))
     return before
 
 
 @COMMANDS.command("GETDEL", 2, "write fast", ONE)
 def _getdel(call: Call, cmd: Command) -> Any:
-    value = call.look(cmd[1], bytes)
+    value = call.lookup_typed(cmd[1], bytes)
     if value is not None:
         call.remove(cmd[1])
-        call.instead((b"DEL", cmd[1]))
+        call.propagate_instead((b"DEL", cmd[1]))
     return value
 
 
 @COMMANDS.command("GETEX", -2, "write fast", ONE)
 def _getex(call: Call, cmd: Command) -> Any:
-    unit, arg = _getex_option(list(cmd[2:]))
+    unit, arg = _parse_getex_option(list(cmd[2:]))
     if unit in (b"EX", b"PX", b"EXAT", b"PXAT") and call.version.since(valkey=(9, 1)):
         parse_expiry_ms(call, unit, arg, "getex")  # validated before the key is looked up
-    value = call.look(cmd[1], bytes)
+    value = call.lookup_typed(cmd[1], bytes)
     if value is None:
         return None
     if unit == b"PERSIST":
         if call.state.expires.pop(cmd[1], None) is not None:
             call.touch(cmd[1])
-            call.instead((b"PERSIST", cmd[1]))
+            call.propagate_instead((b"PERSIST", cmd[1]))
     elif unit is not None:
         expiry_ms = parse_expiry_ms(call, unit, arg, "getex")
         if expiry_ms <= call.time_ms:
             call.remove(cmd[1])
-            call.instead((b"DEL", cmd[1]))
+            call.propagate_instead((b"DEL", cmd[1]))
         else:
-            call.state.expire(cmd[1], expiry_ms)
+            call.state.set_expiry(cmd[1], expiry_ms)
             call.touch(cmd[1])
-            call.instead((b"PEXPIREAT", cmd[1], b"%d" % expiry_ms))
+            call.propagate_instead((b"PEXPIREAT", cmd[1], b"%d" % expiry_ms))
     return value
 
 
-def _getex_option(args: list[bytes]) -> tuple[bytes | None, bytes]:
+def _parse_getex_option(args: list[bytes]) -> tuple[bytes | None, bytes]:
     unit = args[0].upper() if args else None
     if unit is None or (unit == b"PERSIST" and len(args) == 1):
         return unit, b""
@@ -211,7 +211,7 @@ def _getex_option(args: list[bytes]) -> tuple[bytes | None, bytes]:
 def _mset(call: Call, cmd: Command) -> Any:
     if len(cmd) % 2 == 0:
         raise Error("ERR wrong number of arguments for 'mset' command")
-    call.replace_all(cmd[1::2], cmd[2::2])
+    call.overwrite_keys(cmd[1::2], cmd[2::2])
     return OK
 
 
@@ -230,16 +230,16 @@ def _msetnx(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("APPEND", 3, "write denyoom fast", ONE)
 def _append(call: Call, cmd: Command) -> Any:
-    before = call.look(cmd[1], bytes) or b""
+    before = call.lookup_typed(cmd[1], bytes) or b""
     if len(before) + len(cmd[2]) > MAX_STRING_BYTES:
         raise Error(TOO_LONG)
     call.put(cmd[1], before + cmd[2])
     return len(before) + len(cmd[2])
 
 
-def _range(call: Call, cmd: Command) -> Any:
+def _substring_reply(call: Call, cmd: Command) -> Any:
     first, last = integer(cmd[2]), integer(cmd[3])
-    value = call.look(cmd[1], bytes) or b""
+    value = call.lookup_typed(cmd[1], bytes) or b""
     size = len(value)
     if first < 0 and last < 0 and first > last:
         return b""
@@ -250,12 +250,12 @@ def _range(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("GETRANGE", 4, "readonly", ONE)
 def _getrange(call: Call, cmd: Command) -> Any:
-    return _range(call, cmd)
+    return _substring_reply(call, cmd)
 
 
 @COMMANDS.command("SUBSTR", 4, "readonly", ONE)
 def _substr(call: Call, cmd: Command) -> Any:
-    return _range(call, cmd)
+    return _substring_reply(call, cmd)
 
 
 @COMMANDS.command("SETRANGE", 4, "write denyoom", ONE)
@@ -263,7 +263,7 @@ def _setrange(call: Call, cmd: Command) -> Any:
     offset, part = integer(cmd[2]), cmd[3]
     if offset < 0:
         raise Error("ERR offset is out of range")
-    before = call.look(cmd[1], bytes) or b""
+    before = call.lookup_typed(cmd[1], bytes) or b""
     if not part:
         return len(before)
     if offset + len(part) > MAX_STRING_BYTES:
@@ -278,7 +278,7 @@ def _setrange(call: Call, cmd: Command) -> Any:
 
 
 def _increment(call: Call, key: bytes, by: int) -> int:
-    value = call.look(key, bytes)
+    value = call.lookup_typed(key, bytes)
     after = (0 if value is None else integer(value)) + by
     if not -INT64 <= after < INT64:
         raise Error("ERR increment or decrement would overflow")
@@ -311,11 +311,11 @@ def _decrby(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("INCRBYFLOAT", 3, "write denyoom fast", ONE)
 def _incrbyfloat(call: Call, cmd: Command) -> Any:
-    before = call.look(cmd[1], bytes)
+    before = call.lookup_typed(cmd[1], bytes)
     number = parse_long_double(b"0" if before is None else before, NOT_A_FLOAT)
     after = add_long_double(number, parse_long_double(cmd[2], NOT_A_FLOAT))
     call.put(cmd[1], after)
-    call.instead((b"SET", cmd[1], after, b"KEEPTTL"))
+    call.propagate_instead((b"SET", cmd[1], after, b"KEEPTTL"))
     return after
 
 
@@ -325,11 +325,11 @@ def add_long_double(number: Fraction, by: Fraction) -> bytes:
     whole = round(scaled)  # half to even, as printf does
     sign = "-" if whole < 0 else ""
     before, after = divmod(abs(whole), 10**17)
-    text = f"{_digits(before)}.{after:017d}".rstrip("0").rstrip(".")
+    text = f"{_format_decimal(before)}.{after:017d}".rstrip("0").rstrip(".")
     return b"0" if text == "0" else f"{sign}{text}".encode()
 
 
-def _digits(number: int) -> str:
+def _format_decimal(number: int) -> str:
     """Format a number of any length in decimal: Python limits `str` to 4300 digits."""
     parts = []
     while number >= 10**4000:
@@ -362,7 +362,11 @@ def parse_long_double(arg: bytes, error: str) -> Fraction:
     try:
         if not text or text != text.strip() or "_" in text or "/" in text:
             raise ValueError
-        number = _hexadecimal(mantissa, exponent) if "x" in text else _decimal(mantissa, exponent)
+        number = (
+            _parse_hexadecimal_float(mantissa, exponent)
+            if "x" in text
+            else _parse_decimal_float(mantissa, exponent)
+        )
     except ValueError:
         raise Error(error) from None
     # the range of an 80-bit float, including subnormal numbers
@@ -371,11 +375,11 @@ def parse_long_double(arg: bytes, error: str) -> Fraction:
     return _round_to_long_double(number)
 
 
-def _decimal(mantissa: str, exponent: str) -> Fraction:
+def _parse_decimal_float(mantissa: str, exponent: str) -> Fraction:
     return Fraction(mantissa) * Fraction(10) ** int(exponent or "0")
 
 
-def _hexadecimal(mantissa: str, exponent: str) -> Fraction:
+def _parse_hexadecimal_float(mantissa: str, exponent: str) -> Fraction:
     sign = -1 if mantissa.startswith("-") else 1
     whole, _, part = mantissa.lstrip("+-").removeprefix("0x").partition(".")
     # Without any digits, "z" makes `int` raise ValueError.
@@ -402,12 +406,12 @@ def _lcs(call: Call, cmd: Command) -> Any:
     values = [call.peek(key) for key in cmd[1:3]]
     if any(value is not None and not isinstance(value, bytes) for value in values):
         raise Error("ERR The specified keys must contain string values")
-    options = _lcs_options(list(cmd[3:]))
+    options = _parse_lcs_options(list(cmd[3:]))
     one, two = (value if isinstance(value, bytes) else b"" for value in values)
     return _lcs_reply(one, two, *options)
 
 
-def _lcs_options(args: list[bytes]) -> tuple[bool, bool, bool, int]:
+def _parse_lcs_options(args: list[bytes]) -> tuple[bool, bool, bool, int]:
     length = idx = with_length = False
     min_match_len = 0
     while args:

@@ -30,16 +30,17 @@ def synopses() -> dict[str, tuple[str, str]]:
 
 
 @cache
-def arguments(name: str) -> list[Argument]:
+def argument_specs(name: str) -> list[Argument]:
     """Return the specifications of a command's arguments, or [] for an unknown command.
 
-    Each is a dict with `name` and `type`, and optionally `token`, `flags` and nested `arguments`.
+    Each is a dict with `name` and `type`, and optionally `token`, `flags` and nested
+    `argument_specs`.
     """
     _, notation = synopses().get(name, ("", ""))
-    return _sequence(_Tokens(notation))
+    return _parse_sequence(_NotationTokenizer(notation))
 
 
-class _Tokens:
+class _NotationTokenizer:
     def __init__(self, notation: str) -> None:
         self._tokens = _TOKENS.findall(notation)
 
@@ -50,76 +51,78 @@ class _Tokens:
         return str(self._tokens.pop(0))
 
 
-def _sequence(tokens: _Tokens) -> list[Argument]:
+def _parse_sequence(tokens: _NotationTokenizer) -> list[Argument]:
     found = []
     while tokens.peek() not in ("", "|", ")", ")+", "]"):
-        found.append(_item(tokens))
+        found.append(_parse_argument(tokens))
     return found
 
 
-def _alternatives(tokens: _Tokens) -> list[list[Argument]]:
-    found = [_sequence(tokens)]
+def _parse_alternatives(tokens: _NotationTokenizer) -> list[list[Argument]]:
+    found = [_parse_sequence(tokens)]
     while tokens.peek() == "|":
         tokens.take()
-        found.append(_sequence(tokens))
+        found.append(_parse_sequence(tokens))
     return found
 
 
-def _grouped(tokens: _Tokens) -> Argument:
+def _parse_group(tokens: _NotationTokenizer) -> Argument:
     """Parse the content of brackets as one argument."""
-    options = _alternatives(tokens)
+    options = _parse_alternatives(tokens)
     if len(options) == 1:
-        return options[0][0] if len(options[0]) == 1 else _block(options[0])
-    return {"name": _joined(options), "type": "oneof", "arguments": [
-        option[0] if len(option) == 1 else _block(option) for option in options
+        return options[0][0] if len(options[0]) == 1 else _block_argument(options[0])
+    return {"name": _compound_name(options), "type": "oneof", "arguments": [
+        option[0] if len(option) == 1 else _block_argument(option) for option in options
     ]}  # fmt: skip
 
 
-def _block(parts: list[Argument]) -> Argument:
-    return {"name": _joined([parts]), "type": "block", "arguments": parts}
+def _block_argument(parts: list[Argument]) -> Argument:
+    return {"name": _compound_name([parts]), "type": "block", "arguments": parts}
 
 
-def _joined(options: list[list[Argument]]) -> str:
+def _compound_name(options: list[list[Argument]]) -> str:
     return "_".join(argument["name"] for option in options for argument in option)
 
 
-def _item(tokens: _Tokens) -> Argument:
+def _parse_argument(tokens: _NotationTokenizer) -> Argument:
     token = tokens.take()
     if token == "[":
-        result = dict(_grouped(tokens))
+        result = dict(_parse_group(tokens))
         tokens.take()
-        return _flagged(result, "optional")
+        return _with_flag(result, "optional")
     if token == "(":
-        result = dict(_grouped(tokens))
+        result = dict(_parse_group(tokens))
         if tokens.take() == ")+":
-            result = _flagged(result, "multiple")
+            result = _with_flag(result, "multiple")
             if "token" in result:
-                result = _flagged(result, "multiple_token")
+                result = _with_flag(result, "multiple_token")
         return result
-    if not _is_token(token):
-        return _named(token)
+    if not _is_literal_token(token):
+        return _parse_named_argument(token)
     follows = tokens.peek()
     # A literal token directly before an argument or a group belongs to it, as in `COUNT count:i`.
-    if follows == "(" or (follows not in ("", "[", "|", ")", ")+", "]") and not _is_token(follows)):
-        return {**_item(tokens), "token": token}
+    if follows == "(" or (
+        follows not in ("", "[", "|", ")", ")+", "]") and not _is_literal_token(follows)
+    ):
+        return {**_parse_argument(tokens), "token": token}
     return {"name": token.lower(), "type": "pure-token", "token": token}
 
 
-def _is_token(token: str) -> bool:
+def _is_literal_token(token: str) -> bool:
     return token.isupper() or not any(c.isalnum() for c in token)
 
 
-def _named(token: str) -> Argument:
+def _parse_named_argument(token: str) -> Argument:
     name, _, kind = token.removesuffix("+").partition(":")
     result: Argument = {"name": name, "type": "key" if name == "key" else _TYPES[kind]}
-    return _flagged(result, "multiple") if token.endswith("+") else result
+    return _with_flag(result, "multiple") if token.endswith("+") else result
 
 
-def _flagged(argument: Argument, flag: str) -> Argument:
+def _with_flag(argument: Argument, flag: str) -> Argument:
     return {**argument, "flags": [*argument.get("flags", ()), flag]}
 
 
-def usage(container: str) -> Iterator[str]:
+def help_lines(container: str) -> Iterator[str]:
     """Yield the lines of a container command's HELP."""
     yield f"{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
     for name, (_, notation) in synopses().items():
@@ -133,11 +136,11 @@ def usage(container: str) -> Iterator[str]:
 # --- formatting as replies
 
 
-def described(name: str) -> Map:
+def command_docs_entry(name: str) -> Map:
     """Return the entry of COMMAND DOCS for a command."""
     group, _ = synopses().get(name, ("server", ""))
     result = Map([(b"group", group.encode())])
-    if found := arguments(name):
+    if found := argument_specs(name):
         result.append((b"arguments", list(map(_argument_reply, found))))
     return result
 
@@ -155,7 +158,7 @@ def _argument_reply(argument: Argument) -> Map:
     return result
 
 
-def tips(name: str) -> Iterator[bytes]:
+def command_tips(name: str) -> Iterator[bytes]:
     """Yield the tips of COMMAND INFO: why servers with the same data may reply differently."""
     if name in RANDOM:
         yield b"nondeterministic_output"

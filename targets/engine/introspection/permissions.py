@@ -17,8 +17,8 @@ CATEGORIES: Final = (
     "hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous",
     "connection", "transaction", "scripting",
 )  # fmt: skip
-_OF_GROUP: Final = {"generic": "keyspace", "sorted-set": "sortedset"}
-_OF_FLAG: Final = {"readonly": "read"}
+_CATEGORY_BY_GROUP: Final = {"generic": "keyspace", "sorted-set": "sortedset"}
+_CATEGORY_BY_FLAG: Final = {"readonly": "read"}
 # Categories beyond those that flags and groups imply. A container includes its subcommands.
 _EXTRA_CATEGORIES: Final = {
     "connection": "ASKING AUTH CLIENT COMMAND HELLO QUIT READONLY READWRITE RESET SELECT WAIT",
@@ -67,13 +67,13 @@ SHARD_CHANNEL_COMMANDS: Final = ("SPUBLISH", "SSUBSCRIBE", "SUNSUBSCRIBE")
 def categories_of(spec: CommandSpec[Any]) -> list[str]:
     """Return the ACL categories of a command, in Redis's order."""
     family = spec.name.partition("|")[0]
-    found = {_OF_FLAG.get(flag, flag) for flag in spec.flags}
+    found = {_CATEGORY_BY_FLAG.get(flag, flag) for flag in spec.flags}
     group = synopses().get(spec.name, ("",))[0]
     if not (spec.container and spec.arity == -2):
         found.update(
             name for name, members in _EXTRA_CATEGORIES.items() if family in members.split()
         )
-        found.add("" if family.startswith("SORT") else _OF_GROUP.get(group, group))
+        found.add("" if family.startswith("SORT") else _CATEGORY_BY_GROUP.get(group, group))
     if spec.nested:
         found.discard("read")
     found.add("dangerous" if "admin" in found else "")
@@ -85,12 +85,12 @@ def key_flags(spec: CommandSpec[Any], command: Command) -> list[tuple[bytes, Seq
     """Return each key of a command with its access flags. The arity must be valid."""
     if spec.name in SHARD_CHANNEL_COMMANDS:
         return []
-    use = _KEY_FLAGS.get(spec.name) or _KEY_FLAGS.get(spec.name.partition("|")[0])
+    flags_text = _KEY_FLAGS.get(spec.name) or _KEY_FLAGS.get(spec.name.partition("|")[0])
     if spec.name == "SET" and b"GET" in map(bytes.upper, command[3:]):
-        use = "RW access update"
+        flags_text = "RW access update"
     elif spec.name == "BITFIELD":
         changes = {b"SET", b"INCRBY"}.intersection(map(bytes.upper, command[2:]))
-        use = "RW access update" if changes else "RO access"
-    first, _, others = (use or ("RW update" if spec.write else "RO access")).partition("/")
+        flags_text = "RW access update" if changes else "RO access"
+    first, _, others = (flags_text or ("RW update" if spec.write else "RO access")).partition("/")
     keys = spec.keys_of(command)
     return [(key, (others if i and others else first).split()) for i, key in enumerate(keys)]

@@ -21,7 +21,7 @@ from harness.redis.resp import (
     Verbatim,
 )
 from targets.engine.lua.interpreter import Interpreter
-from targets.engine.lua.libraries import Size
+from targets.engine.lua.libraries import SizeLimiter
 from targets.engine.parsing import INT64
 
 MAX_DEPTH = 100  # of nested tables in a reply
@@ -56,9 +56,9 @@ class ReplyConverter:
     def __init__(self, interpreter: Interpreter, protocol: int) -> None:
         self._field, self._tables = interpreter.field, interpreter.tables
         self._protocol = protocol
-        self._size = Size("ERR reply")
+        self._size = SizeLimiter("ERR reply")
 
-    def of(self, value: Any, depth: int = MAX_DEPTH) -> Any:
+    def convert(self, value: Any, depth: int = MAX_DEPTH) -> Any:
         """Convert a Lua value to a reply. Raises `Error` if it is too large."""
         if isinstance(value, bool) and self._protocol == 3:
             return value
@@ -67,23 +67,23 @@ class ReplyConverter:
         if isinstance(value, int | float):
             return _to_integer(value)
         if isinstance(value, bytes):
-            self._size.add(len(value))
+            self._size.add_element(len(value))
             return value
         if not self._tables.is_table(value):
             return None
         if depth == 0:
             return Error("ERR reached lua stack limit")
-        special = self._special(value, depth - 1)
+        special = self._convert_special_table(value, depth - 1)
         if special is not None:
             return special
         replies: list[Any] = []
         # As in Redis, an array ends at its first nil.
         while (each := self._field(value, len(replies) + 1)) is not None:
-            self._size.add()
-            replies.append(self.of(each, depth - 1))
+            self._size.add_element()
+            replies.append(self.convert(each, depth - 1))
         return replies
 
-    def _special(self, table: Any, depth: int) -> Any:
+    def _convert_special_table(self, table: Any, depth: int) -> Any:
         """Convert a table that encodes a non-array reply, such as {err=…}.
 
         Returns None for any other table.
@@ -96,20 +96,25 @@ class ReplyConverter:
         if type(found := field(table, b"double")) in (int, float):
             return Double(found)
         if isinstance(found := field(table, b"big_number"), bytes):
-            return BigNumber(self.of(found))
+            return BigNumber(self.convert(found))
         if tables.is_table(found := field(table, b"verbatim_string")):
             form, text = field(found, b"format"), field(found, b"string")
             if isinstance(form, bytes) and isinstance(text, bytes):
-                return Verbatim(b"%-3.3s:%s" % (form, self.of(text)))
+                return Verbatim(b"%-3.3s:%s" % (form, self.convert(text)))
         if tables.is_table(found := field(table, b"map")):
-            return Map((self.of(k, depth), self.of(v, depth)) for k, v in self._pairs(found))
+            return Map(
+                (self.convert(k, depth), self.convert(v, depth))
+                for k, v in self._size_checked_pairs(found)
+            )
         if tables.is_table(found := field(table, b"set")):
-            return Members(self.of(member, depth) for member, _ in self._pairs(found))
+            return Members(
+                self.convert(member, depth) for member, _ in self._size_checked_pairs(found)
+            )
         return None
 
-    def _pairs(self, table: Any) -> Any:
+    def _size_checked_pairs(self, table: Any) -> Any:
         pairs = self._tables.pairs(table)
-        self._size.expect(len(pairs))
+        self._size.add_table(len(pairs))
         return pairs
 
 

@@ -8,10 +8,10 @@ from typing import Any
 
 from harness.redis.resp import OK, Command, Error, split_line
 from targets.engine.execution import Call, Commands, add_container
-from targets.engine.lua.interpreter import MAX_SOURCE_BYTES, Interpreter, borrowed
+from targets.engine.lua.interpreter import MAX_SOURCE_BYTES, Interpreter, borrow_interpreter
 from targets.engine.lua.scripts import FLAGS, Run, Script
-from targets.engine.parsing import NOT_AN_INTEGER, integer, printable
-from targets.engine.table import counted_keys
+from targets.engine.parsing import NOT_AN_INTEGER, integer, quote_for_error
+from targets.engine.table import numkeys_finder
 
 COMMANDS: Commands = Commands()
 
@@ -26,7 +26,7 @@ def script_sha(text: bytes) -> bytes:
     return hashlib.sha1(text).hexdigest().encode()
 
 
-def arguments(cmd: Command, error: str = NOT_AN_INTEGER) -> tuple[Command, Command]:
+def split_keys_and_argv(cmd: Command, error: str = NOT_AN_INTEGER) -> tuple[Command, Command]:
     """Return the keys that are passed to a script or function, and its other arguments."""
     count = integer(cmd[2], error)
     if count > len(cmd) - 3:
@@ -47,21 +47,21 @@ def split_shebang(text: bytes, error: str) -> tuple[Sequence[bytes], bytes]:
     raise Error(error)
 
 
-def flags_of(text: bytes) -> tuple[Collection[bytes] | None, bytes]:
+def parse_script_flags(text: bytes) -> tuple[Collection[bytes] | None, bytes]:
     """Return a script's flags (None without a `#!` line) and its code. Raises `Error`."""
     if not text.startswith(b"#!"):
         return None, text
     (engine, *options), code = split_shebang(text, "ERR Invalid script shebang")
     if engine != b"#!lua":
-        raise Error(f"ERR Unexpected engine in script shebang: {printable(engine)}")
+        raise Error(f"ERR Unexpected engine in script shebang: {quote_for_error(engine)}")
     flags: list[bytes] = []
     for option in options:
         if not option.startswith(b"flags="):
-            raise Error(f"ERR Unknown lua shebang option: {printable(option)}")
+            raise Error(f"ERR Unknown lua shebang option: {quote_for_error(option)}")
         flags += option[6:].split(b",") if option[6:] else ()
     for flag in flags:
         if flag not in FLAGS:
-            raise Error(f"ERR Unexpected flag in script shebang: {printable(flag)}")
+            raise Error(f"ERR Unexpected flag in script shebang: {quote_for_error(flag)}")
     return flags, code
 
 
@@ -69,7 +69,7 @@ def _load_script(call: Call, interpreter: Interpreter, text: bytes) -> Script:
     """Compile a script, and cache it for EVALSHA."""
     if len(text) > MAX_SOURCE_BYTES:
         raise Error(f"ERR a script has at most {MAX_SOURCE_BYTES} bytes")
-    flags, code = flags_of(text) if call.version.since((7, 0), (0, 0)) else (None, text)
+    flags, code = parse_script_flags(text) if call.version.since((7, 0), (0, 0)) else (None, text)
     try:
         body = interpreter.compiled(code, b"user_script")
     except Error as e:
@@ -79,42 +79,42 @@ def _load_script(call: Call, interpreter: Interpreter, text: bytes) -> Script:
     return Script(body, sha, flags, is_function=False)
 
 
-def _run(call: Call, text: bytes, cmd: Command, *, read_only: bool = False) -> Any:
-    keys, argv = arguments(cmd)
-    with borrowed() as interpreter:
+def _run_script(call: Call, text: bytes, cmd: Command, *, read_only: bool = False) -> Any:
+    keys, argv = split_keys_and_argv(cmd)
+    with borrow_interpreter() as interpreter:
         script = _load_script(call, interpreter, text)
         return Run(call, interpreter, script).reply(keys, argv, read_only=read_only)
 
 
-def _by_sha(call: Call, cmd: Command) -> bytes:
+def _source_by_sha(call: Call, cmd: Command) -> bytes:
     if len(cmd[1]) != 40:
         raise Error(NO_SCRIPT)
     # As in Redis, an invalid numkeys is reported before a missing script.
-    arguments(cmd)
+    split_keys_and_argv(cmd)
     text = call.state.scripts.get(cmd[1].lower())
     if text is None:
         raise Error(NO_SCRIPT)
     return text
 
 
-@COMMANDS.command("EVAL", -3, RUN_FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVAL", -3, RUN_FLAGS, movable=numkeys_finder(2))
 def _eval(call: Call, cmd: Command) -> Any:
-    return _run(call, cmd[1], cmd)
+    return _run_script(call, cmd[1], cmd)
 
 
-@COMMANDS.command("EVALSHA", -3, RUN_FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVALSHA", -3, RUN_FLAGS, movable=numkeys_finder(2))
 def _evalsha(call: Call, cmd: Command) -> Any:
-    return _run(call, _by_sha(call, cmd), cmd)
+    return _run_script(call, _source_by_sha(call, cmd), cmd)
 
 
-@COMMANDS.command("EVAL_RO", -3, "readonly " + RUN_FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVAL_RO", -3, "readonly " + RUN_FLAGS, movable=numkeys_finder(2))
 def _eval_ro(call: Call, cmd: Command) -> Any:
-    return _run(call, cmd[1], cmd, read_only=True)
+    return _run_script(call, cmd[1], cmd, read_only=True)
 
 
-@COMMANDS.command("EVALSHA_RO", -3, "readonly " + RUN_FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVALSHA_RO", -3, "readonly " + RUN_FLAGS, movable=numkeys_finder(2))
 def _evalsha_ro(call: Call, cmd: Command) -> Any:
-    return _run(call, _by_sha(call, cmd), cmd, read_only=True)
+    return _run_script(call, _source_by_sha(call, cmd), cmd, read_only=True)
 
 
 add_container(COMMANDS, "SCRIPT")
@@ -122,7 +122,7 @@ add_container(COMMANDS, "SCRIPT")
 
 @COMMANDS.command("SCRIPT|LOAD", 3, "noscript stale")
 def _script_load(call: Call, cmd: Command) -> Any:
-    with borrowed() as interpreter:
+    with borrow_interpreter() as interpreter:
         return _load_script(call, interpreter, cmd[2]).name
 
 

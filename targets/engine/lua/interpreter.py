@@ -26,9 +26,9 @@ from weakref import WeakKeyDictionary
 from lupa import lua51
 
 from harness.redis.resp import Error
-from targets.engine.lua.libraries import MAX_ELEMENTS, Tables, libraries
+from targets.engine.lua.libraries import MAX_ELEMENTS, TableOperations, build_lua_libraries
 from targets.engine.values import Library
-from targets.engine.version import Version, compatible_with
+from targets.engine.version import Version, reported_redis_version
 
 MAX_MEMORY_BYTES = 128 << 20  # per interpreter
 MAX_GARBAGE_BYTES = MAX_MEMORY_BYTES // 4  # an interpreter that uses more is not reused
@@ -45,14 +45,14 @@ class Budget(Protocol):
 
     units: int
 
-    def more(self) -> int:
+    def next_allowance(self) -> int:
         """Return more units of work when the previous allowance is used up."""
         ...
 
-    def is_over(self) -> bool: ...
+    def is_exceeded(self) -> bool: ...
 
 
-def _no_attributes(thing: Any, name: Any, setting: bool) -> Any:
+def _deny_attribute_access(thing: Any, name: Any, setting: bool) -> Any:
     raise AttributeError("scripts may not access attributes of Python objects")
 
 
@@ -72,8 +72,8 @@ class Interpreter:
         self.on_unspecified: Callable[[str], None] | None = None
         self._memory_bytes = memory_bytes
         self.functions: WeakKeyDictionary[Library, dict[bytes, Any]] = WeakKeyDictionary()
-        self.compiled = lru_cache(maxsize=1000)(self._compiled)
-        self._described = lru_cache(self._describe)
+        self.compiled = lru_cache(maxsize=1000)(self._compile_uncached)
+        self._cached_version_table = lru_cache(self._version_table)
         self._budget: Budget
         # An interruption, such as Ctrl-C or a timeout, of Python code called from Lua. Lua treats
         # it as a script error that `pcall` can catch, so it is re-raised after the run.
@@ -83,38 +83,52 @@ class Interpreter:
             register_eval=False,
             register_builtins=False,
             unpack_returned_tuples=True,
-            attribute_filter=_no_attributes,
+            attribute_filter=_deny_attribute_access,
             max_memory=memory_bytes,
         )
         self._lift_memory_limit()
         python = map(
-            self._callback,
-            (self._is_over, self._more, self._lift_memory_limit, self._set_memory_limit),
+            self._wrap_callback,
+            (
+                self._should_stop,
+                self._next_allowance,
+                self._lift_memory_limit,
+                self._set_memory_limit,
+            ),
         )
-        begin, finish, outside, spend = self._load("bounds", memory_bytes, *python)
-        self._load("functions", MAX_PATTERN_STEPS, spend, *self._load("patterns"))
-        report = self._callback(self._report) if reports_unspecified else None
-        self._compile, self._run, self._register, self.field, null, self._upvalues = self._load(
-            "environment", self._callback(self._library), begin, finish, outside, report
+        begin, finish, outside, spend = self._run_sandbox_chunk("bounds", memory_bytes, *python)
+        self._run_sandbox_chunk(
+            "functions", MAX_PATTERN_STEPS, spend, *self._run_sandbox_chunk("patterns")
         )
-        self.tables = Tables(
+        report = self._wrap_callback(self._report_unspecified) if reports_unspecified else None
+        self._compile, self._run, self._register, self.field, null, self._upvalues = (
+            self._run_sandbox_chunk(
+                "environment",
+                self._wrap_callback(self._call_library_function),
+                begin,
+                finish,
+                outside,
+                report,
+            )
+        )
+        self.tables = TableOperations(
             make=lambda pairs: lua.table_from(dict(pairs)),
             is_table=lambda value: lua51.lua_type(value) == "table",
-            pairs=self._pairs,
+            pairs=self._table_pairs,
             null=null,
             is_null=lambda value: lua51.lua_type(value) == "userdata",
         )
-        self._libraries = libraries(self.tables)
+        self._libraries = build_lua_libraries(self.tables)
 
-    def _pairs(self, table: Any) -> list[tuple[Any, Any]]:
+    def _table_pairs(self, table: Any) -> list[tuple[Any, Any]]:
         pairs = list(islice(table.items(), MAX_ELEMENTS + 1))
         is_watched = self.on_unspecified is not None and len(pairs) > 1
         # Lua specifies the iteration order only for sequences.
         if is_watched and self.tables.array_of(pairs) is None:
-            self._report(b"the order of a Lua table")
+            self._report_unspecified(b"the order of a Lua table")
         return pairs
 
-    def _report(self, what: bytes) -> None:
+    def _report_unspecified(self, what: bytes) -> None:
         if self.on_unspecified is not None:
             self.on_unspecified(f"{what.decode()} in a script")
 
@@ -122,7 +136,7 @@ class Interpreter:
         """Return the variables that a function can reach, each with whether it holds a table."""
         return list(self._upvalues(function).items())
 
-    def _compiled(self, text: bytes, source: bytes) -> Any:
+    def _compile_uncached(self, text: bytes, source: bytes) -> Any:
         """Compile source to a Lua function. Raises `Error` with Lua's message on failure."""
         compiled = self._compile(text, source)
         if isinstance(compiled, tuple):
@@ -145,8 +159,8 @@ class Interpreter:
             callbacks: A function that executes a command, and one that handles the script's other
                 requests. See `run` in environment.lua.
         """
-        python = map(self._callback, callbacks)
-        return self._bounded(self._run, function, version, budget, *inputs, *python)
+        python = map(self._wrap_callback, callbacks)
+        return self._run_within_budget(self._run, function, version, budget, *inputs, *python)
 
     def register(
         self, code: Any, version: Version, budget: Budget, note: Callable[..., Any]
@@ -155,15 +169,17 @@ class Interpreter:
 
         Returns (whether the code succeeded, its result or error).
         """
-        return self._bounded(self._register, code, version, budget, self._callback(note))
+        return self._run_within_budget(
+            self._register, code, version, budget, self._wrap_callback(note)
+        )
 
-    def _bounded(
+    def _run_within_budget(
         self, run: Any, function: Any, version: Version, budget: Budget, *more: Any
     ) -> tuple[bool, Any]:
         self._budget, self._interrupted = budget, None
         self.tables.options.clear()
         try:
-            done, result = run(function, self._described(version), budget.units, *more)
+            done, result = run(function, self._cached_version_table(version), budget.units, *more)
         finally:
             # The budget references a server's data, which an idle interpreter must not keep alive.
             del self._budget
@@ -171,9 +187,9 @@ class Interpreter:
             raise self._interrupted
         return done, result
 
-    def _describe(self, version: Version) -> Any:
+    def _version_table(self, version: Version) -> Any:
         """Return the Lua table that tells environment.lua which server version to emulate."""
-        major, minor, patch = number = compatible_with(version)
+        major, minor, patch = number = reported_redis_version(version)
         return self.lua.table_from({
             b"text": b"%d.%d.%d" % number, b"number": major << 16 | minor << 8 | patch,
             b"valkey": version.kind == "valkey", b"clock": version.since((7, 4), (8, 0)),
@@ -183,7 +199,7 @@ class Interpreter:
 
     # --- callbacks from Lua
 
-    def _callback(self, function: Callable[..., Any]) -> Callable[..., Any]:
+    def _wrap_callback(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap a function for Lua so that an interruption in it is recorded."""
 
         def call(*args: Any) -> Any:
@@ -197,12 +213,12 @@ class Interpreter:
 
         return call
 
-    def _load(self, name: str, *args: Any) -> Any:
+    def _run_sandbox_chunk(self, name: str, *args: Any) -> Any:
         load = self.lua.eval(b"function(text, name) return assert(loadstring(text, name)) end")
         return load(_SOURCES[name], f"={name}".encode())(*args)
 
-    def _library(self, library: bytes, name: bytes, *args: Any) -> tuple[Any, ...]:
-        """Call a function of `libraries`; return (True, results…) or (False, error)."""
+    def _call_library_function(self, library: bytes, name: bytes, *args: Any) -> tuple[Any, ...]:
+        """Call a function of `build_lua_libraries`; return (True, results…) or (False, error)."""
         try:
             found = self._libraries[library.decode()][name.decode()](*args)
         except Error as e:
@@ -211,11 +227,11 @@ class Interpreter:
             return False, b"bad argument to '%s'" % name
         return (True, *found) if isinstance(found, tuple) else (True, found)
 
-    def _is_over(self) -> bool:
-        return self._interrupted is not None or self._budget.is_over()
+    def _should_stop(self) -> bool:
+        return self._interrupted is not None or self._budget.is_exceeded()
 
-    def _more(self) -> int:
-        return 0 if self._interrupted is not None else self._budget.more()
+    def _next_allowance(self) -> int:
+        return 0 if self._interrupted is not None else self._budget.next_allowance()
 
     # The memory limit applies only while a script runs. At other times Lua cannot raise an error,
     # and would abort the process.
@@ -231,7 +247,7 @@ _idle: list[Interpreter] = []
 
 
 @contextmanager
-def borrowed(idle: list[Interpreter] = _idle) -> Iterator[Interpreter]:
+def borrow_interpreter(idle: list[Interpreter] = _idle) -> Iterator[Interpreter]:
     """Borrow an interpreter for exclusive use. `idle` caches at most one for reuse."""
     interpreter = idle.pop() if idle else Interpreter()
     try:
@@ -241,6 +257,6 @@ def borrowed(idle: list[Interpreter] = _idle) -> Iterator[Interpreter]:
             idle.append(interpreter)
 
 
-def forget() -> None:
+def discard_idle_interpreter() -> None:
     """Discard the cached interpreter."""
     _idle.clear()

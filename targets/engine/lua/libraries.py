@@ -4,8 +4,8 @@ Each function takes Lua values (bytes, numbers, booleans, None, tables) and rais
 messages follow Redis 7.0, whose wording differs between libraries.
 
 Lua's instruction and memory limits do not apply inside these functions, so each one limits its
-output with `Size`. The size of the input is no guide: `t = 1` followed by thirty times `t = {t, t}`
-is thirty small tables, but a billion values in JSON.
+output with `SizeLimiter`. The size of the input is no guide: `t = 1` followed by thirty times `t =
+{t, t}` is thirty small tables, but a billion values in JSON.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MAX_BYTES = 64 << 20
 MAX_FORMAT_BYTES = 1 << 16
 MAX_DEPTH = 1000
 MAX_MSGPACK_DEPTH = 16
-OPTIONS = {
+CJSON_DEFAULTS = {
     "encode_max_depth": MAX_DEPTH, "decode_max_depth": MAX_DEPTH, "encode_invalid_numbers": False,
     "encode_keep_buffer": True,
 }  # fmt: skip
@@ -37,35 +37,35 @@ _ESCAPES = {  # the backslash comes first, since the other escapes contain it
     **{bytes([code]): b"\\u%04x" % code for code in (*range(32), 127)},
     b"\b": b"\\b", b"\f": b"\\f", b"\n": b"\\n", b"\r": b"\\r", b"\t": b"\\t",
 }  # fmt: skip
-_PLAIN = bytes(code for code in range(256) if bytes([code]) not in _ESCAPES)
+_UNESCAPED_BYTES = bytes(code for code in range(256) if bytes([code]) not in _ESCAPES)
 
 
-class Size:
+class SizeLimiter:
     """Tracks and limits the size of a result. A table that occurs twice counts twice."""
 
     def __init__(self, what: str) -> None:
         self._what = what
         self._elements = self._bytes = 0
 
-    def add(self, length: int = 0) -> None:
+    def add_element(self, length: int = 0) -> None:
         """Count one element of `length` bytes. Raises `Error` if the result is too large."""
         self._elements += 1
-        self.grow(length)
+        self.add_bytes(length)
 
-    def grow(self, length: int) -> None:
+    def add_bytes(self, length: int) -> None:
         """Count `length` bytes. Raises `Error` if the result is too large."""
         self._bytes += length
         if self._elements > MAX_ELEMENTS or self._bytes > MAX_BYTES:
             raise Error(f"{self._what} too big")
 
-    def expect(self, elements: int) -> None:
+    def add_table(self, elements: int) -> None:
         """Count a table. Raises `Error` if its `elements` would make the result too large."""
         self._elements += TABLE_COST
         if self._elements + elements > MAX_ELEMENTS:
             raise Error(f"{self._what} too big")
 
 
-class Tables:
+class TableOperations:
     """The table operations of a Lua runtime.
 
     Attributes:
@@ -88,7 +88,7 @@ class Tables:
         self.options: dict[str, int] = {}
 
     def option(self, name: str) -> int:
-        return self.options.get(name, OPTIONS[name])
+        return self.options.get(name, CJSON_DEFAULTS[name])
 
     def array_of(self, pairs: Sequence[tuple[Any, Any]]) -> list[Any] | None:
         """Return the values in order if the keys are 1 to n, else None."""
@@ -100,7 +100,7 @@ class Tables:
         return [v for _, v in sorted(pairs)] if len(keys) == len(set(keys)) else None
 
 
-def _option(tables: Tables, name: str) -> Callable[..., Any]:
+def _make_cjson_option_accessor(tables: TableOperations, name: str) -> Callable[..., Any]:
     """Return the cjson function that gets an option, or sets it if passed a value."""
 
     def option(value: Any = None, *_: Any) -> Any:
@@ -114,32 +114,34 @@ def _option(tables: Tables, name: str) -> Callable[..., Any]:
     return option
 
 
-def libraries(tables: Tables) -> dict[str, dict[str, Callable[..., Any]]]:
+def build_lua_libraries(tables: TableOperations) -> dict[str, dict[str, Callable[..., Any]]]:
     """Return the Python implementations of the Lua libraries, as {library: {name: function}}."""
     return {
         "redis": {
             "argument": lambda number: number_text(float(number), shortest=True),
             "sha1hex": lambda text=None, *_: (
-                hashlib.sha1(_text(text, "sha1hex")).hexdigest().encode()
+                hashlib.sha1(_string_argument(text, "sha1hex")).hexdigest().encode()
             ),
         },
         "cjson": {
-            "encode": lambda value=None, *_: _encode(tables, value, 1, Size("JSON text")),
-            "decode": lambda text=None, *_: _decode(tables, text),
-            **{name: _option(tables, name) for name in OPTIONS},
+            "encode": lambda value=None, *_: _json_encode(
+                tables, value, 1, SizeLimiter("JSON text")
+            ),
+            "decode": lambda text=None, *_: _json_decode(tables, text),
+            **{name: _make_cjson_option_accessor(tables, name) for name in CJSON_DEFAULTS},
         },
-        "bit": _BIT,
-        "struct": {"pack": _pack, "unpack": _unpack, "size": _size},
+        "bit": _BIT_LIBRARY,
+        "struct": {"pack": _struct_pack, "unpack": _struct_unpack, "size": _struct_size},
         "cmsgpack": {
-            "pack": lambda *values: _msgpack_all(tables, values),
-            "unpack": lambda text=None, *_: _unmsgpack_some(tables, text)[1:],
-            "unpack_one": lambda text=None, at=0, *_: _unmsgpack_some(tables, text, 1, at),
-            "unpack_limit": lambda *args: _unmsgpack_some(tables, *args[:3]),
+            "pack": lambda *values: _msgpack_encode_all(tables, values),
+            "unpack": lambda text=None, *_: _msgpack_decode_values(tables, text)[1:],
+            "unpack_one": lambda text=None, at=0, *_: _msgpack_decode_values(tables, text, 1, at),
+            "unpack_limit": lambda *args: _msgpack_decode_values(tables, *args[:3]),
         },
     }
 
 
-def _text(value: Any, what: str) -> bytes:
+def _string_argument(value: Any, what: str) -> bytes:
     if isinstance(value, int | float) and not isinstance(value, bool):
         return b"%.14g" % value
     if not isinstance(value, bytes):
@@ -150,8 +152,8 @@ def _text(value: Any, what: str) -> bytes:
 # --- cjson
 
 
-def _encode(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
-    size.add()
+def _json_encode(tables: TableOperations, value: Any, depth: int, size: SizeLimiter) -> bytes:
+    size.add_element()
     if value is None:
         return b"null"
     if isinstance(value, bool):
@@ -167,7 +169,7 @@ def _encode(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
     if depth > tables.option("encode_max_depth"):
         raise Error(f"Cannot serialise, excessive nesting ({depth})")
     pairs = tables.pairs(value)
-    size.expect(len(pairs))
+    size.add_table(len(pairs))
     keys = [k for k, _ in pairs]
     if pairs and all(type(k) in (int, float) and k >= 1 and k == int(k) for k in keys):
         last = int(max(keys))
@@ -175,7 +177,7 @@ def _encode(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
         if last > 10 and last > 2 * len(keys):
             raise Error("Cannot serialise table: excessively sparse array")
         by_index = {int(k): v for k, v in pairs}
-        items = [_encode(tables, by_index.get(i + 1), depth + 1, size) for i in range(last)]
+        items = [_json_encode(tables, by_index.get(i + 1), depth + 1, size) for i in range(last)]
         return b"[" + b",".join(items) + b"]"
     members = []
     for key, each in pairs:
@@ -185,7 +187,7 @@ def _encode(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
             name = b'"%s"' % _json_number(key)
         else:
             raise Error("Cannot serialise table: table key must be a number or string")
-        members.append(name + b":" + _encode(tables, each, depth + 1, size))
+        members.append(name + b":" + _json_encode(tables, each, depth + 1, size))
     return b"{" + b",".join(members) + b"}"
 
 
@@ -195,31 +197,31 @@ def _json_number(value: float) -> bytes:
     return b"%.14g" % value
 
 
-def _json_string(value: bytes, size: Size) -> bytes:
-    size.grow(len(value))
-    special = value.translate(None, _PLAIN)
+def _json_string(value: bytes, size: SizeLimiter) -> bytes:
+    size.add_bytes(len(value))
+    special = value.translate(None, _UNESCAPED_BYTES)
     if special:
-        size.grow(5 * len(special))  # an upper bound
+        size.add_bytes(5 * len(special))  # an upper bound
         for byte, escape in _ESCAPES.items():
             if byte in special:
                 value = value.replace(byte, escape)
     return b'"' + value + b'"'
 
 
-def _decode(tables: Tables, text: Any) -> Any:
-    data = _text(text, "decode")
-    if _elements(data) > MAX_ELEMENTS:
+def _json_decode(tables: TableOperations, text: Any) -> Any:
+    data = _string_argument(text, "decode")
+    if _max_json_values(data) > MAX_ELEMENTS:
         raise Error(f"JSON text has more than {MAX_ELEMENTS} elements")
     try:
         value = json.loads(
-            data.decode("utf-8", "surrogateescape"), object_pairs_hook=_Pairs, strict=False
+            data.decode("utf-8", "surrogateescape"), object_pairs_hook=_JsonObject, strict=False
         )
     except (ValueError, RecursionError):
         raise Error("Expected value but found invalid token at character 1") from None
-    return _from_json(tables, value, 1)
+    return _json_to_lua(tables, value, 1)
 
 
-def _elements(data: bytes) -> int:
+def _max_json_values(data: bytes) -> int:
     """Return an upper bound of the number of values in a JSON text."""
     # Strings may contain delimiters too. Strip them only if the quick count is over the limit.
     if sum(map(data.count, _DELIMITERS)) > MAX_ELEMENTS:
@@ -227,30 +229,30 @@ def _elements(data: bytes) -> int:
     return sum(map(data.count, _DELIMITERS))
 
 
-class _Pairs(list[tuple[str, Any]]):
+class _JsonObject(list[tuple[str, Any]]):
     """The members of a JSON object."""
 
 
-def _from_json(tables: Tables, value: Any, depth: int) -> Any:
+def _json_to_lua(tables: TableOperations, value: Any, depth: int) -> Any:
     if isinstance(value, list) and depth > tables.option("decode_max_depth"):
         raise Error(f"Found too many nested data structures ({depth})")
     if value is None:
         return tables.null
     if isinstance(value, str):
         return value.encode("utf-8", "surrogateescape")
-    if isinstance(value, _Pairs):
+    if isinstance(value, _JsonObject):
         named = {k.encode("utf-8", "surrogateescape"): v for k, v in value}
-        return tables.make([(k, _from_json(tables, v, depth + 1)) for k, v in named.items()])
+        return tables.make([(k, _json_to_lua(tables, v, depth + 1)) for k, v in named.items()])
     if isinstance(value, list):
         items = enumerate(value, 1)
-        return tables.make([(i, _from_json(tables, v, depth + 1)) for i, v in items])
+        return tables.make([(i, _json_to_lua(tables, v, depth + 1)) for i, v in items])
     return value if isinstance(value, bool) else float(value)
 
 
 # --- bit: operations on 32 bits, as in LuaJIT
 
 
-def _bits(value: Any, name: str = "tobit") -> int:
+def _to_uint32(value: Any, name: str = "tobit") -> int:
     try:
         number = float(value)
         return round(number) & 0xFFFFFFFF
@@ -258,56 +260,70 @@ def _bits(value: Any, name: str = "tobit") -> int:
         raise Error(f"bad argument #1 to '{name}' (number expected)") from None
 
 
-def _signed(bits: int) -> int:
+def _to_int32(bits: int) -> int:
     bits &= 0xFFFFFFFF
     return bits - (1 << 32) if bits & 0x80000000 else bits
 
 
-def _fold(join: Callable[[int, int], int]) -> Callable[..., int]:
+def _make_bitwise_function(join: Callable[[int, int], int]) -> Callable[..., int]:
     def run(first: Any = None, *more: Any) -> int:
-        bits = _bits(first)
+        bits = _to_uint32(first)
         for each in more:
-            bits = join(bits, _bits(each))
-        return _signed(bits)
+            bits = join(bits, _to_uint32(each))
+        return _to_int32(bits)
 
     return run
 
 
-def _shift(move: Callable[[int, int], int]) -> Callable[..., int]:
-    return lambda value=None, by=None, *_: _signed(move(_bits(value), _bits(by) & 31))
+def _make_shift_function(move: Callable[[int, int], int]) -> Callable[..., int]:
+    return lambda value=None, by=None, *_: _to_int32(move(_to_uint32(value), _to_uint32(by) & 31))
 
 
 def _tohex(value: Any = None, digits: Any = 8, *_: Any) -> bytes:
-    count = _signed(_bits(digits))
-    text = b"%08x" % _bits(value)
+    count = _to_int32(_to_uint32(digits))
+    text = b"%08x" % _to_uint32(value)
     text = text.upper() if count < 0 else text
     return text[-min(8, abs(count)) :] if count else b""
 
 
-_BIT: dict[str, Callable[..., Any]] = {
-    "tobit": lambda value=None, *_: _signed(_bits(value)),
+_BIT_LIBRARY: dict[str, Callable[..., Any]] = {
+    "tobit": lambda value=None, *_: _to_int32(_to_uint32(value)),
     "tohex": _tohex,
-    "bnot": lambda value=None, *_: _signed(~_bits(value)),
-    "band": _fold(lambda a, b: a & b),
-    "bor": _fold(lambda a, b: a | b),
-    "bxor": _fold(lambda a, b: a ^ b),
-    "lshift": _shift(lambda a, n: a << n),
-    "rshift": _shift(lambda a, n: a >> n),
-    "arshift": _shift(lambda a, n: _signed(a) >> n),
-    "rol": _shift(lambda a, n: a << n | a >> (32 - n)),
-    "ror": _shift(lambda a, n: a >> n | a << (32 - n)),
-    "bswap": lambda value=None, *_: _signed(int.from_bytes(_bits(value).to_bytes(4, "little"))),
+    "bnot": lambda value=None, *_: _to_int32(~_to_uint32(value)),
+    "band": _make_bitwise_function(lambda a, b: a & b),
+    "bor": _make_bitwise_function(lambda a, b: a | b),
+    "bxor": _make_bitwise_function(lambda a, b: a ^ b),
+    "lshift": _make_shift_function(lambda a, n: a << n),
+    "rshift": _make_shift_function(lambda a, n: a >> n),
+    "arshift": _make_shift_function(lambda a, n: _to_int32(a) >> n),
+    "rol": _make_shift_function(lambda a, n: a << n | a >> (32 - n)),
+    "ror": _make_shift_function(lambda a, n: a >> n | a << (32 - n)),
+    "bswap": lambda value=None, *_: _to_int32(
+        int.from_bytes(_to_uint32(value).to_bytes(4, "little"))
+    ),
 }
 
 
 # --- struct
 
-_SIZES = {"b": 1, "B": 1, "h": 2, "H": 2, "l": 8, "L": 8, "T": 8, "i": 4, "I": 4, "f": 4, "d": 8}
+_STRUCT_SIZES = {
+    "b": 1,
+    "B": 1,
+    "h": 2,
+    "H": 2,
+    "l": 8,
+    "L": 8,
+    "T": 8,
+    "i": 4,
+    "I": 4,
+    "f": 4,
+    "d": 8,
+}
 
 
-def _items(form: Any) -> list[tuple[str, int, bool]]:
+def _parse_struct_format(form: Any) -> list[tuple[str, int, bool]]:
     """Parse a format into (letter, size, whether little-endian); `!` sets the alignment."""
-    text = _text(form, "pack").decode("latin-1")
+    text = _string_argument(form, "pack").decode("latin-1")
     if len(text) > MAX_FORMAT_BYTES:
         raise Error(f"format of more than {MAX_FORMAT_BYTES} bytes")
     items: list[tuple[str, int, bool]] = []
@@ -325,8 +341,8 @@ def _items(form: Any) -> list[tuple[str, int, bool]]:
             align = int(digits or 8)
         elif letter in "xsc":
             items.append((letter, int(digits or (letter != "s")), little))
-        elif letter in _SIZES:
-            size = int(digits) if digits else _SIZES[letter]
+        elif letter in _STRUCT_SIZES:
+            size = int(digits) if digits else _STRUCT_SIZES[letter]
             if size > 32:
                 raise Error(f"integral size {size} is larger than limit of 32")
             pad = -offset % min(align, size) if size else 0
@@ -341,9 +357,9 @@ def _items(form: Any) -> list[tuple[str, int, bool]]:
 _MISSING: Any = object()
 
 
-def _pack(form: Any = None, *values: Any) -> bytes:
-    parts, left, total = list[bytes](), iter(values), Size("packed string")
-    for letter, size, little in _items(form):
+def _struct_pack(form: Any = None, *values: Any) -> bytes:
+    parts, left, total = list[bytes](), iter(values), SizeLimiter("packed string")
+    for letter, size, little in _parse_struct_format(form):
         if letter == "x":
             parts.append(b"\0" * size)
             continue
@@ -351,9 +367,9 @@ def _pack(form: Any = None, *values: Any) -> bytes:
         if value is _MISSING:
             raise Error("bad argument to 'pack' (no value)")
         if letter == "s":
-            parts.append(_text(value, "pack") + b"\0")
+            parts.append(_string_argument(value, "pack") + b"\0")
         elif letter == "c":
-            data = _text(value, "pack")
+            data = _string_argument(value, "pack")
             if len(data) < size:
                 raise Error("string too short")
             parts.append(data[:size] if size else data)
@@ -362,16 +378,16 @@ def _pack(form: Any = None, *values: Any) -> bytes:
         else:
             bits = int(float(value)) & ((1 << 8 * size) - 1)
             parts.append(bits.to_bytes(size, "little" if little else "big"))
-        total.add(len(parts[-1]))
+        total.add_element(len(parts[-1]))
     return b"".join(parts)
 
 
-def _unpack(form: Any = None, data: Any = None, start: Any = 1, *_: Any) -> tuple[Any, ...]:
-    text, at, found = _text(data, "unpack"), int(start) - 1, list[Any]()
-    total = Size("unpacked string")
+def _struct_unpack(form: Any = None, data: Any = None, start: Any = 1, *_: Any) -> tuple[Any, ...]:
+    text, at, found = _string_argument(data, "unpack"), int(start) - 1, list[Any]()
+    total = SizeLimiter("unpacked string")
     if at < 0:
         raise Error("offset must be 1 or greater")
-    for letter, size, little in _items(form):
+    for letter, size, little in _parse_struct_format(form):
         if letter == "s":
             end = text.find(b"\0", at)
             if end < 0:
@@ -385,7 +401,7 @@ def _unpack(form: Any = None, data: Any = None, start: Any = 1, *_: Any) -> tupl
             size = int(found.pop())
         if size < 0 or at + size > len(text):
             raise Error("data string too short")
-        total.add(size)
+        total.add_element(size)
         piece, at = text[at : at + size], at + size
         if letter == "c":
             found.append(piece)
@@ -397,8 +413,8 @@ def _unpack(form: Any = None, data: Any = None, start: Any = 1, *_: Any) -> tupl
     return (*found, at + 1)
 
 
-def _size(form: Any = None, *_: Any) -> int:
-    items = _items(form)
+def _struct_size(form: Any = None, *_: Any) -> int:
+    items = _parse_struct_format(form)
     if any(letter == "s" or (letter == "c" and not size) for letter, size, _ in items):
         raise Error("variable-size format in size")
     return sum(size for _, size, _ in items)
@@ -407,13 +423,13 @@ def _size(form: Any = None, *_: Any) -> int:
 # --- cmsgpack
 
 
-def _msgpack_all(tables: Tables, values: Sequence[Any]) -> bytes:
-    size = Size("packed string")
-    return b"".join(_msgpack(tables, value, 0, size) for value in values)
+def _msgpack_encode_all(tables: TableOperations, values: Sequence[Any]) -> bytes:
+    size = SizeLimiter("packed string")
+    return b"".join(_msgpack_encode(tables, value, 0, size) for value in values)
 
 
-def _msgpack(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
-    size.add(len(value) if isinstance(value, bytes) else 0)
+def _msgpack_encode(tables: TableOperations, value: Any, depth: int, size: SizeLimiter) -> bytes:
+    size.add_element(len(value) if isinstance(value, bytes) else 0)
     if value is None:
         return b"\xc0"
     if isinstance(value, bool):
@@ -423,22 +439,24 @@ def _msgpack(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
             if math.isfinite(value) else False  # fmt: skip
         return _msgpack_integer(int(value)) if whole else _msgpack_double(value)
     if isinstance(value, bytes):
-        return _head(len(value), 0xA0, 32, (0xD9, 0xDA, 0xDB)) + value
+        return _msgpack_length_header(len(value), 0xA0, 32, (0xD9, 0xDA, 0xDB)) + value
     if not tables.is_table(value) or depth == MAX_MSGPACK_DEPTH:
         return b"\xc0"
     pairs = tables.pairs(value)
-    size.expect(len(pairs))
+    size.add_table(len(pairs))
     array = tables.array_of(pairs)
     if array is not None and pairs:
-        items = [_msgpack(tables, each, depth + 1, size) for each in array]
-        return _head(len(items), 0x90, 16, (None, 0xDC, 0xDD)) + b"".join(items)
+        items = [_msgpack_encode(tables, each, depth + 1, size) for each in array]
+        return _msgpack_length_header(len(items), 0x90, 16, (None, 0xDC, 0xDD)) + b"".join(items)
     if not pairs:
         return b"\x90"
-    items = [_msgpack(tables, each, depth + 1, size) for pair in pairs for each in pair]
-    return _head(len(pairs), 0x80, 16, (None, 0xDE, 0xDF)) + b"".join(items)
+    items = [_msgpack_encode(tables, each, depth + 1, size) for pair in pairs for each in pair]
+    return _msgpack_length_header(len(pairs), 0x80, 16, (None, 0xDE, 0xDF)) + b"".join(items)
 
 
-def _head(count: int, fix: int, fix_max: int, kinds: tuple[int | None, int, int]) -> bytes:
+def _msgpack_length_header(
+    count: int, fix: int, fix_max: int, kinds: tuple[int | None, int, int]
+) -> bytes:
     """Encode the header of a string, array or map with `count` elements.
 
     Args:
@@ -477,34 +495,38 @@ def _msgpack_double(value: float) -> bytes:
     return b"\xcb" + struct.pack(">d", value)
 
 
-def _unmsgpack_some(tables: Tables, text: Any, limit: Any = 0, start: Any = 0) -> tuple[Any, ...]:
+def _msgpack_decode_values(
+    tables: TableOperations, text: Any, limit: Any = 0, start: Any = 0
+) -> tuple[Any, ...]:
     """Decode up to `limit` values (0 for all); return the next offset or -1, then the values."""
-    data, at, found = _text(text, "unpack"), int(start), list[Any]()
+    data, at, found = _string_argument(text, "unpack"), int(start), list[Any]()
     if not 0 <= at <= len(data) or limit < 0:
         raise Error(f"Invalid request to unpack with offset of {at} and limit of {int(limit)}.")
-    size = Size("unpacked value")
+    size = SizeLimiter("unpacked value")
     try:
         while at < len(data) and (not limit or len(found) < limit):
-            value, at = _unmsgpack(tables, data, at, 0, size)
+            value, at = _msgpack_decode(tables, data, at, 0, size)
             found.append(value)
     except (IndexError, struct.error):
         raise Error("Missing bytes in input.") from None
     return at if at < len(data) else -1, *found
 
 
-_NUMBERS = {
+_MSGPACK_NUMBER_FORMATS = {
     0xCA: ">f", 0xCB: ">d", 0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q", 0xD0: ">b",
     0xD1: ">h", 0xD2: ">i", 0xD3: ">q",
 }  # fmt: skip
 # By type byte: the width of the length field, and whether a string, array or map follows.
-_COUNTED = {
+_MSGPACK_SIZED_TYPES = {
     0xC4: (1, "s"), 0xC5: (2, "s"), 0xC6: (4, "s"), 0xD9: (1, "s"), 0xDA: (2, "s"), 0xDB: (4, "s"),
     0xDC: (2, "a"), 0xDD: (4, "a"), 0xDE: (2, "m"), 0xDF: (4, "m"),
 }  # fmt: skip
 
 
-def _unmsgpack(tables: Tables, data: bytes, at: int, depth: int, size: Size) -> tuple[Any, int]:
-    size.add()
+def _msgpack_decode(
+    tables: TableOperations, data: bytes, at: int, depth: int, size: SizeLimiter
+) -> tuple[Any, int]:
+    size.add_element()
     kind, at = data[at], at + 1
     if depth > MAX_DEPTH:
         raise Error("Bad data format in input.")
@@ -512,11 +534,13 @@ def _unmsgpack(tables: Tables, data: bytes, at: int, depth: int, size: Size) -> 
         return float(kind if kind < 0x80 else kind - 256), at
     if kind in (0xC0, 0xC2, 0xC3):
         return {0xC0: None, 0xC2: False, 0xC3: True}[kind], at
-    if kind in _NUMBERS:
-        width = struct.calcsize(_NUMBERS[kind])
-        return float(struct.unpack(_NUMBERS[kind], data[at : at + width])[0]), at + width
-    if kind in _COUNTED:
-        width, what = _COUNTED[kind]
+    if kind in _MSGPACK_NUMBER_FORMATS:
+        width = struct.calcsize(_MSGPACK_NUMBER_FORMATS[kind])
+        return float(
+            struct.unpack(_MSGPACK_NUMBER_FORMATS[kind], data[at : at + width])[0]
+        ), at + width
+    if kind in _MSGPACK_SIZED_TYPES:
+        width, what = _MSGPACK_SIZED_TYPES[kind]
         if at + width > len(data):
             raise IndexError
         count, at = int.from_bytes(data[at : at + width], "big"), at + width
@@ -533,8 +557,8 @@ def _unmsgpack(tables: Tables, data: bytes, at: int, depth: int, size: Size) -> 
     for i in range(count):
         key: Any = i + 1
         if what == "m":
-            key, at = _unmsgpack(tables, data, at, depth + 1, size)
-        value, at = _unmsgpack(tables, data, at, depth + 1, size)
+            key, at = _msgpack_decode(tables, data, at, depth + 1, size)
+        value, at = _msgpack_decode(tables, data, at, depth + 1, size)
         if key is None or key != key:  # Lua's own error for NaN would not be caught
             raise Error("Bad data format in input.")
         pairs.append((key, value))

@@ -73,8 +73,8 @@ class Run:
         self.units = PAUSE_UNITS if self._pauses else MAX_UNITS
         self._clock = clock = call.state.clock
         self._since_ns = 0 if clock is None else clock()  # the start, or the last pause
-        self._before = len(call.effects)
-        self._ended: Error | None = None
+        self._first_effect_index = len(call.effects)
+        self._abort_error: Error | None = None
         self._wrote = False  # not counting deletions of expired keys
         self._protocol = 2
         self._rng = call.context.rng
@@ -95,16 +95,16 @@ class Run:
         try:
             inputs = lua.table(*keys), lua.table(*argv), script.is_function
             done, result = self._interpreter.run(
-                script.body, call.version, self, inputs, self._command, self._request
+                script.body, call.version, self, inputs, self._on_command, self._on_request
             )
-            if not done or self._ended is not None:
-                raise self._failure(result)
-            return ReplyConverter(self._interpreter, self._protocol).of(result)
+            if not done or self._abort_error is not None:
+                raise self._failure_error(result)
+            return ReplyConverter(self._interpreter, self._protocol).convert(result)
         finally:
             call.deny, call.in_script, call.context.may_block = deny, False, may_block
-            effects = call.effects[self._before :]
+            effects = call.effects[self._first_effect_index :]
             if len(effects) > 1:
-                call.effects[self._before :] = [(b"MULTI",), *effects, (b"EXEC",)]
+                call.effects[self._first_effect_index :] = [(b"MULTI",), *effects, (b"EXEC",)]
 
     def _check_flags(self, *, read_only: bool) -> None:
         flags, call = self._script.flags, self._call
@@ -117,10 +117,10 @@ class Run:
         if may_write(flags) and call.deny is not None:
             raise call.deny
 
-    def _failure(self, raised: Any) -> Error:
+    def _failure_error(self, raised: Any) -> Error:
         script = self._script
-        if self._ended is not None:
-            return self._ended
+        if self._abort_error is not None:
+            return self._abort_error
         text, at = error_details(self._interpreter, raised)
         if at is None:  # after a tail call the line is unknown
             at = "user_function:1" if script.is_function else "user_script:1"
@@ -129,32 +129,32 @@ class Run:
 
     # --- the budget
 
-    def more(self) -> int:
-        if self._ended is not None:
+    def next_allowance(self) -> int:
+        if self._abort_error is not None:
             return 0
         if self._caller is None or not self._pauses:
-            self._ended = Error("ERR script ran for too long")
+            self._abort_error = Error("ERR script ran for too long")
             return 0
         try:
             self._caller.pause(wrote=self._wrote)
         except Error as e:
-            self._ended = e
+            self._abort_error = e
         self._since_ns = 0 if self._clock is None else self._clock()
         return PAUSE_UNITS
 
-    def is_over(self) -> bool:
+    def is_exceeded(self) -> bool:
         limit_ns = PAUSE_NS if self._pauses else MAX_SECONDS * 1e9
         if self._clock is not None and self._clock() - self._since_ns > limit_ns:
-            self.more()
-        return self._ended is not None
+            self.next_allowance()
+        return self._abort_error is not None
 
     # --- callbacks from the script
 
-    def _command(self, table: Any) -> Any:
+    def _on_command(self, table: Any) -> Any:
         call, flags, args = self._call, self._script.flags, tuple(table.values())
         try:
-            if self._ended is not None:
-                raise self._ended
+            if self._abort_error is not None:
+                raise self._abort_error
             self._check_args(args)
             if self._caller is None:
                 reply = self._execute(args)
@@ -183,7 +183,12 @@ class Run:
     def _execute(self, command: Command) -> Any:
         call, local = self._call, self._call.context.local
         spec = None if local is None else find(call.table, command)
-        if local and spec and spec.fits(command) and not all(map(local, spec.keys_of(command))):
+        if (
+            local
+            and spec
+            and spec.has_valid_arity(command)
+            and not all(map(local, spec.keys_of(command)))
+        ):
             return Error("ERR Script attempted to access a non local key in a cluster node")
         before = len(call.effects)
         reply = call.run(command)
@@ -192,7 +197,7 @@ class Run:
             self._wrote = spec is not None and "readonly" not in spec.flags
         return reply
 
-    def _request(self, table: Any) -> Any:
+    def _on_request(self, table: Any) -> Any:
         what, *args = table.values()
         try:
             return self._handle_request(what, tuple(args))
@@ -221,5 +226,5 @@ class Run:
                     )
             case b"may":
                 self._check_args(args)
-                return self._caller is None or self._caller.may(args)
+                return self._caller is None or self._caller.is_allowed(args)
         return None

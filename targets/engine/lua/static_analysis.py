@@ -45,16 +45,16 @@ _API: Final = (b"redis", b"server")
 _CALLS: Final = (b"call", b"pcall")
 
 
-class AnyDeclared:
+class AnyDeclaredKey:
     """Stands for any element of KEYS."""
 
 
 # The statically known value of an argument: a constant, an index into KEYS, any element of KEYS, or
 # None if it is unknown.
-Argument = bytes | int | type[AnyDeclared] | None
+Argument = bytes | int | type[AnyDeclaredKey] | None
 
 
-class Site(NamedTuple):
+class CallSite(NamedTuple):
     """A place in the source that calls a command.
 
     Attributes:
@@ -72,7 +72,7 @@ class Site(NamedTuple):
     unused: bool = False
 
 
-class Source(NamedTuple):
+class ScriptAnalysis(NamedTuple):
     """The facts about a script that are known without running it.
 
     Attributes:
@@ -85,7 +85,7 @@ class Source(NamedTuple):
     """
 
     marked: bytes
-    sites: Sequence[Site]
+    sites: Sequence[CallSite]
     complete: bool
     sequential: bool
     unconditional: bool
@@ -93,13 +93,13 @@ class Source(NamedTuple):
 
 
 @lru_cache(1000)
-def analysed(code: bytes) -> Source:
+def analyse_script(code: bytes) -> ScriptAnalysis:
     """Analyse Lua code. The result has no meaning for code that does not compile."""
-    tokens = _Tokens(code)
-    calls, complete = tokens.calls()
+    tokens = _TokenizedScript(code)
+    calls, complete = tokens.find_command_calls()
     # Order by closing parenthesis, since a call in another call's arguments runs first.
     calls.sort(key=lambda call: tokens.closing[call[1]])
-    sites = [tokens.site(*call) for call in calls]
+    sites = [tokens.describe_call_site(*call) for call in calls]
     marks = sorted(
         (tokens.offsets[paren + 1] + 1, number)
         for number, (_, paren) in enumerate(calls)
@@ -109,7 +109,7 @@ def analysed(code: bytes) -> Source:
     for offset, number in marks:
         parts += [code[done:offset], b"%b%d%b" % (SITE_MARK, number, SITE_MARK)]
         done = offset
-    return Source(
+    return ScriptAnalysis(
         b"".join([*parts, code[done:]]),
         sites,
         complete and _REFLECTIVE.isdisjoint(tokens.texts),
@@ -119,7 +119,7 @@ def analysed(code: bytes) -> Source:
     )
 
 
-class _Tokens:
+class _TokenizedScript:
     """The tokens of a script, with their nesting. All positions are token indexes.
 
     Attributes:
@@ -150,7 +150,7 @@ class _Tokens:
         self.bindings = Counter(
             name for name, uses in self._uses.items() for at in uses if self._may_bind(at)
         )
-        self._constants = dict(self._declarations())
+        self._constants = dict(self._alias_declarations())
         self._keys_intact = all(map(self._only_reads_keys, self._uses.get(b"KEYS", ())))
 
     def _in_brackets(self, at: int) -> bool:
@@ -168,7 +168,7 @@ class _Tokens:
         before, after = texts[at - 1], texts[at + 1]
         return before in (b"local", b"function", b",") or after in (b"=", b",", b"in")
 
-    def _declarations(self) -> Iterator[tuple[bytes, range]]:
+    def _alias_declarations(self) -> Iterator[tuple[bytes, range]]:
         """Yield the locals that are bound once, to `a[b]` or `a.b`, each with that expression."""
         texts = self.texts
         for at in self._uses.get(b"local", ()):
@@ -200,7 +200,7 @@ class _Tokens:
         is_value = self._in_brackets(at) or any(at in span for span in self._constants.values())
         return is_value or texts[self.closing[at + 1] + 1] not in (b"=", b",")
 
-    def calls(self) -> tuple[list[tuple[int, int]], bool]:
+    def find_command_calls(self) -> tuple[list[tuple[int, int]], bool]:
         """Find the calls of `redis.call` and `redis.pcall`, also through local aliases.
 
         Returns the positions (first token, opening parenthesis) of each call, and whether the
@@ -225,9 +225,9 @@ class _Tokens:
                     complete = False
         return calls, complete
 
-    def site(self, first: int, paren: int) -> Site:
+    def describe_call_site(self, first: int, paren: int) -> CallSite:
         texts, end = self.texts, self.closing[paren]
-        spans = self._elements(paren)
+        spans = self._split_expressions(paren)
         last = texts[end - 1]
         # A call may also have a table or a string in place of parentheses.
         spreads = last in (b")", b"...") or (
@@ -242,10 +242,10 @@ class _Tokens:
         catches = b"pcall" in self._uses or b"xpcall" in self._uses
         returned = texts[first - 1] == b"return" and self._parents[first] < 0 and not texts[end + 1]
         unused = not catches and (is_statement or self._is_never_read(range(first, end + 1)))
-        arguments = [*map(self._argument, spans)]
-        return Site(arguments, spreads, is_statement and not catches, returned, unused)
+        arguments = [*map(self._static_argument, spans)]
+        return CallSite(arguments, spreads, is_statement and not catches, returned, unused)
 
-    def _elements(self, bracket: int) -> list[range]:
+    def _split_expressions(self, bracket: int) -> list[range]:
         """Return the comma-separated expressions within a bracket."""
         texts, end = self.texts, self.closing[bracket]
         commas = [
@@ -262,8 +262,8 @@ class _Tokens:
         texts, brace = self.texts, self._parents[call.start]
         if brace < 3 or (texts[brace - 3], *texts[brace - 1 : brace + 1]) != (b"local", b"=", b"{"):
             return False
-        name, elements = texts[brace - 2], self._elements(brace)
-        if call not in elements or not all(map(self._is_call, elements)):
+        name, elements = texts[brace - 2], self._split_expressions(brace)
+        if call not in elements or not all(map(self._is_single_command_call, elements)):
             return False
         read = set()
         for at in self._uses.get(name, ()):
@@ -283,13 +283,13 @@ class _Tokens:
             elements.index(call) + 1 not in read
         )
 
-    def _is_call(self, span: range) -> bool:
+    def _is_single_command_call(self, span: range) -> bool:
         """Return whether an expression consists of one call of a command."""
         api, dot, function, paren = self.texts[span.start : span.start + 4]
         is_call = api in _API and dot == b"." and function in _CALLS and paren == b"("
         return is_call and self.closing[span.start + 3] == span.stop - 1
 
-    def _argument(self, span: range) -> Argument:
+    def _static_argument(self, span: range) -> Argument:
         if len(span) == 1:
             if string := _PLAIN_STRING.fullmatch(self.texts[span.start]):
                 return string[2]
@@ -298,7 +298,7 @@ class _Tokens:
         if not self._keys_intact:
             return None
         if texts == [b"unpack", b"(", b"KEYS", b")"]:
-            return AnyDeclared
+            return AnyDeclaredKey
         if texts[:2] != [b"KEYS", b"["] or self.closing[span.start + 1] != span.stop - 1:
             return None
-        return int(texts[2]) if len(texts) == 4 and texts[2].isdigit() else AnyDeclared
+        return int(texts[2]) if len(texts) == 4 and texts[2].isdigit() else AnyDeclaredKey

@@ -21,10 +21,10 @@ _MAX_INDEX: Final = 2**64 - 2
 _MAX_RANGE: Final = 1_000_000  # positions in a reply to ARGETRANGE
 
 
-def _parse_index(word: bytes) -> int:
-    if not word.isdigit() or len(word) > 20 or int(word) > _MAX_INDEX:
+def _parse_index(arg: bytes) -> int:
+    if not arg.isdigit() or len(arg) > 20 or int(arg) > _MAX_INDEX:
         raise BadSyntax
-    return int(word)
+    return int(arg)
 
 
 def _field_for_index(index: int) -> bytes:
@@ -35,19 +35,19 @@ def _field_for_index(index: int) -> bytes:
 
 def _get_array(call: Call, key: bytes) -> Array:
     """Return the array at a key, or a new, unstored array if the key is absent."""
-    found: Array | None = call.look(key, Array)
+    found: Array | None = call.lookup_typed(key, Array)
     return Array() if found is None else found
 
 
-def _indexes(array: Array) -> list[int]:
+def _used_indexes(array: Array) -> list[int]:
     return sorted(int(field) for field in array if field != _CURSOR)
 
 
-def _count(array: Array) -> int:
+def _value_count(array: Array) -> int:
     return len(array) - (_CURSOR in array)
 
 
-def _cursor(array: Array) -> int:
+def _get_cursor(array: Array) -> int:
     return int(array.get(_CURSOR, 0))
 
 
@@ -58,13 +58,13 @@ def _set_cursor(array: Array, index: int) -> None:
         array.pop(_CURSOR, None)
 
 
-def _pairs(words: Sequence[bytes]) -> Iterable[tuple[bytes, bytes]]:
-    if len(words) % 2:
+def _argument_pairs(args: Sequence[bytes]) -> Iterable[tuple[bytes, bytes]]:
+    if len(args) % 2:
         raise BadSyntax
-    return zip(words[::2], words[1::2], strict=True)
+    return zip(args[::2], args[1::2], strict=True)
 
 
-def _store(call: Call, key: bytes, values: Iterable[tuple[int, bytes]]) -> int:
+def _store_values(call: Call, key: bytes, values: Iterable[tuple[int, bytes]]) -> int:
     """Store values by index; return how many positions were empty."""
     fields = {_field_for_index(index): value for index, value in values}
     array = _get_array(call, key)
@@ -74,10 +74,10 @@ def _store(call: Call, key: bytes, values: Iterable[tuple[int, bytes]]) -> int:
     return len(array) - before
 
 
-def _delete(call: Call, key: bytes, indexes: Iterable[int]) -> int:
+def _delete_indexes(call: Call, key: bytes, indexes: Iterable[int]) -> int:
     array = _get_array(call, key)
     deleted = sum(array.pop(_field_for_index(index), None) is not None for index in indexes)
-    if deleted and not _count(array):
+    if deleted and not _value_count(array):
         call.remove(key)
     elif deleted:
         call.touch(key)
@@ -86,30 +86,34 @@ def _delete(call: Call, key: bytes, indexes: Iterable[int]) -> int:
 
 @COMMANDS.command("ARSET", -4, "write denyoom fast", ONE)
 def _arset(call: Call, cmd: Command) -> Any:
-    return _store(call, cmd[1], enumerate(cmd[3:], _parse_index(cmd[2])))
+    return _store_values(call, cmd[1], enumerate(cmd[3:], _parse_index(cmd[2])))
 
 
 @COMMANDS.command("ARMSET", -4, "write denyoom fast", ONE)
 def _armset(call: Call, cmd: Command) -> Any:
-    return _store(call, cmd[1], [(_parse_index(index), value) for index, value in _pairs(cmd[2:])])
+    return _store_values(
+        call, cmd[1], [(_parse_index(index), value) for index, value in _argument_pairs(cmd[2:])]
+    )
 
 
 @COMMANDS.command("ARDEL", -3, "write fast", ONE)
 def _ardel(call: Call, cmd: Command) -> Any:
-    return _delete(call, cmd[1], [*map(_parse_index, cmd[2:])])
+    return _delete_indexes(call, cmd[1], [*map(_parse_index, cmd[2:])])
 
 
 @COMMANDS.command("ARDELRANGE", -4, "write", ONE)
 def _ardelrange(call: Call, cmd: Command) -> Any:
-    ranges = [sorted(map(_parse_index, bounds)) for bounds in _pairs(cmd[2:])]
-    held = _indexes(_get_array(call, cmd[1]))
-    return _delete(call, cmd[1], [i for i in held if any(low <= i <= high for low, high in ranges)])
+    ranges = [sorted(map(_parse_index, bounds)) for bounds in _argument_pairs(cmd[2:])]
+    used = _used_indexes(_get_array(call, cmd[1]))
+    return _delete_indexes(
+        call, cmd[1], [i for i in used if any(low <= i <= high for low, high in ranges)]
+    )
 
 
 @COMMANDS.command("ARINSERT", -3, "write denyoom fast", ONE)
 def _arinsert(call: Call, cmd: Command) -> Any:
-    first = _cursor(_get_array(call, cmd[1]))
-    _store(call, cmd[1], enumerate(cmd[2:], first))
+    first = _get_cursor(_get_array(call, cmd[1]))
+    _store_values(call, cmd[1], enumerate(cmd[2:], first))
     last = first + len(cmd) - 3
     _set_cursor(_get_array(call, cmd[1]), last + 1)
     return last
@@ -133,11 +137,11 @@ def _arring(call: Call, cmd: Command) -> Any:
     array = _get_array(call, cmd[1])
     _resize_ring(array, size)
     for value in cmd[3:]:
-        index = _cursor(array) % size
+        index = _get_cursor(array) % size
         array[_field_for_index(index)] = value
         _set_cursor(array, index + 1)
     call.put(cmd[1], array)
-    return _cursor(array) - 1
+    return _get_cursor(array) - 1
 
 
 def _resize_ring(array: Array, size: int) -> None:
@@ -146,7 +150,7 @@ def _resize_ring(array: Array, size: int) -> None:
     This happens if the ring shrinks, or if it grows after it has wrapped around. Values are
     retained from the newest backwards, up to the first empty position.
     """
-    length, cursor = max(map(int, array.keys() - {_CURSOR}), default=-1) + 1, _cursor(array)
+    length, cursor = max(map(int, array.keys() - {_CURSOR}), default=-1) + 1, _get_cursor(array)
     if size == length or (size > length and not 0 < cursor < length):
         return
     newest: list[bytes] = []
@@ -168,7 +172,7 @@ def _arget(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("ARMGET", -3, "readonly fast", ONE)
 def _armget(call: Call, cmd: Command) -> Any:
     array = _get_array(call, cmd[1])
-    return [array.get(_field_for_index(_parse_index(word))) for word in cmd[2:]]
+    return [array.get(_field_for_index(_parse_index(arg))) for arg in cmd[2:]]
 
 
 @COMMANDS.command("ARGETRANGE", 4, "readonly", ONE)
@@ -186,7 +190,7 @@ def _arscan(call: Call, cmd: Command) -> Any:
     if len(cmd) > 4 and (len(cmd) != 6 or cmd[4].upper() != b"LIMIT" or integer(cmd[5]) <= 0):
         raise BadSyntax
     array = _get_array(call, cmd[1])
-    found = [index for index in _indexes(array) if min(start, end) <= index <= max(start, end)]
+    found = [index for index in _used_indexes(array) if min(start, end) <= index <= max(start, end)]
     found = found if start <= end else found[::-1]
     limit = integer(cmd[5]) if len(cmd) > 4 else None
     return [[index, array[_field_for_index(index)]] for index in found[:limit]]
@@ -194,15 +198,15 @@ def _arscan(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("ARLEN", 2, "readonly fast", ONE)
 def _arlen(call: Call, cmd: Command) -> Any:
-    return max(_indexes(_get_array(call, cmd[1])), default=-1) + 1
+    return max(_used_indexes(_get_array(call, cmd[1])), default=-1) + 1
 
 
 @COMMANDS.command("ARCOUNT", 2, "readonly fast", ONE)
 def _arcount(call: Call, cmd: Command) -> Any:
-    return _count(_get_array(call, cmd[1]))
+    return _value_count(_get_array(call, cmd[1]))
 
 
 @COMMANDS.command("ARNEXT", 2, "readonly fast", ONE)
 def _arnext(call: Call, cmd: Command) -> Any:
-    cursor = _cursor(_get_array(call, cmd[1]))
+    cursor = _get_cursor(_get_array(call, cmd[1]))
     return cursor if cursor <= _MAX_INDEX else None

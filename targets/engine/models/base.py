@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple, Self
 
 from harness.models.base import INCONSISTENT
 from harness.redis.resp import to_resp2
-from targets.engine.frozen_state import Deadline
+from targets.engine.frozen_state import UncertainExpiry
 from targets.engine.models.replies import reply_of
-from targets.engine.version import Version, names_version, version_named
+from targets.engine.version import Version, contains_version, parse_version
 
 MAX_CACHED_STEPS: Final = 100_000
 WATCH: Final = "WATCH"
@@ -48,7 +48,7 @@ def recorded_reply(words: Sequence[Any], reply: Any, *, shortest: bool) -> Any:
 
     With `shortest`, doubles have their shortest round-trip text, as since Redis 7.2.
     """
-    if isinstance(reply, Deadline):
+    if isinstance(reply, UncertainExpiry):
         reply = int(reply)
     return reply_of(words, to_resp2(reply, shortest=shortest))
 
@@ -65,17 +65,19 @@ class EngineModel:
     is_engine = False
 
     def __init__(self, version: Version) -> None:
-        self.step = lru_cache(MAX_CACHED_STEPS)(self._step_all)  # a search repeats the same steps
+        self.step = lru_cache(MAX_CACHED_STEPS)(
+            self._step_alternatives
+        )  # a search repeats the same steps
         self.version = version
 
     @classmethod
     def of(cls, server: str) -> Self:
         """Return the model of a server, given its name and version, such as `Valkey 9.1.2`."""
-        model = cls(version_named(server))
-        model.is_engine = bool(server) and not names_version(server)
+        model = cls(parse_version(server))
+        model.is_engine = bool(server) and not contains_version(server)
         return model
 
-    def _step_all(self, state: Any, f: str, value: Any, known: bool) -> Any:
+    def _step_alternatives(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if isinstance(state, AnyOf):
             return any_of(self.step(each, f, value, known) for each in state.states)
         return self._step(state, f, value, known)

@@ -12,38 +12,38 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from targets.engine.history_encoding import bytes_of, shortened
+from targets.engine.history_encoding import argument_bytes, shorten_reply_string
 from targets.engine.models.replies import is_error
 
 Words = tuple[Any, ...]
 
 
-def _split_blocking_pop(words: Words) -> list[tuple[Any, Words]]:
-    return [(key, (words[0], key, words[-1])) for key in words[1:-1]]
+def _split_blocking_pop(args: Words) -> list[tuple[Any, Words]]:
+    return [(key, (args[0], key, args[-1])) for key in args[1:-1]]
 
 
-def _split_blocking_mpop(words: Words) -> list[tuple[Any, Words]]:
-    end = 3 + int(words[2])
-    return [(key, (*words[:2], "1", key, *words[end:])) for key in words[3:end]]
+def _split_blocking_mpop(args: Words) -> list[tuple[Any, Words]]:
+    end = 3 + int(args[2])
+    return [(key, (*args[:2], "1", key, *args[end:])) for key in args[3:end]]
 
 
-def _split_stream_read(words: Words) -> list[tuple[Any, Words]]:
+def _split_stream_read(args: Words) -> list[tuple[Any, Words]]:
     """Split XREAD or XREADGROUP with BLOCK into one command per stream.
 
     A stream that is named with several ids is omitted, because a reply does not show which id
     applied.
     """
-    options = [str(word).upper() for word in words]
+    options = [str(arg).upper() for arg in args]
     at = options.index("STREAMS") + 1
     if "BLOCK" not in options[:at]:
         return []
-    middle = (at + len(words)) // 2
-    both = [*zip(words[at:middle], words[middle:], strict=True)]
-    ids = Counter(key for key, _ in set(both))
-    return [(key, (*words[:at], key, since)) for key, since in both if ids[key] == 1]
+    middle = (at + len(args)) // 2
+    keys_and_ids = [*zip(args[at:middle], args[middle:], strict=True)]
+    ids = Counter(key for key, _ in set(keys_and_ids))
+    return [(key, (*args[:at], key, since)) for key, since in keys_and_ids if ids[key] == 1]
 
 
-_ALONE: Final[Mapping[str, Callable[[Words], list[tuple[Any, Words]]]]] = {
+_SPLITTERS: Final[Mapping[str, Callable[[Words], list[tuple[Any, Words]]]]] = {
     **dict.fromkeys(("BLPOP", "BRPOP", "BZPOPMAX", "BZPOPMIN"), _split_blocking_pop),
     **dict.fromkeys(("BLMPOP", "BZMPOP"), _split_blocking_mpop),
     **dict.fromkeys(("XREAD", "XREADGROUP"), _split_stream_read),
@@ -52,16 +52,18 @@ _ALONE: Final[Mapping[str, Callable[[Words], list[tuple[Any, Words]]]]] = {
 
 def single_key_variants(words: Sequence[Any]) -> Mapping[str, Words]:
     """Map each key of a blocking multi-key command to the same command on that key alone."""
-    made = _ALONE.get(str(words[0]).upper())
-    if made is None:
+    split = _SPLITTERS.get(str(words[0]).upper())
+    if split is None:
         return {}
     try:
-        found = made(tuple(words))
+        found = split(tuple(words))
     except (LookupError, ValueError):  # malformed arguments, which the server has refused
         return {}
     if [each for _, each in found] == [tuple(words)]:  # it names only one key
         return {}
-    return {shortened(bytes_of(key).decode("latin-1")): each for key, each in found}
+    return {
+        shorten_reply_string(argument_bytes(key).decode("latin-1")): each for key, each in found
+    }
 
 
 def variant_for_reply(words: Sequence[Any], reply: Any) -> Words | None:

@@ -17,7 +17,7 @@ from targets.engine.execution import Call, Commands
 from targets.engine.models import arrays, vectors
 from targets.engine.models.expiry import EXPIRY_RULES
 from targets.engine.models.nondeterminism import CHOICE_RULES
-from targets.engine.models.options import OPTION_RULES
+from targets.engine.models.option_rules import OPTION_RULES
 from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.streams import STREAM_RULES
 from targets.engine.table import ONE, merged
@@ -26,7 +26,7 @@ from targets.engine.version import Version
 # Single-key commands that the engine cannot execute: (name, arity, flags, first Redis version).
 # Such a read is accepted unchecked and changes nothing. Each such write has an entry in
 # COMMAND_RULES.
-_DECLARED: Final = (
+_UNIMPLEMENTED_COMMANDS: Final = (
     *((name, -2, "readonly", (8, 0)) for name in ("VDIM", "VINFO", "VLINKS", "VRANDMEMBER")),
     ("VSIM", -4, "readonly", (8, 0)),
     *((name, -2, "readonly", (8, 8)) for name in ("ARGREP", "ARINFO", "ARLASTITEMS", "AROP")),
@@ -36,7 +36,7 @@ _DECLARED: Final = (
 )
 
 
-def _not_executed(call: Call, cmd: Command) -> Any:
+def _reject_unimplemented(call: Call, cmd: Command) -> Any:
     raise BadSyntax
 
 
@@ -44,13 +44,13 @@ def _not_executed(call: Call, cmd: Command) -> Any:
 def modelled_commands(version: Version) -> Commands:
     """Return the commands that the model knows of a server version."""
     declared: Commands = Commands()
-    for name, arity, flags, since in _DECLARED:
+    for name, arity, flags, since in _UNIMPLEMENTED_COMMANDS:
         if version.since(since):
-            declared.command(name, arity, flags, ONE)(_not_executed)
+            declared.command(name, arity, flags, ONE)(_reject_unimplemented)
     # These three commands are executed by `Transfers`.
-    declared.command("MOVE", 3, "write", ONE)(_not_executed)
-    declared.command("(RECEIVE)", 3, "write", (2, 2, 1))(_not_executed)
-    declared.command("(EXCHANGE)", -3, "write", (3, -1, 1))(_not_executed)
+    declared.command("MOVE", 3, "write", ONE)(_reject_unimplemented)
+    declared.command("(RECEIVE)", 3, "write", (2, 2, 1))(_reject_unimplemented)
+    declared.command("(EXCHANGE)", -3, "write", (3, -1, 1))(_reject_unimplemented)
     types = ((vectors.COMMANDS, (8, 0)), (arrays.COMMANDS, (8, 8)))
     return merged([commands_of(version), declared, *(c for c, v in types if version.since(v))])
 

@@ -13,55 +13,70 @@ _SECRET: Final = bytes.fromhex(
 )
 
 
-def digest(value: bytes) -> int:
+def xxh3_64(value: bytes) -> int:
     """Return the digest of a value of at most MAX_LENGTH bytes."""
     size = len(value)
     if size == 0:
-        return _avalanche_64(_read(_SECRET, 56) ^ _read(_SECRET, 64))
+        return _xxh64_avalanche(_read_little_endian(_SECRET, 56) ^ _read_little_endian(_SECRET, 64))
     if size <= 3:
         packed = value[0] << 16 | value[size >> 1] << 24 | value[-1] | size << 8
-        return _avalanche_64(packed ^ _read(_SECRET, 0, 4) ^ _read(_SECRET, 4, 4))
+        return _xxh64_avalanche(
+            packed ^ _read_little_endian(_SECRET, 0, 4) ^ _read_little_endian(_SECRET, 4, 4)
+        )
     if size <= 8:
-        h = _read(value, size - 4, 4) + (_read(value, 0, 4) << 32)
-        h ^= _read(_SECRET, 8) ^ _read(_SECRET, 16)
+        h = _read_little_endian(value, size - 4, 4) + (_read_little_endian(value, 0, 4) << 32)
+        h ^= _read_little_endian(_SECRET, 8) ^ _read_little_endian(_SECRET, 16)
         h = (h ^ (h << 49 | h >> 15) ^ (h << 24 | h >> 40)) * 0x9FB21C651E98DF25 & _MASK
         h = (h ^ ((h >> 35) + size)) * 0x9FB21C651E98DF25 & _MASK
         return h ^ h >> 28
     if size <= 16:
-        low = _read(value, 0) ^ _read(_SECRET, 24) ^ _read(_SECRET, 32)
-        high = _read(value, size - 8) ^ _read(_SECRET, 40) ^ _read(_SECRET, 48)
+        low = (
+            _read_little_endian(value, 0)
+            ^ _read_little_endian(_SECRET, 24)
+            ^ _read_little_endian(_SECRET, 32)
+        )
+        high = (
+            _read_little_endian(value, size - 8)
+            ^ _read_little_endian(_SECRET, 40)
+            ^ _read_little_endian(_SECRET, 48)
+        )
         swapped = int.from_bytes(low.to_bytes(8, "little"), "big")
-        return _avalanche(size + swapped + high + _fold(low * high))
+        return _xxh3_avalanche(size + swapped + high + _fold_128_to_64(low * high))
     h = size * 0x9E3779B185EBCA87
     if size <= 128:
         for at in range(0, (size + 1) // 2, 16):
-            h += _mix(value, at, 2 * at) + _mix(value, size - 16 - at, 2 * at + 16)
-        return _avalanche(h)
-    h = _avalanche(h + sum(_mix(value, at, at) for at in range(0, 128, 16)))
-    h += sum(_mix(value, at, at - 125) for at in range(128, size - 15, 16))
-    return _avalanche(h + _mix(value, size - 16, 119))
+            h += _mix_16_bytes(value, at, 2 * at) + _mix_16_bytes(
+                value, size - 16 - at, 2 * at + 16
+            )
+        return _xxh3_avalanche(h)
+    h = _xxh3_avalanche(h + sum(_mix_16_bytes(value, at, at) for at in range(0, 128, 16)))
+    h += sum(_mix_16_bytes(value, at, at - 125) for at in range(128, size - 15, 16))
+    return _xxh3_avalanche(h + _mix_16_bytes(value, size - 16, 119))
 
 
-def _read(data: bytes, at: int, size: int = 8) -> int:
+def _read_little_endian(data: bytes, at: int, size: int = 8) -> int:
     return int.from_bytes(data[at : at + size], "little")
 
 
-def _fold(product: int) -> int:
+def _fold_128_to_64(product: int) -> int:
     return product >> 64 ^ product & _MASK
 
 
-def _mix(value: bytes, at: int, secret_at: int) -> int:
-    low, high = (_read(value, at + i) ^ _read(_SECRET, secret_at + i) for i in (0, 8))
-    return _fold(low * high)
+def _mix_16_bytes(value: bytes, at: int, secret_at: int) -> int:
+    low, high = (
+        _read_little_endian(value, at + i) ^ _read_little_endian(_SECRET, secret_at + i)
+        for i in (0, 8)
+    )
+    return _fold_128_to_64(low * high)
 
 
-def _avalanche(h: int) -> int:
+def _xxh3_avalanche(h: int) -> int:
     h &= _MASK
     h = (h ^ h >> 37) * 0x165667919E3779F9 & _MASK
     return h ^ h >> 32
 
 
-def _avalanche_64(h: int) -> int:
+def _xxh64_avalanche(h: int) -> int:
     h = (h ^ h >> 33) * 0xC2B2AE3D27D4EB4F & _MASK
     h = (h ^ h >> 29) * 0x165667B19E3779F9 & _MASK
     return h ^ h >> 32

@@ -12,29 +12,48 @@ from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.replies import GEO_SEARCH_COMMANDS, TTL_REPLY_UNITS_MS, uppercase_args
 from targets.engine.version import Version
 
-CHOOSING: Final = ("SPOP", "SRANDMEMBER")
+RANDOM_MEMBER_COMMANDS: Final = ("SPOP", "SRANDMEMBER")
 # Commands whose replies depend on the server, on chance, or on an unspecified order.
-_LEFT_OUT: Final = frozenset(RANDOM) - {"XADD", "XTRIM", *CHOOSING, *TTL_REPLY_UNITS_MS} | {
-    "XINFO|STREAM", "MEMORY|USAGE", "EVAL", "EVALSHA", "EVAL_RO",
-    "EVALSHA_RO", "SPUBLISH", "RESTORE", "XPENDING",
-    "ZLEXCOUNT", "ZRANGEBYLEX", "ZREVRANGEBYLEX", "ZREMRANGEBYLEX",
-    "DELEX", "INCREX", "XNACK",  # the engine has their effects, but not the order of their errors
-}  # fmt: skip
-_WORDS_LEFT_OUT: Final = frozenset(
+_EXCLUDED_COMMANDS: Final = frozenset(RANDOM) - {
+    "XADD",
+    "XTRIM",
+    *RANDOM_MEMBER_COMMANDS,
+    *TTL_REPLY_UNITS_MS,
+} | {
+    "XINFO|STREAM",
+    "MEMORY|USAGE",
+    "EVAL",
+    "EVALSHA",
+    "EVAL_RO",
+    "EVALSHA_RO",
+    "SPUBLISH",
+    "RESTORE",
+    "XPENDING",
+    "ZLEXCOUNT",
+    "ZRANGEBYLEX",
+    "ZREVRANGEBYLEX",
+    "ZREMRANGEBYLEX",
+    "DELEX",
+    "INCREX",
+    "XNACK",  # the engine has their effects, but not the order of their errors
+}
+_EXCLUDED_OPTIONS: Final = frozenset(
     {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
      "IDMP", "IDMPAUTO", "IFNE"}
 )  # fmt: skip
 _VALKEY_9_0: Final = Version("valkey", (9, 0))
 # Commands whose known bugs in Valkey 9.0 would break a connection or a history; see the tests.
-_BROKEN: Final = frozenset({"HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"})
+_BROKEN_IN_VALKEY_9_0: Final = frozenset(
+    {"HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"}
+)
 
 
 def is_excluded_command(name: str, version: Version) -> bool:
     """Return whether the model excludes every form of a command in this server version."""
     return (
-        name in _LEFT_OUT
+        name in _EXCLUDED_COMMANDS
         or (name == "MSETEX" and version.kind == "redis")  # the engine has Valkey's errors
-        or (version == _VALKEY_9_0 and name in _BROKEN)
+        or (version == _VALKEY_9_0 and name in _BROKEN_IN_VALKEY_9_0)
         # Up to Redis 6.2.5, geo searches do not validate their arguments if the key is absent.
         or (version.number < (7, 0) and name in (*GEO_SEARCH_COMMANDS, "GEOSEARCHSTORE"))
     )
@@ -74,7 +93,7 @@ def has_several_outcomes(name: str, words: Sequence[Any]) -> bool:
         return True  # If every write fails, only the primary pads the string (redis 15599).
     if name == "SET" or name.startswith("BITFIELD"):
         given -= {"GET"}
-    return bool(_WORDS_LEFT_OUT & given)
+    return bool(_EXCLUDED_OPTIONS & given)
 
 
 def _stores_result(name: str, words: Sequence[Any]) -> bool:

@@ -15,28 +15,28 @@ from typing import Any, Final
 
 from harness.redis.resp import Error
 from targets.engine.datatypes.hashes import delete_field
-from targets.engine.frozen_state import Deadline
+from targets.engine.frozen_state import UncertainExpiry
 from targets.engine.models.protocol import NEVER_MS, Keyspace, SentCommand
 from targets.engine.models.replies import TTL_REPLY_UNITS_MS, is_error, ttl_matches
 from targets.engine.parsing import integer
 from targets.engine.values import Hash, Value
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT"})
-_SETTING: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
+_EXPIRE_COMMANDS: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
 # Commands whose effect on a field is the same whether or not the field has expired.
 _OVERWRITING: Final = frozenset({"HDEL", "HGETDEL", "HMSET", "HSET"})
 _DELETING: Final = frozenset({"DEL", "UNLINK"})
 # Commands that may treat an expired field as present until it is reclaimed, as in Redis 8.8.
-_MAY_REVIVE: Final = frozenset({"HPERSIST", "HSETEX", *(f"H{name}" for name in _SETTING)})
+_MAY_REVIVE: Final = frozenset({"HPERSIST", "HSETEX", *(f"H{name}" for name in _EXPIRE_COMMANDS)})
 _FIELD_EXPIRY: Final = "the expiry of hash fields"  # reported as the reason why a key is unknown
-_LISTING: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
+_WHOLE_HASH_READS: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
 
 
 def _expiry_bounds(end: int) -> tuple[int, int]:
-    return (end.earliest if isinstance(end, Deadline) else end), int(end)
+    return (end.earliest if isinstance(end, UncertainExpiry) else end), int(end)
 
 
-def _new_expiry(keyspace: Keyspace, sent: SentCommand) -> tuple[int, int]:
+def _new_expiry_bounds(keyspace: Keyspace, sent: SentCommand) -> tuple[int, int]:
     """Return the bounds of the expiry time that EXPIRE, HEXPIRE or a relative sets."""
     name = sent.entry.name.removeprefix("H")
     given = integer(sent.command[2]) * (1 if name.startswith("P") else 1000)
@@ -61,21 +61,23 @@ def _condition_outcomes(conditions: set[bytes], end: int | None, new: tuple[int,
     return {b"NX" not in conditions}
 
 
-def _expire(keyspace: Keyspace, sent: SentCommand) -> bool:
-    key, conditions = sent.keys[0], {word.upper() for word in sent.command[3:]}
+def _check_expire(keyspace: Keyspace, sent: SentCommand) -> bool:
+    key, conditions = sent.keys[0], {arg.upper() for arg in sent.command[3:]}
     end = keyspace.state.expires.get(key)
     if end is None or not conditions or not conditions <= _CONDITIONS:
         return keyspace.check(sent)
     try:
-        new = _new_expiry(keyspace, sent)
+        new = _new_expiry_bounds(keyspace, sent)
     except Error:
-        return keyspace.skip(sent)
+        return keyspace.accept_unchecked(sent)
     possible = _condition_outcomes(conditions, end, new)
     if not sent.known and len(possible) > 1:
         # Without a reply, either expiry time may hold, so widen the interval to cover both.
         earliest, latest = _expiry_bounds(end)
-        keyspace.state.expires[key] = Deadline.of(min(earliest, new[0]), max(latest, new[1]))
-        keyspace.wrote(sent.keys, 0, sent.keys)
+        keyspace.state.expires[key] = UncertainExpiry.from_interval(
+            min(earliest, new[0]), max(latest, new[1])
+        )
+        keyspace.record_writes(sent.keys, 0, sent.keys)
         return True
     if sent.known and sent.seen not in possible:
         return False
@@ -90,17 +92,17 @@ def _check_ttl_command(keyspace: Keyspace, sent: SentCommand) -> bool:
     return keyspace.check(sent._replace(known=False), may_change_nothing=True)
 
 
-def _getex(keyspace: Keyspace, sent: SentCommand) -> bool:
-    is_open = keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS
-    return keyspace.check(sent, may_change_nothing=is_open)
+def _check_getex(keyspace: Keyspace, sent: SentCommand) -> bool:
+    may_have_no_ttl = keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS
+    return keyspace.check(sent, may_change_nothing=may_have_no_ttl)
 
 
-def _increx(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_increx(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute INCREX. With BYFLOAT, the increment in the reply has rounding errors."""
-    words = {word.upper() for word in sent.command[2:]}
-    if b"ENX" in words and keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS:
-        return keyspace.skip(sent)
-    if b"BYFLOAT" not in words:
+    options = {arg.upper() for arg in sent.command[2:]}
+    if b"ENX" in options and keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS:
+        return keyspace.accept_unchecked(sent)
+    if b"BYFLOAT" not in options:
         return keyspace.check(sent)
     return keyspace.check(
         sent, lambda expected, seen: type(seen) is tuple and expected[:1] == seen[:1]
@@ -118,25 +120,25 @@ def _fields_keyword_index(sent: SentCommand, start: int) -> int:
     )
 
 
-def _expire_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_hexpire(keyspace: Keyspace, sent: SentCommand) -> bool:
     command, at = sent.command, _fields_keyword_index(sent, 3)
     value, fields = keyspace.state.values.get(sent.keys[0]), command[at + 2 :]
-    conditions = {word.upper() for word in command[3:at]}
+    conditions = {arg.upper() for arg in command[3:at]}
     if type(value) is not Hash or is_error(sent.seen):
         return keyspace.check(sent)
     try:
-        new = _new_expiry(keyspace, sent)
-        plain = integer(b"".join(command[at + 1 : at + 2])) == len(fields)
+        new = _new_expiry_bounds(keyspace, sent)
+        is_well_formed = integer(b"".join(command[at + 1 : at + 2])) == len(fields)
     except Error:
-        plain = False
-    if not plain or not conditions <= _CONDITIONS:
-        return keyspace.skip(sent)
+        is_well_formed = False
+    if not is_well_formed or not conditions <= _CONDITIONS:
+        return keyspace.accept_unchecked(sent)
     replies = sent.seen if sent.known else (None,) * len(fields)
     if type(replies) is not tuple or len(replies) != len(fields):
         return False
     if len(set(fields)) < len(fields):  # each occurrence sees the effect of the earlier ones
         return all(
-            keyspace.follow(
+            keyspace.check_by_rule(
                 sent._replace(command=(*command[:at], b"FIELDS", b"1", field), seen=(reply,))
             )
             for field, reply in zip(fields, replies, strict=True)
@@ -147,7 +149,7 @@ def _expire_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
             _condition_outcomes(conditions, value.ends.get(field), new) if field in value else set()
         )
         if not sent.known and len(possible) > 1:
-            return keyspace.skip(sent)
+            return keyspace.accept_unchecked(sent)
         # 1 means that the TTL was set, 2 that the field was deleted at once.
         allowed = {n for met in possible for n in ((1, 2) if met else (0,))} or {-2}
         if sent.known and reply not in allowed:
@@ -158,11 +160,11 @@ def _expire_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     return not applied or keyspace.check(sent._replace(command=exact, known=False))
 
 
-def _field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
     value, name = keyspace.state.values.get(sent.keys[0]), sent.entry.name[1:]
     ends = value.ends if type(value) is Hash else {}
 
-    def agrees(field: bytes, expected: int, seen: Any) -> bool:
+    def field_ttl_matches(field: bytes, expected: int, seen: Any) -> bool:
         earliest, latest = _expiry_bounds(ends.get(field, 0))
         if _may_have_expired(ends.get(field), sent):
             return True
@@ -171,19 +173,19 @@ def _field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
     def matches(expected: Any, seen: Any) -> bool:
         if type(seen) is not tuple or len(seen) != len(expected):
             return False
-        return all(map(agrees, sent.command[4:], expected, seen))
+        return all(map(field_ttl_matches, sent.command[4:], expected, seen))
 
     return keyspace.check(sent, matches)
 
 
-def _unless_valkey_9_0(
+def _unchecked_on_valkey_9_0(
     rule: Callable[[Keyspace, SentCommand], bool],
 ) -> Callable[[Keyspace, SentCommand], bool]:
     """Wrap a rule so that it is skipped on Valkey 9.0, whose patch releases behave differently."""
 
     def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         differs = keyspace.state.version == ("valkey", (9, 0))
-        return keyspace.skip(sent) if differs else rule(keyspace, sent)
+        return keyspace.accept_unchecked(sent) if differs else rule(keyspace, sent)
 
     return run
 
@@ -193,7 +195,7 @@ def _may_have_expired(end: int | None, sent: SentCommand) -> bool:
     return end is not None and _expiry_bounds(end)[0] <= sent.called + sent.duration_ms
 
 
-def has_due_fields(value: Value | None, sent: SentCommand) -> bool:
+def may_have_expired_fields(value: Value | None, sent: SentCommand) -> bool:
     """Return whether a value is a hash with fields that have, or may have, expired."""
     if type(value) is not Hash:
         return False
@@ -203,20 +205,20 @@ def has_due_fields(value: Value | None, sent: SentCommand) -> bool:
     )
 
 
-def run_with_due_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
+def run_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command on hashes of which some fields have, or may have, expired.
 
     Servers reclaim expired fields lazily. Until then HLEN, HSET and HDEL may count them, and a
     hash that has no other fields may still exist.
     """
-    right = _with_due_fields(keyspace, sent)
+    is_correct = _check_with_expiring_fields(keyspace, sent)
     key = sent.keys[0]
-    if right and sent.entry.name[0] == "H" and sent.entry.write and key not in keyspace.state:
+    if is_correct and sent.entry.name[0] == "H" and sent.entry.write and key not in keyspace.state:
         keyspace.forget({key} - keyspace.unknown, _FIELD_EXPIRY)  # it deleted the last live field
-    return right
+    return is_correct
 
 
-def _with_due_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     name, values = sent.entry.name, keyspace.state.values
     due: set[bytes] = set()
     may_be_absent = False
@@ -227,28 +229,28 @@ def _with_due_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
             delete_field(value, field)
             value.lapsed = True
             keyspace.written.add(key)
-        own = {field for field, end in value.ends.items() if _may_have_expired(end, sent)}
-        due |= own
+        key_due = {field for field, end in value.ends.items() if _may_have_expired(end, sent)}
+        due |= key_due
         if not value:
             keyspace.forget([key], _FIELD_EXPIRY)
-        elif len(own) == len(value):
+        elif len(key_due) == len(value):
             may_be_absent = True
     if not keyspace.unknown.isdisjoint(sent.keys):
-        return keyspace.follow(sent)
-    names_due = not due.isdisjoint(sent.command[2:])
+        return keyspace.check_by_rule(sent)
+    names_due_field = not due.isdisjoint(sent.command[2:])
     # The key's own TTL would have vanished with its last field.
     converges = name in _OVERWRITING and sent.keys[0] not in keyspace.state.expires
     if may_be_absent and not converges and name not in _DELETING:
-        return keyspace.skip(sent)
-    if name in _DELETING or name in ("HDEL", "HSET") or (name in _OVERWRITING and names_due):
+        return keyspace.accept_unchecked(sent)
+    if name in _DELETING or name in ("HDEL", "HSET") or (name in _OVERWRITING and names_due_field):
         return keyspace.check(sent, lambda expected, seen: True, may_change_nothing=True)
-    if name in _LISTING:
+    if name in _WHOLE_HASH_READS:
         return _check_whole_hash_read(keyspace, sent, due)
-    if name[1:] not in TTL_REPLY_UNITS_MS and names_due:
-        return keyspace.skip(sent)
+    if name[1:] not in TTL_REPLY_UNITS_MS and names_due_field:
+        return keyspace.accept_unchecked(sent)
     if name not in _MAY_REVIVE:
-        return keyspace.follow(sent)
-    return (sent.known and keyspace.follow(sent)) or keyspace.skip(sent)
+        return keyspace.check_by_rule(sent)
+    return (sent.known and keyspace.check_by_rule(sent)) or keyspace.accept_unchecked(sent)
 
 
 def _check_whole_hash_read(keyspace: Keyspace, sent: SentCommand, due: set[bytes]) -> bool:
@@ -261,9 +263,13 @@ def _check_whole_hash_read(keyspace: Keyspace, sent: SentCommand, due: set[bytes
             return bool(due) or expected == seen
         if type(seen) is not tuple:
             return False
-        optional = set(keyspace.shown(("HKEYS",), list(due)))
-        held, shown = (set(zip(each[::2], each[1::2], strict=False)) for each in (expected, seen))
-        return shown <= held and all(field in optional for field, _ in held - shown)
+        optional = set(keyspace.to_history_reply(("HKEYS",), list(due)))
+        expected_pairs, seen_pairs = (
+            set(zip(each[::2], each[1::2], strict=False)) for each in (expected, seen)
+        )
+        return seen_pairs <= expected_pairs and all(
+            field in optional for field, _ in expected_pairs - seen_pairs
+        )
 
     return keyspace.check(sent, matches)
 
@@ -273,13 +279,15 @@ def _check_with_engine(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 EXPIRY_RULES: Final[Mapping[str, Callable[[Keyspace, SentCommand], bool]]] = {
-    **dict.fromkeys(_SETTING, _expire),
+    **dict.fromkeys(_EXPIRE_COMMANDS, _check_expire),
     **dict.fromkeys(("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "PERSIST"), _check_ttl_command),
-    "GETEX": _getex,
-    "INCREX": _increx,
-    **{f"H{name}": _unless_valkey_9_0(_expire_fields) for name in _SETTING},
+    "GETEX": _check_getex,
+    "INCREX": _check_increx,
+    **{f"H{name}": _unchecked_on_valkey_9_0(_check_hexpire) for name in _EXPIRE_COMMANDS},
     **{
-        name: _unless_valkey_9_0(_field_ttls) for name in TTL_REPLY_UNITS_MS if name.startswith("H")
+        name: _unchecked_on_valkey_9_0(_check_field_ttls)
+        for name in TTL_REPLY_UNITS_MS
+        if name.startswith("H")
     },
-    **dict.fromkeys(("HPERSIST", "HSETEX", "HGETEX"), _unless_valkey_9_0(_check_with_engine)),
+    **dict.fromkeys(("HPERSIST", "HSETEX", "HGETEX"), _unchecked_on_valkey_9_0(_check_with_engine)),
 }

@@ -16,7 +16,7 @@ from typing import Any, Final
 from harness.redis.resp import Error
 from targets.engine.execution import Call
 from targets.engine.models.nondeterminism import destination_keys_of, rejects_arguments
-from targets.engine.models.options import as_on_listpack
+from targets.engine.models.option_rules import zremrangebylex_on_listpack
 from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.parsing import INT64
 from targets.engine.protocol import Context
@@ -34,7 +34,7 @@ _VARIANTS: Final = {
     "XIDMPRECORD": 1,  # assume that no idempotency record is a duplicate
     _RULED_OUT: 1,
 }
-_MAX_LISTPACK: Final = 128  # the default of zset-max-listpack-entries
+_MAX_LISTPACK_MEMBERS: Final = 128  # the default of zset-max-listpack-entries
 
 
 class Guesses:
@@ -53,7 +53,7 @@ class Guesses:
         self._variants.update(keys)
         self.keys.clear()
 
-    def variant(self, name: str, key: bytes) -> int | None:
+    def choose_variant(self, name: str, key: bytes) -> int | None:
         """Return the number of the variant that a command uses on a key.
 
         Returns None if no variant is left, in which case the key must become unknown.
@@ -68,7 +68,7 @@ class Guesses:
 
         The replay then searches for a more informative execution. `keys` are the operation's keys.
         """
-        return None not in [self.variant(_RULED_OUT, key) for key in [*keys] or [b""]]
+        return None not in [self.choose_variant(_RULED_OUT, key) for key in [*keys] or [b""]]
 
     def execute(self, keyspace: Keyspace, sent: SentCommand) -> list[Any]:
         """Execute a write with a guessed choice, and return a list that holds its reply.
@@ -82,7 +82,11 @@ class Guesses:
         # unseen ids are only placeholders
         if not written or any(stream.unseen for stream in streams):
             return []
-        variant = self.variant(name, written[0]) if keyspace.unknown.isdisjoint(sent.keys) else None
+        variant = (
+            self.choose_variant(name, written[0])
+            if keyspace.unknown.isdisjoint(sent.keys)
+            else None
+        )
         # Without a reply, the choice to do nothing would look exactly like a loss of the command.
         may_do_nothing = name == "XTRIM" or (name.endswith("CLAIM") and variant == 1)
         if variant is None or (may_do_nothing and not sent.known):
@@ -94,16 +98,24 @@ class Guesses:
         call = Call(state, keyspace.commands, Context(time_ms, random.Random(variant)))
         sharded, state.sharded = state.sharded, False  # SORT has patterns only outside clusters
         value = state.values.get(written[0])
-        if name == "ZREMRANGEBYLEX" and type(value) is SortedSet and len(value) <= _MAX_LISTPACK:
-            sent = sent._replace(command=as_on_listpack(sent.command, value))
+        if (
+            name == "ZREMRANGEBYLEX"
+            and type(value) is SortedSet
+            and len(value) <= _MAX_LISTPACK_MEMBERS
+        ):
+            sent = sent._replace(command=zremrangebylex_on_listpack(sent.command, value))
         reply = call.run(sent.command)
         state.sharded = sharded
         _set_delivery_times(streams, 0)
         keyspace.written.update(written)
-        keyspace.wrote(call.writes, sent.duration_ms, sent.keys)
+        keyspace.record_writes(call.writes, sent.duration_ms, sent.keys)
         if isinstance(reply, Error) and rejects_arguments(name, reply, known=False):
             return []
-        return [reply] if not sent.known or keyspace.shown(sent.words, reply) == sent.seen else []
+        return (
+            [reply]
+            if not sent.known or keyspace.to_history_reply(sent.words, reply) == sent.seen
+            else []
+        )
 
 
 def _set_delivery_times(streams: Iterable[Stream], time_ms: int) -> None:

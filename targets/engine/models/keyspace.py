@@ -22,13 +22,13 @@ from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
-from targets.engine.frozen_state import Deadline, copied
-from targets.engine.history_encoding import bytes_of, encoded
+from targets.engine.frozen_state import UncertainExpiry, copy_value
+from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
 from targets.engine.models.commands import COMMAND_RULES, modelled_commands
-from targets.engine.models.expiry import has_due_fields, run_with_due_fields
+from targets.engine.models.expiry import may_have_expired_fields, run_with_expiring_fields
 from targets.engine.models.guesses import Guesses
-from targets.engine.models.listings import LISTINGS, differences
+from targets.engine.models.listings import LISTINGS, listing_differences
 from targets.engine.models.nondeterminism import (
     destination_keys_of,
     rejects_arguments,
@@ -52,7 +52,7 @@ OTHER: Final = "other"  # the operation type of a command that the model does no
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
 # Error codes that depend on the data alone, and can therefore be checked. A server may refuse any
 # command with any other error.
-_OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
+_DATA_ERROR_CODES: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
 Keys = Collection[bytes]
 Times = tuple[int, int | None]  # the times of the call and of the reply, in Unix milliseconds
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
@@ -152,17 +152,17 @@ class Keyspace:
         """
         words, seen, called, returned = value
         if f == OTHER and self.guesses is not None and words[0] == "PFCOUNT":
-            self.apply(encoded(words), (called, returned))
+            self.apply(command_bytes(words), (called, returned))
             return True
-        if f == OTHER and returned is None and self.rules_out(map(bytes_of, seen or ())):
+        if f == OTHER and returned is None and self.rules_out(map(argument_bytes, seen or ())):
             return False
         if f == OTHER:
-            self.forget(map(bytes_of, seen or ()), str(words[0]).upper())
+            self.forget(map(argument_bytes, seen or ()), str(words[0]).upper())
             self.has_unnamed_keys = True
             return True
         times = called, returned
         if words[0] == WATCH:
-            self.watches[words[1]] = frozenset(encoded(words[2:]))
+            self.watches[words[1]] = frozenset(command_bytes(words[2:]))
             return True
         if words[0] in FLUSHES:
             self.clear()
@@ -193,7 +193,9 @@ class Keyspace:
         Counting is a guess. It applies to all keys or to none, because a copied stream takes its
         count along.
         """
-        return self.guesses is not None and self.guesses.variant("XIDMPRECORD", b"") is not None
+        return (
+            self.guesses is not None and self.guesses.choose_variant("XIDMPRECORD", b"") is not None
+        )
 
     def maybe_expired_keys(
         self, keys: Keys | None, called: int, returned: int | None
@@ -209,7 +211,7 @@ class Keyspace:
         found = []
         for key in ends if keys is None else keys:
             end = ends.get(key)
-            if isinstance(end, Deadline) and end > called and end.earliest <= last:
+            if isinstance(end, UncertainExpiry) and end > called and end.earliest <= last:
                 found.append(key)
         return found
 
@@ -264,11 +266,11 @@ class Keyspace:
         omits."""
         if words[0] not in LISTINGS or is_error(seen):
             return []
-        found = differences(words, seen, self.state.values, self.unknown)
+        found = listing_differences(words, seen, self.state.values, self.unknown)
         return [
-            (key, there)
-            for key, there in found
-            if (self._is_certainly_absent(key) if there else not self.clustered)
+            (key, is_listed)
+            for key, is_listed in found
+            if (self._is_certainly_absent(key) if is_listed else not self.clustered)
         ]
 
     def _is_certainly_absent(self, key: bytes) -> bool:
@@ -283,25 +285,25 @@ class Keyspace:
         values, ends = self.state.values, self.state.expires
         if seen == len(values) or self.clustered or self.shared or self.has_unnamed_keys:
             return True
-        least = sum(
+        certain_count = sum(
             key not in unsure and key not in ends and not (type(value) is Hash and value.ends)
             for key, value in values.items()
         )
-        others = len({key for key in unsure if key not in values} | self.unknown)
-        return least <= seen <= len(values) + others + self.lapsed
+        uncertain_count = len({key for key in unsure if key not in values} | self.unknown)
+        return certain_count <= seen <= len(values) + uncertain_count + self.lapsed
 
     # --- saving and restoring keys
 
     def copy(self, key: bytes) -> KeySnapshot:
         """Return a snapshot of a key for `restore_keys`."""
         value = self.state.values.get(key)
-        kept = None if value is None else copied(value)
-        return KeySnapshot(kept, self.state.expires.get(key), key in self.unknown)
+        value_copy = None if value is None else copy_value(value)
+        return KeySnapshot(value_copy, self.state.expires.get(key), key in self.unknown)
 
     def until(self, key: bytes) -> int:
         """Return the earliest time at which a key can expire."""
         end = self.state.expires.get(key, NEVER_MS)
-        return end.earliest if isinstance(end, Deadline) else end
+        return end.earliest if isinstance(end, UncertainExpiry) else end
 
     def lifetime(self, key: bytes) -> int:
         """Return a key's earliest expiry time.
@@ -319,7 +321,7 @@ class Keyspace:
             if key in state.values:
                 state.drop(key)
             if value is not None:
-                state.put(key, copied(value))
+                state.put(key, copy_value(value))
             if end is not None:
                 state.expires[key] = end
             (self.unknown.add if unknown else self.unknown.discard)(key)
@@ -335,15 +337,15 @@ class Keyspace:
             known: False if the command was executed but no reply was recorded.
             times: The times of the call and of the reply.
         """
-        command = encoded(words)
+        command = command_bytes(words)
         entry = find(self.commands, command)
-        if entry is None or not entry.fits(command):
+        if entry is None or not entry.has_valid_arity(command):
             if not is_error(seen):  # any argument may be a key
                 named = [word for word in command[1:] if word in self.state.values]
                 self.forget({*command[1:2], *named}, str(words[0]).upper())
                 self.has_unnamed_keys = True
             return True
-        if is_error(seen) and seen[0][1] not in _OF_DATA:
+        if is_error(seen) and seen[0][1] not in _DATA_ERROR_CODES:
             return True
         try:
             keys = entry.keys_of(command)
@@ -357,12 +359,12 @@ class Keyspace:
             return run_on_unknown_keys(self, sent)
         if self.fields_expire:
             for key in keys:
-                if has_due_fields(self.state.values.get(key), sent):
-                    return run_with_due_fields(self, sent)
+                if may_have_expired_fields(self.state.values.get(key), sent):
+                    return run_with_expiring_fields(self, sent)
         rule = COMMAND_RULES.get(entry.name)
         return self.check(sent) if rule is None else rule(self, sent)
 
-    def follow(self, sent: SentCommand) -> bool:
+    def check_by_rule(self, sent: SentCommand) -> bool:
         """Check a command with its special rule, if any, without handling expired hash fields."""
         if not self.unknown.isdisjoint(sent.keys):
             return run_on_unknown_keys(self, sent)
@@ -380,13 +382,13 @@ class Keyspace:
             # PFCOUNT caches its result in the key, except in a read-only script and on a node that
             # has just become a replica.
             strings = [key for key in command[1:] if isinstance(self.state.values.get(key), bytes)]
-            variant = self.guesses and self.guesses.variant(entry.name, command[1])
+            variant = self.guesses and self.guesses.choose_variant(entry.name, command[1])
             if variant is None:
                 self.forget(strings, "PFCOUNT in a script")
             elif variant == 0:
                 self.run(to_history_args(command), None, False, times)
 
-    def skip(self, sent: SentCommand) -> bool:
+    def accept_unchecked(self, sent: SentCommand) -> bool:
         """Accept a command that cannot be checked; the keys that it may write become unknown."""
         self.skipped.add(sent.entry.name)
         if sent.entry.write and not is_error(sent.seen):
@@ -426,14 +428,14 @@ class Keyspace:
                 WATCH.
         """
         name, seen = sent.entry.name, sent.seen
-        spread = (
+        tolerance_ms = (
             self.expiry_uncertainty_ms(sent.keys) + sent.duration_ms
             if name in TTL_REPLY_UNITS_MS
             else 0
         )
-        same: Keys = ()
+        watch_exempt_keys: Keys = ()
         if self.watches:
-            same = (
+            watch_exempt_keys = (
                 sent.keys
                 if may_change_nothing
                 else keys_ignored_by_watch(name, sent.keys, self.state)
@@ -442,25 +444,27 @@ class Keyspace:
         call = Call(self.state, self.commands, context)
         reply = call.run(sent.command)
         if call.writes:
-            self.wrote(call.writes, sent.duration_ms, same)
+            self.record_writes(call.writes, sent.duration_ms, watch_exempt_keys)
         if isinstance(reply, Error):
             if rejects_arguments(name, reply, known=sent.known):
-                return self.skip(sent)
+                return self.accept_unchecked(sent)
             matches = None
         if not sent.known:
             return True
-        self.expected = sent.words, (expected := self.shown(sent.words, reply))
+        self.expected = sent.words, (expected := self.to_history_reply(sent.words, reply))
         if matches is None or is_error(seen):
-            return reply_agrees(name, expected, seen, spread)
+            return reply_agrees(name, expected, seen, tolerance_ms)
         return matches(expected, seen)
 
-    def shown(self, words: Any, reply: Any) -> Any:
+    def to_history_reply(self, words: Any, reply: Any) -> Any:
         """Convert a reply of the engine to the form that histories store."""
         return recorded_reply(words, reply, shortest=self._shortest)
 
     # --- what has changed
 
-    def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None:
+    def record_writes(
+        self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()
+    ) -> None:
         """Record writes to keys, and invalidate their WATCHes.
 
         An expiry time that the command has just set is widened to an interval.
@@ -472,14 +476,16 @@ class Keyspace:
         ends = self.state.expires
         for key in keys:
             end = ends.get(key)
-            if end is not None and type(end) is not Deadline:
+            if end is not None and type(end) is not UncertainExpiry:
                 slack = self.slack_ms
-                ends[key] = Deadline.of(end - slack, end + lasted + slack)
+                ends[key] = UncertainExpiry.from_interval(end - slack, end + lasted + slack)
             if self.fields_expire and type(value := self.state.values.get(key)) is Hash:
                 for field, end in value.ends.items():
-                    if type(end) is not Deadline:
+                    if type(end) is not UncertainExpiry:
                         slack = self.slack_ms
-                        value.ends[field] = Deadline.of(end - slack, end + lasted + slack)
+                        value.ends[field] = UncertainExpiry.from_interval(
+                            end - slack, end + lasted + slack
+                        )
         self.written.update(keys)
         self.break_watches([key for key in keys if key not in same] if same else keys)
 
@@ -494,4 +500,6 @@ class Keyspace:
 
     def expiry_uncertainty_ms(self, keys: Keys) -> int:
         ends = [self.state.expires.get(key) for key in keys]
-        return max((end - end.earliest for end in ends if isinstance(end, Deadline)), default=0)
+        return max(
+            (end - end.earliest for end in ends if isinstance(end, UncertainExpiry)), default=0
+        )

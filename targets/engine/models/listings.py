@@ -10,14 +10,14 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from targets.engine.datatypes.keys import matches
-from targets.engine.history_encoding import bytes_of, shortened
+from targets.engine.datatypes.keys import matches_glob
+from targets.engine.history_encoding import argument_bytes, shorten_reply_string
 
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 _SPECIAL: Final = re.compile(rb"[*?\\\[]")
 
 
-def differences(
+def listing_differences(
     args: Sequence[Any], reply: Any, held: Iterable[bytes], unknown: Collection[bytes]
 ) -> Iterator[tuple[bytes, bool]]:
     """Yield (key, is listed) for each key on which a listing's reply and the model disagree.
@@ -33,10 +33,10 @@ def differences(
         reply = () if reply is None else (reply,)
         names = {_key_as_in_reply(key): key for key in held}
     else:
-        pattern, whole = _parse_listing_args(args)
-        fits = _glob_matcher(pattern)
-        names = {_key_as_in_reply(key): key for key in held if fits(key)}
-        if whole:
+        pattern, is_exhaustive = _parse_listing_args(args)
+        matches_pattern = _glob_matcher(pattern)
+        names = {_key_as_in_reply(key): key for key in held if matches_pattern(key)}
+        if is_exhaustive:
             listed_names = set(reply)
             yield from [(key, False) for name, key in names.items() if name not in listed_names]
     for name in dict.fromkeys(reply):
@@ -50,9 +50,9 @@ def differences(
 def _parse_listing_args(args: Sequence[Any]) -> tuple[bytes, bool]:
     """Return the pattern of KEYS or SCAN, and whether the reply must list every matching key."""
     if args[0] == "KEYS":
-        return bytes_of(args[1]), True
+        return argument_bytes(args[1]), True
     options = {str(w).upper(): each for w, each in zip(args[2::2], args[3::2], strict=False)}
-    return bytes_of(options.get("MATCH", "*")), "TYPE" not in options
+    return argument_bytes(options.get("MATCH", "*")), "TYPE" not in options
 
 
 def _glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
@@ -61,9 +61,9 @@ def _glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
         return lambda key: True
     if pattern[-1:] == b"*" and _SPECIAL.search(pattern[:-1]) is None:
         return lambda key: key.startswith(pattern[:-1])
-    return lambda key: matches(key, pattern)
+    return lambda key: matches_glob(key, pattern)
 
 
 def _key_as_in_reply(key: bytes) -> str:
     """Return a key as replies show it."""
-    return shortened(key.decode("latin-1"))
+    return shorten_reply_string(key.decode("latin-1"))

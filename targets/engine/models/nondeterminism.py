@@ -8,14 +8,14 @@ from typing import Any, Final
 
 from harness.redis.resp import BadSyntax, ConflictingOptions, Error
 from targets.engine.execution import Call
-from targets.engine.history_encoding import bytes_of
+from targets.engine.history_encoding import argument_bytes
 from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.replies import (
     GEO_SEARCH_COMMANDS,
     TTL_REPLY_UNITS_MS,
-    in_any_order,
+    equal_in_any_order,
     is_error,
     is_shortened,
     uppercase_args,
@@ -25,13 +25,13 @@ from targets.engine.state import State
 from targets.engine.values import Set, SortedSet
 
 # Commands whose replies, or effects, depend on the server, on chance, or on the time.
-_CHOSEN: Final = frozenset(RANDOM) - {"SPOP", "XADD", *TTL_REPLY_UNITS_MS} | {
+_NONDETERMINISTIC: Final = frozenset(RANDOM) - {"SPOP", "XADD", *TTL_REPLY_UNITS_MS} | {
     "XINFO|STREAM", "MEMORY|USAGE", "RESTORE", "ZLEXCOUNT", "ZRANGEBYLEX", "ZREVRANGEBYLEX",
     "ZREMRANGEBYLEX", "KEYS", "DBSIZE", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT",
     "HPERSIST", "HSETEX", "HGETEX",
 }  # fmt: skip
 # Commands that are nondeterministic only with one of the listed options.
-_CHOSEN_WITH: Final[Mapping[str, frozenset[str]]] = {
+_NONDETERMINISTIC_OPTIONS: Final[Mapping[str, frozenset[str]]] = {
     "SORT": frozenset({"BY", "GET", "ALPHA"}),
     "SORT_RO": frozenset({"BY", "GET", "ALPHA"}),
     "XADD": frozenset({"~"}),
@@ -86,10 +86,10 @@ def _may_be_nondeterministic(name: str, words: Any) -> bool:
 
     `Keyspace` still checks most such commands, by taking the server's choice from the reply.
     """
-    if name in _CHOSEN:
+    if name in _NONDETERMINISTIC:
         return True
-    odd = _CHOSEN_WITH.get(name)
-    return odd is not None and not odd.isdisjoint(uppercase_args(words[2:]))
+    options = _NONDETERMINISTIC_OPTIONS.get(name)
+    return options is not None and not options.isdisjoint(uppercase_args(words[2:]))
 
 
 def is_determined(name: str, words: Any, keys: Sequence[bytes], state: State) -> bool:
@@ -98,8 +98,8 @@ def is_determined(name: str, words: Any, keys: Sequence[bytes], state: State) ->
         return True
     if name in _BY_LEX:  # the order is defined if all scores are equal
         value = state.values.get(keys[-1])
-        bounds = map(bytes_of, words[len(keys) + 1 : len(keys) + 3])
-        is_refused = not all(word in (b"-", b"+") or word[:1] in (b"[", b"(") for word in bounds)
+        bounds = map(argument_bytes, words[len(keys) + 1 : len(keys) + 3])
+        is_refused = not all(arg in (b"-", b"+") or arg[:1] in (b"[", b"(") for arg in bounds)
         if is_refused or not isinstance(value, SortedSet):
             return True
         return bool(value.order[0][0] == value.order[-1][0])
@@ -166,56 +166,58 @@ def _is_increx_value_error(name: str, reply: Error) -> bool:
 def _check_if_deterministic(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command that leaves a choice to the server for some options or data."""
     if not is_determined(sent.entry.name, sent.words, sent.keys, keyspace.state):
-        return keyspace.skip(sent)
-    return keyspace.check(sent, in_any_order if sent.entry.name in GEO_SEARCH_COMMANDS else None)
+        return keyspace.accept_unchecked(sent)
+    return keyspace.check(
+        sent, equal_in_any_order if sent.entry.name in GEO_SEARCH_COMMANDS else None
+    )
 
 
-def _bitfield(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_bitfield(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check BITFIELD.
 
     If OVERFLOW FAIL prevents all writes, the primary pads the string but its replicas do not, so
     the key becomes unknown.
     """
     before: Any = keyspace.state.values.get(sent.keys[0], b"")
-    right = keyspace.check(sent)
+    is_correct = keyspace.check(sent)
     after: Any = keyspace.state.values.get(sent.keys[0], b"")
     failed = not sent.known or (isinstance(sent.seen, tuple) and None in sent.seen)
-    if right and failed and len(after) > len(before) and "FAIL" in uppercase_args(sent.words):
-        return keyspace.skip(sent)
-    return right
+    if is_correct and failed and len(after) > len(before) and "FAIL" in uppercase_args(sent.words):
+        return keyspace.accept_unchecked(sent)
+    return is_correct
 
 
 def _check_spop(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check SPOP, by removing from the model's set the members that the server returned."""
     command, seen = sent.command, sent.seen
-    held: Any = keyspace.state.values.get(command[1]) or ()
-    plain = len(command) == 2 or (len(command) == 3 and command[2].isdigit())
-    if not plain:
-        return keyspace.skip(sent)
+    stored: Any = keyspace.state.values.get(command[1]) or ()
+    is_well_formed = len(command) == 2 or (len(command) == 3 and command[2].isdigit())
+    if not is_well_formed:
+        return keyspace.accept_unchecked(sent)
     wanted = 1 if len(command) == 2 else int(command[2])
-    has_no_choice = not sent.known and not 0 < wanted < len(held)
-    if is_error(seen) or type(held) is not Set or has_no_choice:
+    has_no_choice = not sent.known and not 0 < wanted < len(stored)
+    if is_error(seen) or type(stored) is not Set or has_no_choice:
         return keyspace.check(sent)
-    taken = seen if isinstance(seen, tuple) else () if seen is None else (seen,)
-    if not all(type(member) is str for member in taken):
+    popped = seen if isinstance(seen, tuple) else () if seen is None else (seen,)
+    if not all(type(member) is str for member in popped):
         return False
-    if (held and not sent.known) or any(map(is_shortened, taken)):
+    if (stored and not sent.known) or any(map(is_shortened, popped)):
         keyspace.forget_effect(sent, sent.entry.name)
         return True
     if not sent.known:
         return True
-    members = {member.encode("latin-1", "replace") for member in taken}
-    if len(members) != min(len(held), wanted) or not all(m in held for m in members):
+    members = {member.encode("latin-1", "replace") for member in popped}
+    if len(members) != min(len(stored), wanted) or not all(m in stored for m in members):
         return False
     if members:
         call = Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG))
         call.run((b"SREM", command[1], *members))
-        keyspace.wrote(call.writes, 0)
+        keyspace.record_writes(call.writes, 0)
     return True
 
 
 CHOICE_RULES: Final[Mapping[str, Callable[[Keyspace, SentCommand], bool]]] = {
-    **dict.fromkeys([*_CHOSEN, *_CHOSEN_WITH], _check_if_deterministic),
-    "BITFIELD": _bitfield,
+    **dict.fromkeys([*_NONDETERMINISTIC, *_NONDETERMINISTIC_OPTIONS], _check_if_deterministic),
+    "BITFIELD": _check_bitfield,
     "SPOP": _check_spop,
 }

@@ -15,13 +15,21 @@ from typing import Any, Final, NamedTuple
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import Error
-from targets.engine.frozen_state import Deadline, Frozen, Item, Items, frozen, thaw
-from targets.engine.history_encoding import bytes_of, encoded
+from targets.engine.frozen_state import (
+    FrozenEntries,
+    FrozenEntry,
+    FrozenValue,
+    UncertainExpiry,
+    freeze_state,
+    thaw,
+)
+from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua import functions
 from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
 from targets.engine.models.blocking_commands import single_key_variants, variant_for_reply
 from targets.engine.models.commands import modelled_commands
-from targets.engine.models.direct import Direct
+from targets.engine.models.database_transfers import Transfers
+from targets.engine.models.fast_path import FastPath
 from targets.engine.models.guesses import Guesses
 from targets.engine.models.keyspace import (
     FLUSHES,
@@ -31,18 +39,22 @@ from targets.engine.models.keyspace import (
     Watch,
     to_history_args,
 )
-from targets.engine.models.lua import FirstCommandProbe, keys_named
 from targets.engine.models.nondeterminism import destination_keys_of, replaced_key, source_keys_of
 from targets.engine.models.protocol import NEVER_MS
 from targets.engine.models.replies import is_error, reply_of
-from targets.engine.models.scripted import FUNCTION, SCRIPTS, Programs, ScriptedKeyspace
-from targets.engine.models.transfers import Transfers
+from targets.engine.models.script_interpretation import FirstCommandProbe, command_keys_or_none
+from targets.engine.models.scripted_keyspace import (
+    FUNCTION,
+    SCRIPTS,
+    RecordedScripts,
+    ScriptedKeyspace,
+)
+from targets.engine.models.stored_values import StoredValues, values_in_reply, values_stored_by
 from targets.engine.models.value_diff import Differences, differences
-from targets.engine.models.values import Given, values_in_reply, values_stored_by
 from targets.engine.state import State
 from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, SortedSet, Stream, Value
-from targets.engine.version import REFERENCE, Version, unjudged
+from targets.engine.version import REFERENCE, Version, model_coverage_warnings
 
 MAX_EXPIRY_CANDIDATES: Final = (
     4  # keys that may have expired, of which a step tries all combinations
@@ -50,7 +62,7 @@ MAX_EXPIRY_CANDIDATES: Final = (
 # Commands that may write, although COMMAND INFO does not flag them as writes.
 WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
-_SEVERAL: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
+_SPLITTABLE_COMMANDS: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
 KINDS: Final = ("read", "write", "script", "exec", OTHER)
 
 
@@ -61,7 +73,7 @@ Watched = tuple[tuple[Watch, ...], tuple[str, ...]]
 class KeyspaceState(NamedTuple):
     """An immutable state of a `Keyspace`. `unknown`, `watches` and `broken` are sorted."""
 
-    items: Items = ()
+    items: FrozenEntries = ()
     unknown: tuple[bytes, ...] = ()
     watches: tuple[tuple[str, frozenset[bytes]], ...] = ()
     broken: tuple[str, ...] = ()
@@ -88,21 +100,21 @@ class RecordedCommands(EngineModel):
         self.clustered = False
         self.shared = False
         self._commands = merged([modelled_commands(version), functions.COMMANDS])
-        self._programs = Programs(self._commands, {})
+        self._programs = RecordedScripts(self._commands, {})
         self._transfers = Transfers()
         self._guesses: Guesses | None = None
 
     @property
     def unjudged(self) -> list[str]:
         """Descriptions of the server behaviour that this model cannot check."""
-        return [] if self.is_engine else unjudged(self.version)
+        return [] if self.is_engine else model_coverage_warnings(self.version)
 
     # --- what was recorded
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
         """Register a recording's scripts and libraries, by SHA-1, and the details of their
         calls."""
-        self._programs = Programs(self._commands, scripts)
+        self._programs = RecordedScripts(self._commands, scripts)
         self.step.cache_clear()
 
     def new_transfers(self) -> Transfers:
@@ -138,7 +150,7 @@ class RecordedCommands(EngineModel):
         """Return the lower-case names of a library's functions; None if it cannot be loaded."""
         libraries: dict[bytes, Library] = {}
         try:
-            name = functions.add(libraries, code, None, replace=False)
+            name = functions.add_library(libraries, code, None, replace=False)
         except Error:
             return None
         return libraries[name].functions
@@ -150,7 +162,7 @@ class RecordedCommands(EngineModel):
         and which a newer server may accept.
         """
         entry = find(self._commands, tuple(command))
-        keys = keys_named(entry, tuple(command))
+        keys = command_keys_or_none(entry, tuple(command))
         if entry is None or (keys is None and entry.write):
             return None
         return entry.write or entry.name in WRITING, keys or ()
@@ -161,10 +173,10 @@ class RecordedCommands(EngineModel):
         The command may store data from the source keys in other keys, and may change the
         destination keys.
         """
-        use = self.key_access_of(command)
-        if use is None:
+        access = self.key_access_of(command)
+        if access is None:
             return None
-        name, keys = command[0].upper().decode("latin-1"), use[1] if use[0] else ()
+        name, keys = command[0].upper().decode("latin-1"), access[1] if access[0] else ()
         return source_keys_of(name, keys, to_history_args(tuple(command))), destination_keys_of(
             name, keys
         )
@@ -186,37 +198,37 @@ class RecordedCommands(EngineModel):
             return False
         state = State(sharded=True, version=self.version)
         call = FirstCommandProbe(state, self._commands)
-        call.run((b"EVAL", text.encode(), *encoded(args[2:])))
+        call.run((b"EVAL", text.encode(), *command_bytes(args[2:])))
         return bool(call.is_write)
 
     def reply_to(self, f: str, args: Sequence[Any], reply: Any) -> Any:
         """Return the reply to an operation in the form that histories have."""
         if f == "exec":
-            return reply and tuple(map(_reply_of, args[2], reply))
-        return _reply_of(args, reply)
+            return reply and tuple(map(_normalize_reply_leniently, args[2], reply))
+        return _normalize_reply_leniently(args, reply)
 
     # --- operations
 
     def keys_of(self, f: str, args: Sequence[Any], seen: Any = None) -> tuple[bytes, ...]:
         """Return the keys that an operation names."""
         if f == OTHER:
-            return tuple(map(bytes_of, seen or ()))
+            return tuple(map(argument_bytes, seen or ()))
         if args[0] == WATCH:
-            return encoded(args[2:])
+            return command_bytes(args[2:])
         if args[0] == "EXEC":
             return tuple({key: None for each in args[2] for key in self.keys_of("write", each)})
         if args[0] == FUNCTION:
             return (LIBRARIES_KEY,)
         if (trace := self._programs.trace(args)) is not None:
             return trace.keys
-        command = encoded(args)
-        return tuple(keys_named(find(self._commands, command), command) or ())
+        command = command_bytes(args)
+        return tuple(command_keys_or_none(find(self._commands, command), command) or ())
 
     def narrow_to_served_key(self, f: str, args: Sequence[Any], observed: Any) -> Any:
         """Reduce a blocking multi-key command to the key that served it, or return None."""
         return variant_for_reply(args, observed) if f in ("read", "write") else None
 
-    def values_written(self, f: str, args: Sequence[Any]) -> Iterable[Given]:
+    def values_written(self, f: str, args: Sequence[Any]) -> Iterable[StoredValues]:
         """Return (key, values) for everything that an operation may store."""
         return values_stored_by(f, args, self.key_access_of)
 
@@ -236,22 +248,22 @@ class RecordedCommands(EngineModel):
         args, observed, *times = value
         if args[0] == "EXEC" and known and observed is None:
             return None
-        its = [
+        parts = [
             each
             for each in self._split_operation(f, value, known)
             if all(k in keys for k in each[0])
         ]
         if f == OTHER:
-            return its and (f, (args, tuple(key for _, key, _ in its), *times))
+            return parts and (f, (args, tuple(key for _, key, _ in parts), *times))
         if args[0] == WATCH:
-            return its and (f, ((*args[:2], *(key for _, key, _ in its)), "OK", *times))
+            return parts and (f, ((*args[:2], *(key for _, key, _ in parts)), "OK", *times))
         if args[0] == "EXEC":
             watched = args[1]
-        elif len(its) < 2:
-            return its and (f, (*its[0][1:], *times))
+        elif len(parts) < 2:
+            return parts and (f, (*parts[0][1:], *times))
         else:
             watched = ()
-        commands, replies = (tuple(each[at] for each in its) for at in (1, 2))
+        commands, replies = (tuple(each[at] for each in parts) for at in (1, 2))
         return "exec", (("EXEC", watched, commands), replies if known else None, *times)
 
     def _split_operation(
@@ -263,53 +275,61 @@ class RecordedCommands(EngineModel):
         """
         args, observed = value[:2]
         if f == OTHER:
-            return [((bytes_of(key),), key, None) for key in observed or ()]
+            return [((argument_bytes(key),), key, None) for key in observed or ()]
         if args[0] == WATCH:
-            return [((bytes_of(key),), key, None) for key in args[2:]]
+            return [((argument_bytes(key),), key, None) for key in args[2:]]
         commands: Sequence[Any] = (args,)
         replies: Sequence[Any] = (observed,)
         if args[0] == "EXEC":
             commands = args[2]
             replies = (None,) * len(commands) if observed is None else observed
         return [
-            (self.keys_of("write", its), its, reply)
-            for command, its_reply in zip(commands, replies, strict=True)
-            for its, reply in _split_by_key(command, its_reply, known=known)
+            (self.keys_of("write", part), part, reply)
+            for command, command_reply in zip(commands, replies, strict=True)
+            for part, reply in _split_by_key(command, command_reply, known=known)
         ]
 
     # --- states
 
     def keyspace(self, unknown: Iterable[bytes] = ()) -> Keyspace:
         """Return an empty mutable keyspace, in which the keys in `unknown` may have any value."""
-        made = ScriptedKeyspace(self.version, self.slack_ms, unknown)
-        made.clustered, made.shared = self.clustered, self.shared
-        made.programs, made.transfers, made.guesses = self._programs, self._transfers, self._guesses
-        return made
+        keyspace = ScriptedKeyspace(self.version, self.slack_ms, unknown)
+        keyspace.clustered, keyspace.shared = self.clustered, self.shared
+        keyspace.programs, keyspace.transfers, keyspace.guesses = (
+            self._programs,
+            self._transfers,
+            self._guesses,
+        )
+        return keyspace
 
-    def direct(self, keyspace: Keyspace) -> Direct:
+    def direct(self, keyspace: Keyspace) -> FastPath:
         """Return the fast path for plain commands on a keyspace."""
-        return Direct(keyspace, self.version)
+        return FastPath(keyspace, self.version)
 
     def state_of(self, kept: Mapping[bytes, KeySnapshot], watched: Watched) -> KeyspaceState:
         """Build an immutable state from key snapshots and WATCHes."""
         items = []
         for key, (value, end, _) in sorted(kept.items()):
             if value is not None:
-                span = (end.earliest, int(end)) if isinstance(end, Deadline) else None
-                items.append(Item(key, Frozen(value), span))
-        unknown = tuple(sorted(key for key, its in kept.items() if its.unknown))
+                span = (end.earliest, int(end)) if isinstance(end, UncertainExpiry) else None
+                items.append(FrozenEntry(key, FrozenValue(value), span))
+        unknown = tuple(sorted(key for key, snapshot in kept.items() if snapshot.unknown))
         return KeyspaceState(tuple(items), unknown, *watched)
 
     def load(self, keyspace: Keyspace, state: Any, keys: Iterable[bytes]) -> None:
         """Load keys from a state into a keyspace, choosing one alternative of an `AnyOf`."""
         if isinstance(state, AnyOf):
             state = min(state.states, key=repr)
-        held = {item.key: item for item in state.items}
+        items_by_key = {item.key: item for item in state.items}
         copies = {}
-        for key in {*keys, *held}:  # scripts may have created keys that are not in `keys`
-            item = held.get(key)
+        for key in {*keys, *items_by_key}:  # scripts may have created keys that are not in `keys`
+            item = items_by_key.get(key)
             value = None if item is None else item.value.value
-            end = None if item is None or item.deadline is None else Deadline.of(*item.deadline)
+            end = (
+                None
+                if item is None or item.deadline is None
+                else UncertainExpiry.from_interval(*item.deadline)
+            )
             copies[key] = KeySnapshot(value, end, key in state.unknown)
         keyspace.restore_keys(copies)
         keyspace.watches.update(state.watches)
@@ -334,7 +354,7 @@ class RecordedCommands(EngineModel):
 
     def values_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
         """Return whether a read of the value alone distinguishes two copies of a key."""
-        return _content(first.value) != _content(second.value)
+        return _comparable_content(first.value) != _comparable_content(second.value)
 
     def totals_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
         """Return whether two snapshots of a key still differ after the same increments and appends.
@@ -345,7 +365,7 @@ class RecordedCommands(EngineModel):
 
     def encoded(self, args: Sequence[Any]) -> tuple[bytes, ...]:
         """Return a command of a history as the server received it."""
-        return encoded(args)
+        return command_bytes(args)
 
     def is_open(self, state: Any) -> bool:
         """Return whether any key has an unknown value in a state."""
@@ -363,37 +383,41 @@ class RecordedCommands(EngineModel):
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if f not in KINDS:
             raise unknown_operation("application", f, ", ".join(KINDS))
-        after = self._executed(state, f, value, known)
+        after = self._execute_in_state(state, f, value, known)
         if known or f != "write" or not (waiting := single_key_variants(value[0])):
             return after
         # Without a reply, any one of a blocking command's keys may have served it.
-        others = (self._executed(state, f, (each, *value[1:]), known) for each in waiting.values())
+        others = (
+            self._execute_in_state(state, f, (each, *value[1:]), known) for each in waiting.values()
+        )
         # Omit the unchanged state: the operation may also count as never having happened.
         found = {after, *others} - {state}
         return any_of(found) if found else state
 
-    def _executed(self, state: KeyspaceState, f: str, value: Any, known: bool) -> Any:
+    def _execute_in_state(self, state: KeyspaceState, f: str, value: Any, known: bool) -> Any:
         args, observed, called, returned = value
-        keys = None if self._may_use_others(args) else frozenset(self.keys_of(f, args, observed))
+        keys = (
+            None if self._may_use_unnamed_keys(args) else frozenset(self.keys_of(f, args, observed))
+        )
         items = [item for item in state.items if keys is None or item.key in keys]
         changing = f != "read"
         keyspace = self._thaw_keyspace(state, items, changing=changing)
-        near = keyspace.maybe_expired_keys(keys, called, returned)
-        if not near:
-            right = keyspace.execute(f, value, known)
-            return self._freeze_keyspace(state, keyspace) if right else INCONSISTENT
+        maybe_expired = keyspace.maybe_expired_keys(keys, called, returned)
+        if not maybe_expired:
+            is_correct = keyspace.execute(f, value, known)
+            return self._freeze_keyspace(state, keyspace) if is_correct else INCONSISTENT
         # Try every subset of these keys as expired. Keys beyond the limit become unknown instead.
-        tried = near[:MAX_EXPIRY_CANDIDATES]
+        tried = maybe_expired[:MAX_EXPIRY_CANDIDATES]
         found = []
-        for gone in (some for n in range(len(tried) + 1) for some in combinations(tried, n)):
+        for expired in (some for n in range(len(tried) + 1) for some in combinations(tried, n)):
             keyspace = self._thaw_keyspace(state, items, changing=changing)
-            keyspace.expire(gone)
-            keyspace.forget(near[MAX_EXPIRY_CANDIDATES:])
+            keyspace.expire(expired)
+            keyspace.forget(maybe_expired[MAX_EXPIRY_CANDIDATES:])
             if keyspace.execute(f, value, known):
                 found.append(self._freeze_keyspace(state, keyspace))
         return any_of(found) if found else INCONSISTENT
 
-    def _may_use_others(self, args: Sequence[Any]) -> bool:
+    def _may_use_unnamed_keys(self, args: Sequence[Any]) -> bool:
         """Return whether an operation may use keys that it does not name."""
         commands = args[2] if args[0] == "EXEC" else (args,)
         return any(
@@ -401,19 +425,23 @@ class RecordedCommands(EngineModel):
         )
 
     def _thaw_keyspace(
-        self, state: KeyspaceState, items: Iterable[Item], *, changing: bool
+        self, state: KeyspaceState, items: Iterable[FrozenEntry], *, changing: bool
     ) -> Keyspace:
-        made = ScriptedKeyspace(
+        keyspace = ScriptedKeyspace(
             self.version, self.slack_ms, state.unknown, state.watches, state.broken
         )
-        made.programs, made.transfers, made.guesses = self._programs, self._transfers, self._guesses
-        thaw(made.state, items, changing=changing)
-        return made
+        keyspace.programs, keyspace.transfers, keyspace.guesses = (
+            self._programs,
+            self._transfers,
+            self._guesses,
+        )
+        thaw(keyspace.state, items, changing=changing)
+        return keyspace
 
     def _freeze_keyspace(self, before: KeyspaceState, keyspace: Keyspace) -> KeyspaceState:
         items = before.items
         if keyspace.written:
-            items = frozen(keyspace.state, items, keyspace.written, 0, 0)
+            items = freeze_state(keyspace.state, items, keyspace.written, 0, 0)
         elif not (keyspace.watches or keyspace.broken or before.watches or before.broken):
             return before
         return KeyspaceState(
@@ -424,13 +452,13 @@ class RecordedCommands(EngineModel):
         )
 
 
-def _content(value: Value | None) -> object:
+def _comparable_content(value: Value | None) -> object:
     """Return a value without its field TTLs and consumer groups, for comparison."""
     if isinstance(value, Hash):
         return Hash, dict(value)
     if isinstance(value, Stream):
         return Stream, list(value.entries)
-    return None if value is None else Frozen(value)
+    return None if value is None else FrozenValue(value)
 
 
 def _without_zeros(value: Value | None) -> object:
@@ -443,10 +471,10 @@ def _without_zeros(value: Value | None) -> object:
         return [(score, member) for score, member in value.order if score] or None
     if isinstance(value, bytes):
         return value if value.strip(b"-0.") else None
-    return _content(value)
+    return _comparable_content(value)
 
 
-def _reply_of(args: Sequence[Any], reply: Any) -> Any:
+def _normalize_reply_leniently(args: Sequence[Any], reply: Any) -> Any:
     """Normalize a reply, skipping command-specific rules if it has an unexpected shape."""
     try:
         return reply_of(args, reply)
@@ -459,7 +487,7 @@ def _split_by_key(
 ) -> list[tuple[tuple[Any, ...], Any]]:
     """Split a multi-key command into equivalent single-key commands and replies, if possible."""
     name, rest = args[0].upper(), args[1:]
-    if len(rest) < 2 or name not in _SEVERAL:
+    if len(rest) < 2 or name not in _SPLITTABLE_COMMANDS:
         return [(tuple(args), observed)]
     if name == "MSET" and len(rest) % 2 == 0:
         return [((name, *pair), observed) for pair in zip(rest[::2], rest[1::2], strict=True)]

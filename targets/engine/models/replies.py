@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.redis.resp import Error
-from targets.engine.history_encoding import MAX_INLINE_CHARS, shortened
+from targets.engine.history_encoding import MAX_INLINE_CHARS, shorten_reply_string
 from targets.engine.introspection.syntax import UNORDERED
 
 FIELDS_SLACK_MS: Final = 60_000  # tolerance for hash field expiry times, which are far ahead
@@ -19,7 +19,7 @@ TTL_REPLY_UNITS_MS: Final = {
     "TTL": 1000, "PTTL": 1, "EXPIRETIME": 1000, "PEXPIRETIME": 1,
     "HTTL": 1000, "HPTTL": 1, "HEXPIRETIME": 1000, "HPEXPIRETIME": 1,
 }  # fmt: skip
-_PAIRS: Final = ("HGETALL",)
+_PAIR_REPLY_COMMANDS: Final = ("HGETALL",)
 GEO_SEARCH_COMMANDS: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER",
                     "GEORADIUSBYMEMBER_RO")  # fmt: skip
 # Fields of XINFO GROUPS that are not compared. XREADGROUP reaches the log and replicas only with
@@ -28,7 +28,7 @@ GEO_SEARCH_COMMANDS: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADI
 _UNREPLICATED_FIELDS: Final = ("entries-read", "lag", "consumers")
 # for these commands, 0 is a position and not "nothing"
 RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})
-_NOTHING: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"})
+_EMPTY_REPLY_VALUES: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"})
 
 
 def reply_of(args: Sequence[Any], reply: Any) -> Any:
@@ -51,7 +51,7 @@ def reply_of(args: Sequence[Any], reply: Any) -> Any:
         return tuple(sorted(normalized))  # strcoll ends at a NUL, and follows the locale
     if name not in UNORDERED:
         return normalized
-    if name in _PAIRS:
+    if name in _PAIR_REPLY_COMMANDS:
         pairs = sorted(zip(normalized[::2], normalized[1::2], strict=True))
         return tuple(word for pair in pairs for word in pair)
     return tuple(sorted(normalized))
@@ -89,7 +89,7 @@ def reply_agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool
     return ttl_matches(name, expected, observed, slack_ms)
 
 
-def in_any_order(expected: Any, observed: Any) -> bool:
+def equal_in_any_order(expected: Any, observed: Any) -> bool:
     """Compare the results of a geographic search, in which ties have no specified order."""
     if isinstance(expected, tuple) and isinstance(observed, tuple):
         return sorted(expected, key=repr) == sorted(observed, key=repr)
@@ -107,7 +107,7 @@ def ttl_matches(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
     return bool(expected - slack_ms // unit - 1 <= observed <= expected + more // unit + 1)
 
 
-def kind_of(reply: Any) -> Any:
+def reply_kind(reply: Any) -> Any:
     """Return the kind of a reply: its type, or the code of an error."""
     return reply if is_error(reply) else type(reply)
 
@@ -130,7 +130,7 @@ def is_shortened(text: str) -> bool:
 def is_empty_reply(observed: Any) -> bool:
     if isinstance(observed, tuple | list):
         return all(map(is_empty_reply, observed))
-    return observed in _NOTHING
+    return observed in _EMPTY_REPLY_VALUES
 
 
 def without_minus_zero(normalized: Any) -> Any:
@@ -143,9 +143,9 @@ def _to_history_form(reply: Any) -> Any:
     if isinstance(reply, dict):
         return (("error", reply["error"]),)
     if isinstance(reply, bytes):
-        return shortened(reply.decode("latin-1"))
+        return shorten_reply_string(reply.decode("latin-1"))
     if isinstance(reply, str):
-        return shortened(reply)
+        return shorten_reply_string(reply)
     if isinstance(reply, Error):
         return (("error", reply.code),)
     # An array may have thousands of strings, so short ones are converted inline.

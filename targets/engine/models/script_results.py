@@ -9,10 +9,10 @@ from typing import Any
 
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
-from targets.engine.lua.static_analysis import analysed
+from targets.engine.lua.static_analysis import analyse_script
 from targets.engine.models.keyspace import KeySnapshot, Keyspace
-from targets.engine.models.lua import Program, Trace, keys_named
-from targets.engine.models.reproduction import reproduces
+from targets.engine.models.script_interpretation import Program, Trace, command_keys_or_none
+from targets.engine.models.script_reproduction import can_reproduce_script
 from targets.engine.protocol import Context
 from targets.engine.table import find
 
@@ -53,7 +53,11 @@ class PartialScript:
         if self._trace is None:
             return [(self._keys, None)]
         text = None if self._program is None else self._program.text
-        return [*_predicted(self._scratch(), self._trace.commands, text, self._value[2])]
+        return [
+            *_predict_results(
+                self._new_scratch_keyspace(), self._trace.commands, text, self._value[2]
+            )
+        ]
 
     @cached_property
     def is_reproducible(self) -> bool:
@@ -61,16 +65,18 @@ class PartialScript:
         program, trace = self._program, self._trace
         if program is None or trace is None or trace.shortened:
             return False
-        return reproduces(self._scratch, program, trace.commands, self._value, known=self._known)
+        return can_reproduce_script(
+            self._new_scratch_keyspace, program, trace.commands, self._value, known=self._known
+        )
 
-    def _scratch(self) -> Keyspace:
+    def _new_scratch_keyspace(self) -> Keyspace:
         scratch = Keyspace(self._keyspace.state.version, self._keyspace.slack_ms)
         scratch.restore_keys(self._before)
         scratch.guesses = self._keyspace.guesses
         return scratch
 
 
-def _predicted(
+def _predict_results(
     scratch: Keyspace, commands: Sequence[Command], text: bytes | None, time_ms: int
 ) -> Iterator[tuple[Sequence[bytes], str | None]]:
     """Yield the keys and the result of each command; the result is None if it is not known.
@@ -82,9 +88,9 @@ def _predicted(
             recorded.
         time_ms: When the script was called.
     """
-    unused = frozenset() if text is None else _unused(text)
+    unused = frozenset() if text is None else _commands_with_unused_results(text)
     for command in commands:
-        keys = keys_named(find(scratch.commands, command), command)
+        keys = command_keys_or_none(find(scratch.commands, command), command)
         if not keys:
             continue
         call = Call(scratch.state, scratch.commands, Context(time_ms, random.Random(0)))
@@ -99,9 +105,9 @@ def _predicted(
 
 
 @lru_cache(1000)
-def _unused(text: bytes) -> frozenset[bytes]:
+def _commands_with_unused_results(text: bytes) -> frozenset[bytes]:
     """Return the commands whose results a script does not use at any call site."""
-    source = analysed(text)
+    source = analyse_script(text)
     unused: set[bytes] = set()
     used: set[bytes] = set()
     for site in source.sites:

@@ -23,9 +23,13 @@ from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import BadSyntax, Error, to_resp2
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
-from targets.engine.frozen_state import Item, Items, frozen, size_of, thaw
-from targets.engine.history_encoding import bytes_of, encoded, shortened
-from targets.engine.introspection.descriptions import documentation, information, names_of
+from targets.engine.frozen_state import FrozenEntries, FrozenEntry, freeze_state, size_of, thaw
+from targets.engine.history_encoding import argument_bytes, command_bytes, shorten_reply_string
+from targets.engine.introspection.descriptions import (
+    command_docs_reply,
+    command_info_reply,
+    command_names,
+)
 from targets.engine.models.base import (
     UNUSED_RNG,
     WATCH,
@@ -35,9 +39,8 @@ from targets.engine.models.base import (
     any_of,
     recorded_reply,
 )
-from targets.engine.models.examples import MEMBERS, edge_case_values, example_values
 from targets.engine.models.excluded_commands import (
-    CHOOSING,
+    RANDOM_MEMBER_COMMANDS,
     depends_on_release,
     has_several_outcomes,
     is_excluded_command,
@@ -49,23 +52,24 @@ from targets.engine.models.replies import (
     TTL_REPLY_UNITS_MS,
     is_empty_reply,
     is_error,
-    kind_of,
     renormalize_reply,
     reply_agrees,
+    reply_kind,
     reply_of,
     uppercase_args,
     without_minus_zero,
 )
+from targets.engine.models.sample_values import MEMBERS, edge_case_values, example_values
 from targets.engine.parsing import integer
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import find
-from targets.engine.value_summary import Contents, contents_of, describe_states
+from targets.engine.value_summary import ValueSummary, describe_states, summarize_value
 from targets.engine.version import (
     OLDEST,
     REFERENCE,
     Version,
-    unjudged,
+    model_coverage_warnings,
 )
 
 TIME_MS: Final = 1_700_000_000_000  # the clock for operations that have no recorded times
@@ -143,20 +147,23 @@ class CommandModel(EngineModel):
     @property
     def unjudged(self) -> list[str]:
         """Descriptions of the server behaviour that this model cannot check."""
-        return [SAME_ENGINE] if self.is_engine else unjudged(self.version)
+        return [SAME_ENGINE] if self.is_engine else model_coverage_warnings(self.version)
 
     def command_docs(self) -> tuple[Any, Any]:
         """Return the replies to COMMAND DOCS and COMMAND for this version's commands.
 
         They are used for servers that have no COMMAND DOCS.
         """
-        names = names_of(self._commands)
-        made = documentation(self._commands, names), information(self._commands, names)
-        return _decode_reply(to_resp2(made[0])), _decode_reply(to_resp2(made[1]))
+        names = command_names(self._commands)
+        replies = (
+            command_docs_reply(self._commands, names),
+            command_info_reply(self._commands, names),
+        )
+        return _decode_reply(to_resp2(replies[0])), _decode_reply(to_resp2(replies[1]))
 
     # --- selecting commands to generate
 
-    def understands(self, args: Sequence[Any], keys: Container[str]) -> bool:
+    def can_check(self, args: Sequence[Any], keys: Container[str]) -> bool:
         """Return whether the model can predict a command's reply.
 
         The engine must support the command and its options. The command must name at least one of
@@ -164,11 +171,11 @@ class CommandModel(EngineModel):
         """
         if not self.may_support(args, keys):
             return False
-        command = encoded(args)
+        command = command_bytes(args)
         entry = find(self._commands, command)
         return (
             entry is not None
-            and entry.fits(command)
+            and entry.has_valid_arity(command)
             and not any(
                 isinstance(self._run_command(state, command, TIME_MS), BadSyntax)
                 for state in self._sample_states(entry.keys_of(command))
@@ -177,23 +184,23 @@ class CommandModel(EngineModel):
 
     def supports_name(self, args: Sequence[str]) -> bool:
         """Return whether the model supports any form of this command and subcommand."""
-        known = find(self._commands, encoded(args))
-        return known is not None and not is_excluded_command(known.name, self.version)
+        spec = find(self._commands, command_bytes(args))
+        return spec is not None and not is_excluded_command(spec.name, self.version)
 
     def may_support(self, args: Sequence[Any], keys: Container[str]) -> bool:
         """Like `can_check`, but also accept a wrong arity and options unknown to the engine."""
-        command = encoded(args)
-        known = find(self._commands, command)
-        if known is None or not self.supports_name(args[:2]):
+        command = command_bytes(args)
+        spec = find(self._commands, command)
+        if spec is None or not self.supports_name(args[:2]):
             return False
-        fits = known.fits(command)
-        if has_several_outcomes(known.name, args):
+        has_valid_arity = spec.has_valid_arity(command)
+        if has_several_outcomes(spec.name, args):
             return False
-        if depends_on_release(known.name, args, fits, self.version):
+        if depends_on_release(spec.name, args, has_valid_arity, self.version):
             return False
-        if not fits:
+        if not has_valid_arity:
             return True  # the command is refused, whatever keys it names
-        named = known.keys_of(command)
+        named = spec.keys_of(command)
         return bool(named) and all(key.decode("latin-1") in keys for key in named)
 
     @property
@@ -207,7 +214,7 @@ class CommandModel(EngineModel):
         return (
             name in TTL_REPLY_UNITS_MS
             or name in _TTL_COMMANDS
-            or not _DEADLINE_WORDS.isdisjoint(uppercase_args(args[2:]))
+            or not _EXPIRY_OPTIONS.isdisjoint(uppercase_args(args[2:]))
         )
 
     def time_to_live_ms(self, args: Sequence[Any]) -> int | None:
@@ -219,60 +226,60 @@ class CommandModel(EngineModel):
         name = args[0].upper()
         if name.startswith("H"):
             return None
-        word, unit = None, 1
+        arg, unit = None, 1
         if name in _TTL_COMMANDS:
             at, unit = _TTL_COMMANDS[name]
-            word = args[at] if len(args) > at else None
+            arg = args[at] if len(args) > at else None
         else:
             for i, each in enumerate(args[:-1]):
                 if i >= 2 and isinstance(each, str) and each.upper() in _TTL_OPTIONS:
-                    word, unit = args[i + 1], _TTL_OPTIONS[each.upper()]
+                    arg, unit = args[i + 1], _TTL_OPTIONS[each.upper()]
         try:
-            return None if word is None else max(0, integer(bytes_of(word))) * unit
+            return None if arg is None else max(0, integer(argument_bytes(arg))) * unit
         except Error:
             return None
 
     def keys_of(self, args: Sequence[Any]) -> list[str]:
         """Return the keys that a command names."""
-        command = encoded(_unwrap_watch(args))
-        known = find(self._commands, command)
-        return [key.decode("latin-1") for key in _keys_of(known, command)]
+        command = command_bytes(_unwrap_watch(args))
+        spec = find(self._commands, command)
+        return [key.decode("latin-1") for key in _keys_of(spec, command)]
 
     def keys_read(self, state: Any, args: Sequence[Any], time_ms: int) -> set[bytes]:
         """Return those of a command's keys that it actually reads in a state."""
         named = {key.encode("latin-1") for key in self.keys_of(args)}
-        return named.intersection(self._call(state, args, (time_ms,)).reads)
+        return named.intersection(self._execute_on_copy(state, args, (time_ms,)).reads)
 
     def is_possible_reply_kind(self, args: Sequence[Any], observed: Any) -> bool:
         """Return whether the command produces this reply type or error code in any sample state."""
         if args[0] == WATCH:
             args, observed = args[2], observed[0]
-        command = encoded(args)
+        command = command_bytes(args)
         entry = find(self._commands, command)
-        if entry is None or not entry.fits(command):
+        if entry is None or not entry.has_valid_arity(command):
             return is_error(observed)
         kinds = {
-            kind_of(self._normalize_reply(args, self._run_command(state, command, TIME_MS)))
+            reply_kind(self._normalize_reply(args, self._run_command(state, command, TIME_MS)))
             for state in self._sample_states(entry.keys_of(command), command, more=True)
         }
-        return kind_of(observed) in kinds
+        return reply_kind(observed) in kinds
 
     # --- state inspection for command generators
 
-    def contents(self, state: Any, key: str, time_ms: int = TIME_MS) -> Contents | None:
+    def contents(self, state: Any, key: str, time_ms: int = TIME_MS) -> ValueSummary | None:
         """Return a summary of a key's value in a state; None if the key is absent."""
         name = key.encode()
         for item in state:
             if item.key == name:
-                held = contents_of(item.value)
+                summary = summarize_value(item.value)
                 if item.deadline is None:
-                    return held
-                return None if item.deadline[1] <= time_ms else held._replace(expires=True)
+                    return summary
+                return None if item.deadline[1] <= time_ms else summary._replace(expires=True)
         return None
 
-    def tried(self, state: Any, args: Sequence[Any], time_ms: int = TIME_MS) -> DryRunResult:
+    def dry_run(self, state: Any, args: Sequence[Any], time_ms: int = TIME_MS) -> DryRunResult:
         """Predict a command's error and whether it has an effect, without changing the state."""
-        call = self._call(state, args, (time_ms,))
+        call = self._execute_on_copy(state, args, (time_ms,))
         reply = call.reply
         if isinstance(reply, Error):
             return DryRunResult(_QUOTED.sub("'…'", str(reply)), effect=False)
@@ -304,15 +311,15 @@ class CommandModel(EngineModel):
             after = self.step(state, f, value, False)
         return state if isinstance(after, AnyOf) else after
 
-    def _call(self, state: Any, args: Sequence[Any], times: Sequence[int]) -> Call:
+    def _execute_on_copy(self, state: Any, args: Sequence[Any], times: Sequence[int]) -> Call:
         """Execute a command on a copy of a state, at the first of `times`, and return its
         outcome."""
-        command = encoded(args)
+        command = command_bytes(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         thawed = self._empty_state()
         items = [item for item in state if item.key in keys]
-        thaw(thawed, items, changing=_may_write(entry), words=_groups_in(command))
+        thaw(thawed, items, changing=_may_write(entry), words=_possible_group_names(command))
         call = Call(thawed, self._commands, Context(times[0] if times else TIME_MS, UNUSED_RNG))
         call.reply = call.run(command)
         return call
@@ -326,11 +333,11 @@ class CommandModel(EngineModel):
         return describe_states(alternatives(state))
 
     def reads(self, f: str, value: Any) -> bool:
-        return f == "read" and not _may_write(find(self._commands, encoded(value[0])))
+        return f == "read" and not _may_write(find(self._commands, command_bytes(value[0])))
 
     def touched(self, f: str, value: Any) -> Sequence[bytes] | None:
         def named(args: Sequence[Any]) -> Sequence[bytes]:
-            command = encoded(args)
+            command = command_bytes(args)
             return _keys_of(find(self._commands, command), command)
 
         if f == "expire":
@@ -340,7 +347,7 @@ class CommandModel(EngineModel):
             return [key.encode(), *named(first), *named(inside)]
         if f == "script":
             known = len(value[0]) > 1 and value[0][1] in self.by_arguments
-            return encoded(value[0])[3:] if known else None
+            return command_bytes(value[0])[3:] if known else None
         return named(value[0])
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
@@ -350,44 +357,51 @@ class CommandModel(EngineModel):
             return self._step_watched_transaction(state, value, known)
         if f not in ("read", "write", "script"):
             raise unknown_operation("redis", f, "read, write, script, watched and expire")
-        if value[0][0].upper() in CHOOSING and len(value[0]) in (2, 3):
+        if value[0][0].upper() in RANDOM_MEMBER_COMMANDS and len(value[0]) in (2, 3):
             return self._step_random_members(state, value, known)
         args, observed, *times = value
         if self._before_7:
             observed = without_minus_zero(observed)
         called, returned = times if times else (None, None)
         time_ms = TIME_MS if called is None else called
-        command = encoded(args)
+        command = command_bytes(args)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         items = state if f == "script" else [item for item in state if item.key in keys]
         changes = f == "script" or _may_write(entry)
         thawed = self._empty_state()
-        thaw(thawed, items, changing=changes, words=None if f == "script" else _groups_in(command))
+        thaw(
+            thawed,
+            items,
+            changing=changes,
+            words=None if f == "script" else _possible_group_names(command),
+        )
         call = Call(thawed, self._commands, Context(time_ms, UNUSED_RNG))
         reply = self._normalize_reply(args, call.run(command))
-        lasted = NEVER_MS if returned is None else returned - time_ms
+        duration_ms = NEVER_MS if returned is None else returned - time_ms
         if known:
-            name, spread = args[0].upper(), _expiry_uncertainty_ms(items) + lasted
-            fits = (
-                reply_agrees(name, reply, observed, spread)
-                or reply_agrees(name, reply, renormalize_reply(args, observed), spread)
+            name, tolerance_ms = args[0].upper(), _expiry_uncertainty_ms(items) + duration_ms
+            reply_matches = (
+                reply_agrees(name, reply, observed, tolerance_ms)
+                or reply_agrees(name, reply, renormalize_reply(args, observed), tolerance_ms)
                 or (
                     name in GEO_SEARCH_COMMANDS
                     and self._differs_only_in_geo_ties(state, command, reply, observed)
                 )
             )
-            if not fits:
-                is_excused = not is_error(reply) and self._is_stale_errno(items, command, observed)
+            if not reply_matches:
+                is_excused = not is_error(reply) and self._is_sort_errno_bug(
+                    items, command, observed
+                )
                 return state if is_excused else INCONSISTENT
         if not changes or not call.writes:
             return state
-        lasted = lasted if called is not None else 0
+        duration_ms = duration_ms if called is not None else 0
         self.bytes_kept += sum(map(size_of, map(thawed.values.get, call.writes)))
-        return frozen(thawed, state, call.writes, lasted, self._slack_ms)
+        return freeze_state(thawed, state, call.writes, duration_ms, self._slack_ms)
 
-    def _is_stale_errno(
-        self, items: Sequence[Item], command: tuple[bytes, ...], observed: Any
+    def _is_sort_errno_bug(
+        self, items: Sequence[FrozenEntry], command: tuple[bytes, ...], observed: Any
     ) -> bool:
         """Return whether an error reply may come from a SORT bug of Redis 6.2 and 7.0.
 
@@ -414,7 +428,7 @@ class CommandModel(EngineModel):
         after = self.step(state, "write", (first, observed[0] if known else None, *times), known)
         if after is INCONSISTENT or (known and observed[1] is None):
             return after
-        touched = key.encode() in self._call(state, first, times).writes
+        touched = key.encode() in self._execute_on_copy(state, first, times).writes
         if known and touched:
             return INCONSISTENT  # the write to the watched key must abort EXEC
         reply = observed[1][0] if known else None
@@ -428,11 +442,11 @@ class CommandModel(EngineModel):
         considered.
         """
         (name, key, *counts), observed, *times = value
-        expected = self.answer(state, value[0], times)
+        expected = self.expected_reply(state, value[0], times)
         if expected in (None, ()) or is_error(expected):  # nothing was chosen
             return state if not known or observed == expected else INCONSISTENT
         stored = next(item.value for item in state if item.key == key.encode()).value
-        members = {shortened(word.decode("latin-1")): word for word in sorted(stored)}
+        members = {shorten_reply_string(arg.decode("latin-1")): arg for arg in sorted(stored)}
         size = len(expected) if isinstance(expected, tuple) else 1
         pops = name.upper() == "SPOP"
         if not known and not pops:
@@ -440,11 +454,11 @@ class CommandModel(EngineModel):
         taken: Iterable[Sequence[str]] = combinations(members, size)
         if known:
             chosen = observed if isinstance(observed, tuple) else (observed,)
-            again = bool(counts) and counts[0].startswith("-")  # members may repeat
+            may_repeat = bool(counts) and counts[0].startswith("-")  # members may repeat
             fits = type(observed) is type(expected) and len(chosen) == size
             if not fits or not set(chosen) <= members.keys():
                 return INCONSISTENT
-            if not again and len(set(chosen)) < size:
+            if not may_repeat and len(set(chosen)) < size:
                 return INCONSISTENT
             taken = (chosen,)
         if not pops:
@@ -460,22 +474,26 @@ class CommandModel(EngineModel):
     ) -> bool:
         """Return whether a geo search's reply differs from the expected one only in distance
         ties."""
-        at = next((i for i, word in enumerate(command) if word.upper() == b"COUNT"), len(command))
-        every = (*command[:at], *command[at + 2 :], b"WITHDIST")
-        found = self._run_command(self._thaw_state(state), every, TIME_MS)
+        at = next((i for i, arg in enumerate(command) if arg.upper() == b"COUNT"), len(command))
+        unlimited_query = (*command[:at], *command[at + 2 :], b"WITHDIST")
+        found = self._run_command(self._thaw_state(state), unlimited_query, TIME_MS)
         if not isinstance(found, list) or not isinstance(observed, tuple):
             return False
         metres = {_member_as_in_reply(place): distance for place, distance, *_ in found}
         names = [[_geo_result_name(each) for each in listed] for listed in (reply, observed)]
         if not names[1] or not set(names[1]) <= metres.keys() or len(set(names[1])) < len(names[1]):
             return False
-        near = [[metres[name] for name in listed] for listed in names]
-        in_order = any(word.upper() in (b"ASC", b"DESC") for word in command)
-        return near[0] == near[1] if in_order else sorted(near[0]) == sorted(near[1])
+        distances = [[metres[name] for name in listed] for listed in names]
+        in_order = any(arg.upper() in (b"ASC", b"DESC") for arg in command)
+        return (
+            distances[0] == distances[1]
+            if in_order
+            else sorted(distances[0]) == sorted(distances[1])
+        )
 
-    def answer(self, state: Any, args: Sequence[Any], times: Sequence[Any]) -> Any:
+    def expected_reply(self, state: Any, args: Sequence[Any], times: Sequence[Any]) -> Any:
         """Return the reply to a command in a state."""
-        command = encoded(args)
+        command = command_bytes(args)
         time_ms = times[0] if times else TIME_MS
         return self._normalize_reply(
             args, self._run_command(self._thaw_state(state), command, time_ms)
@@ -491,7 +509,7 @@ class CommandModel(EngineModel):
         first, done = reply
         return reply_of(args[2], first), done and (reply_of(args[3], done[0]),)
 
-    bytes_of = staticmethod(bytes_of)
+    bytes_of = staticmethod(argument_bytes)
 
     def _normalize_reply(self, args: Sequence[Any], reply: Any) -> Any:
         return recorded_reply(args, reply, shortest=self._shortest)
@@ -522,7 +540,7 @@ class CommandModel(EngineModel):
                 state.put(key, value)
             yield state
 
-    def _thaw_state(self, items: Items) -> State:
+    def _thaw_state(self, items: FrozenEntries) -> State:
         state = self._empty_state()
         thaw(state, items, changing=True)
         return state
@@ -531,7 +549,7 @@ class CommandModel(EngineModel):
 _QUOTED: Final = re.compile("'[^']*'")
 
 
-_DEADLINE_WORDS: Final = frozenset({"EX", "PX", "EXAT", "PXAT"})
+_EXPIRY_OPTIONS: Final = frozenset({"EX", "PX", "EXAT", "PXAT"})
 
 
 def _decode_reply(reply: Any) -> Any:
@@ -542,7 +560,7 @@ def _decode_reply(reply: Any) -> Any:
 
 
 def _member_as_in_reply(place: bytes) -> str:
-    return shortened(place.decode("latin-1"))
+    return shorten_reply_string(place.decode("latin-1"))
 
 
 def _geo_result_name(found: Any) -> Any:
@@ -559,21 +577,21 @@ def _expire_key(state: Any, key: str, earliest: int) -> Any:
     return INCONSISTENT
 
 
-def _expiry_uncertainty_ms(items: Sequence[Item]) -> int:
+def _expiry_uncertainty_ms(items: Sequence[FrozenEntry]) -> int:
     """Return the width of the widest expiry interval among the keys."""
     ends = [item.deadline for item in items if item.deadline is not None]
     return max((latest - earliest for earliest, latest in ends), default=0) if ends else 0
 
 
-def _groups_in(command: tuple[bytes, ...]) -> Container[bytes] | None:
+def _possible_group_names(command: tuple[bytes, ...]) -> Container[bytes] | None:
     """Return the arguments that may name a modified consumer group.
 
     None means that all groups may change, as with some options of Redis 8.2.
     """
-    return None if _OF_ALL_GROUPS.intersection(map(bytes.upper, command)) else command
+    return None if _ARGS_AFFECTING_ALL_GROUPS.intersection(map(bytes.upper, command)) else command
 
 
-_OF_ALL_GROUPS: Final = frozenset({b"DELREF", b"ACKED", b"XDELEX", b"XACKDEL"})
+_ARGS_AFFECTING_ALL_GROUPS: Final = frozenset({b"DELREF", b"ACKED", b"XDELEX", b"XACKDEL"})
 
 
 def _unwrap_watch(args: Sequence[Any]) -> Sequence[Any]:
@@ -588,4 +606,4 @@ def _may_write(entry: Any) -> bool:
 
 def _keys_of(entry: Any, command: tuple[bytes, ...]) -> Sequence[bytes]:
     """Return the keys that a command names; none if it is refused for its number of arguments."""
-    return entry.keys_of(command) if entry is not None and entry.fits(command) else ()
+    return entry.keys_of(command) if entry is not None and entry.has_valid_arity(command) else ()

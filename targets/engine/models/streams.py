@@ -17,20 +17,20 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error, RefusedInScript
-from targets.engine.datatypes.stream_reads import DEFAULT_BLOCKED_COUNT, read_options
+from targets.engine.datatypes.stream_reads import DEFAULT_BLOCKED_COUNT, parse_read_options
 from targets.engine.datatypes.streams import (
     AddOptions,
-    add_options,
-    after,
-    between,
     id_text,
+    ids_in_range,
     interval_end,
     interval_start,
-    stream_id,
+    parse_add_options,
+    parse_stream_id,
+    successor_id,
 )
 from targets.engine.execution import Call
-from targets.engine.frozen_state import copied
-from targets.engine.history_encoding import shortened
+from targets.engine.frozen_state import copy_value
+from targets.engine.history_encoding import shorten_reply_string
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.nondeterminism import rejects_arguments
 from targets.engine.models.protocol import Keyspace, SentCommand
@@ -40,15 +40,15 @@ from targets.engine.models.uncertain_streams import (
     UNKNOWN_OWNER,
     is_ambiguous,
     is_uncertain,
-    learn_ids,
     may_be_trimmed,
     note_present,
-    prune,
+    prune_uncertainty,
+    replace_placeholder_ids,
     trim_through,
 )
 from targets.engine.parsing import INT64, integer
 from targets.engine.protocol import Context
-from targets.engine.values import FIRST_ID, LAST_ID, Group, Stream, StreamId
+from targets.engine.values import FIRST_ID, LAST_ID, ConsumerGroup, Stream, StreamId
 
 Rule = Callable[["Keyspace", "SentCommand"], bool]
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
@@ -58,8 +58,8 @@ _STREAM_FIELDS: Final = (
     "last-entry",
 )  # fmt: skip
 # The options of XCFGSET, as XINFO STREAM names them, with their largest values.
-_SETTINGS: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
-_RECORDS: Final = "iids-added"  # the field that counts idempotency records
+_MAX_SETTING_VALUES: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
+_RECORD_COUNT_FIELD: Final = "iids-added"  # the field that counts idempotency records
 
 
 class _ContradictionError(Exception):
@@ -83,7 +83,7 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
             return keyspace.check(sent, time_ms=0)
         before = {key: values[key] for key in sent.keys if is_uncertain(values.get(key))}
         if not sent.entry.write:  # callers do not expect a read to change values in place
-            values.update({key: copied(value) for key, value in before.items()})
+            values.update({key: copy_value(value) for key, value in before.items()})
         try:
             is_correct = rule(keyspace, sent)
         except _ContradictionError:
@@ -94,30 +94,30 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
             has_failed = isinstance(e, Error) and not sent.known
             if has_failed and not rejects_arguments(sent.entry.name, e, known=False):
                 return True
-            return keyspace.skip(sent)
+            return keyspace.accept_unchecked(sent)
         if not is_correct and not sent.entry.write:
             values.update(before)
             return False
         keyspace.written.update(before)
         for key in before:
-            if type(stream := values.get(key)) is Stream and not prune(stream):
+            if type(stream := values.get(key)) is Stream and not prune_uncertainty(stream):
                 keyspace.forget([key], sent.entry.name)
         return is_correct
 
     return run
 
 
-def _stream(keyspace: Keyspace, key: bytes) -> Stream:
+def _stream_or_empty(keyspace: Keyspace, key: bytes) -> Stream:
     """Return the stream at a key, or a temporary empty stream if the key holds none."""
     value = keyspace.state.values.get(key)
     return value if type(value) is Stream else Stream()
 
 
-def _check(
+def _check_with_placeholders(
     keyspace: Keyspace, sent: SentCommand, matches: Callable[[Any, Any], bool] | None = None
 ) -> bool:
     """Check a command, accepting any later id where the model has only a placeholder id."""
-    unseen = [s.unseen for key in sent.keys if (s := _stream(keyspace, key)).unseen]
+    unseen = [s.unseen for key in sent.keys if (s := _stream_or_empty(keyspace, key)).unseen]
     if matches is None and unseen:
         return keyspace.check(
             sent, lambda a, b: _equal_up_to_placeholders(a, b, unseen[0]), time_ms=0
@@ -150,29 +150,29 @@ def _parse_reply_id(text: Any) -> StreamId:
     return int(found[1]), int(found[2])
 
 
-def _array(seen: Any, least: int = 0) -> tuple[Any, ...]:
+def _reply_array(seen: Any, min_length: int = 0) -> tuple[Any, ...]:
     """Return the elements of an array reply, which must have at least `min_length` elements."""
     seen = () if seen is None else seen
-    if type(seen) is not tuple or len(seen) < least:
+    if type(seen) is not tuple or len(seen) < min_length:
         raise _ContradictionError
     return seen
 
 
-def _ids(entries: Any) -> list[StreamId]:
+def _reply_ids(entries: Any) -> list[StreamId]:
     """Return the ids in an array of entries, or of ids."""
     return [
-        _parse_reply_id(each if type(each) is str else _array(each, 1)[0])
-        for each in _array(entries)
+        _parse_reply_id(each if type(each) is str else _reply_array(each, 1)[0])
+        for each in _reply_array(entries)
     ]
 
 
-def _map(seen: Any) -> dict[Any, Any]:
-    pairs = _array(seen)
+def _reply_map(seen: Any) -> dict[Any, Any]:
+    pairs = _reply_array(seen)
     return dict(zip(pairs[::2], pairs[1::2], strict=False))
 
 
-def _text(name: bytes) -> str:
-    return shortened(name.decode("latin-1"))
+def _as_reply_text(name: bytes) -> str:
+    return shorten_reply_string(name.decode("latin-1"))
 
 
 def _require_unambiguous(stream: Stream, ids: Iterable[StreamId]) -> None:
@@ -183,7 +183,7 @@ def _require_unambiguous(stream: Stream, ids: Iterable[StreamId]) -> None:
 # --- adding and trimming
 
 
-def _last_to_trim(stream: Stream, parsed: AddOptions) -> StreamId:
+def _last_id_to_trim(stream: Stream, parsed: AddOptions) -> StreamId:
     """Return the last id that exact trimming would remove; FIRST_ID if none."""
     if parsed.strategy == b"MAXLEN":
         excess = len(stream) - parsed.most
@@ -198,7 +198,7 @@ def _trim_depends_on_groups(stream: Stream, parsed: AddOptions) -> bool:
 
 def _trim_approximately(stream: Stream, parsed: AddOptions) -> None:
     """Record that approximate trimming may have removed any entry that exact trimming would."""
-    last = _last_to_trim(stream, parsed)
+    last = _last_id_to_trim(stream, parsed)
     if last != FIRST_ID and _trim_depends_on_groups(stream, parsed):
         raise _UndecidedError
     stream.trimmable = max(stream.trimmable, last)
@@ -211,10 +211,10 @@ def _require_exact_trimming(stream: Stream, parsed: AddOptions) -> None:
         _require_unambiguous(stream, [parsed.least])
 
 
-def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
     command, key = sent.command, sent.keys[0]
-    parsed = add_options(keyspace.state, command, adding=True)
-    stream = _stream(keyspace, key)
+    parsed = parse_add_options(keyspace.state, command, adding=True)
+    stream = _stream_or_empty(keyspace, key)
     if parsed.at >= len(command):
         raise _UndecidedError
     if parsed.idempotent and not sent.known:
@@ -222,7 +222,7 @@ def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
             return True  # an idempotent XADD is refused unless its id is *
         if stream.added:
             raise _UndecidedError  # it may be a duplicate
-    word, generated = command[parsed.at], parsed.id is None or not parsed.id.exact
+    id_arg, generated = command[parsed.at], parsed.id is None or not parsed.id.exact
     is_unseen = False
     if sent.known and sent.seen is not None and generated:
         entry_id = _parse_reply_id(sent.seen)
@@ -232,13 +232,13 @@ def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
         if parsed.id is None or (
             stream.last_id in stream.unseen and parsed.id.id[0] == entry_id[0]
         ):
-            word = id_text(entry_id)
+            id_arg = id_text(entry_id)
     elif not sent.known and parsed.id is None:
         # The placeholder must compare with the groups' positions and MINID as the real id does.
         ahead = any(group.last_id > stream.last_id for group in stream.groups.values())
         if ahead or (parsed.least > stream.last_id and not parsed.approximate):
             raise _UndecidedError
-        word, is_unseen = id_text(after(stream.last_id) or LAST_ID), True
+        id_arg, is_unseen = id_text(successor_id(stream.last_id) or LAST_ID), True
     elif not sent.known and stream.last_id in stream.unseen:
         raise _UndecidedError  # the id may have been too small
     options = command[2 : parsed.at]
@@ -247,12 +247,12 @@ def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
     elif parsed.strategy is not None:
         _require_exact_trimming(stream, parsed)
     added = stream.added
-    exact = (*command[:2], *options, word, *command[parsed.at + 1 :])
+    exact = (*command[:2], *options, id_arg, *command[parsed.at + 1 :])
     is_correct = keyspace.check(sent._replace(command=exact), time_ms=0)
-    stream = _stream(keyspace, key)
+    stream = _stream_or_empty(keyspace, key)
     if stream.added > added:
         if parsed.idempotent:
-            _count_record(keyspace, key)
+            _count_idempotency_record(keyspace, key)
         if is_unseen:
             stream.unseen.add(stream.last_id)
             if stream.last_id not in stream.entries:
@@ -262,48 +262,52 @@ def _xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
     return is_correct
 
 
-def _xtrim(keyspace: Keyspace, sent: SentCommand) -> bool:
-    parsed = add_options(keyspace.state, sent.command, adding=False)
-    stream, seen = _stream(keyspace, sent.keys[0]), sent.seen
+def _check_xtrim(keyspace: Keyspace, sent: SentCommand) -> bool:
+    parsed = parse_add_options(keyspace.state, sent.command, adding=False)
+    stream, seen = _stream_or_empty(keyspace, sent.keys[0]), sent.seen
     if not stream.entries:
-        return _check(keyspace, sent)
+        return _check_with_placeholders(keyspace, sent)
     if sent.known and type(seen) is not int:
         return False
-    unsure = stream.entries.bisect_right(stream.trimmable)
+    maybe_trimmed = stream.entries.bisect_right(stream.trimmable)
     if not parsed.approximate:
         _require_exact_trimming(stream, parsed)
         return keyspace.check(
-            sent, lambda n, _: max(0, n - unsure) <= seen <= n, may_change_nothing=unsure > 0
+            sent,
+            lambda n, _: max(0, n - maybe_trimmed) <= seen <= n,
+            may_change_nothing=maybe_trimmed > 0,
         )
     if sent.known and seen == 0:
         return True
     if not sent.known:
         _trim_approximately(stream, parsed)
-        keyspace.wrote(sent.keys, 0, sent.keys)
+        keyspace.record_writes(sent.keys, 0, sent.keys)
         return True
     if _trim_depends_on_groups(stream, parsed):
         raise _UndecidedError
-    most = stream.entries.bisect_right(_last_to_trim(stream, parsed))
-    if not 0 < seen <= most:
+    max_removed = stream.entries.bisect_right(_last_id_to_trim(stream, parsed))
+    if not 0 < seen <= max_removed:
         return False
-    if unsure:  # the removed entries follow any that earlier trimming had removed
-        stream.trimmable = stream.entries.peekitem(min(unsure + seen, most) - 1)[0]
+    if maybe_trimmed:  # the removed entries follow any that earlier trimming had removed
+        stream.trimmable = stream.entries.peekitem(min(maybe_trimmed + seen, max_removed) - 1)[0]
     trim_through(stream, stream.entries.peekitem(seen - 1)[0])
-    keyspace.wrote(sent.keys, 0)
+    keyspace.record_writes(sent.keys, 0)
     return True
 
 
 # --- reading entries
 
 
-class _Range(NamedTuple):
+class _RequestedRange(NamedTuple):
     first: StreamId
     last: StreamId
     most: int  # 0: no limit
     reverse: bool = False
 
 
-def _observe_range(stream: Stream, requested: _Range, seen: Sequence[StreamId] | None) -> None:
+def _observe_range(
+    stream: Stream, requested: _RequestedRange, seen: Sequence[StreamId] | None
+) -> None:
     """Narrow a stream's uncertainty with the ids that a range read returned.
 
     The ids show how far the stream was trimmed, and reveal the real ids of placeholders. `seen` is
@@ -313,30 +317,32 @@ def _observe_range(stream: Stream, requested: _Range, seen: Sequence[StreamId] |
     if stream.trimmable != FIRST_ID and first <= stream.trimmable:
         if seen is None:
             raise _UndecidedError
-        held = between(stream, first, last)
-        gone = len(held) - len(seen)
+        model_ids = ids_in_range(stream, first, last)
+        trimmed_count = len(model_ids) - len(seen)
         if most and len(seen) == most:  # the limit hides how many entries the range has
             if reverse:
-                gone = 0
-            elif any(each in stream.unseen for each in held if each <= stream.trimmable):
+                trimmed_count = 0
+            elif any(each in stream.unseen for each in model_ids if each <= stream.trimmable):
                 raise _UndecidedError
             else:
-                gone = sum(each < seen[0] and each <= stream.trimmable for each in held)
-        if gone < 0 or (gone and held[gone - 1] > stream.trimmable):
+                trimmed_count = sum(
+                    each < seen[0] and each <= stream.trimmable for each in model_ids
+                )
+        if trimmed_count < 0 or (trimmed_count and model_ids[trimmed_count - 1] > stream.trimmable):
             raise _ContradictionError
-        if gone:
-            trim_through(stream, held[gone - 1])
-        if seen and len(seen) <= len(held):
-            note_present(stream, held[-len(seen)] if reverse else held[gone])
+        if trimmed_count:
+            trim_through(stream, model_ids[trimmed_count - 1])
+        if seen and len(seen) <= len(model_ids):
+            note_present(stream, model_ids[-len(seen)] if reverse else model_ids[trimmed_count])
     if stream.unseen and seen:
-        pairs = zip(between(stream, first, last, most, reverse=reverse), seen, strict=False)
+        pairs = zip(ids_in_range(stream, first, last, most, reverse=reverse), seen, strict=False)
         real = {old: new for old, new in pairs if old in stream.unseen}
-        if real and not learn_ids(stream, real):
+        if real and not replace_placeholder_ids(stream, real):
             raise _ContradictionError
 
 
-def _xrange(keyspace: Keyspace, sent: SentCommand) -> bool:
-    command, stream = sent.command, _stream(keyspace, sent.keys[0])
+def _check_xrange(keyspace: Keyspace, sent: SentCommand) -> bool:
+    command, stream = sent.command, _stream_or_empty(keyspace, sent.keys[0])
     if sent.known and is_uncertain(stream):
         reverse = sent.entry.name == "XREVRANGE"
         low, high = (command[3], command[2]) if reverse else command[2:4]
@@ -344,11 +350,11 @@ def _xrange(keyspace: Keyspace, sent: SentCommand) -> bool:
         most = int(command[5]) if counted else 0
         if len(command) > 4 and not most:
             raise _UndecidedError
-        requested = _Range(interval_start(low), interval_end(high), most, reverse)
+        requested = _RequestedRange(interval_start(low), interval_end(high), most, reverse)
         # A bound just below a placeholder, as in "(last seen id", precedes the real id, too.
-        below = stream_id(low[1:]) if low[:1] == b"(" else requested.first
+        below = parse_stream_id(low[1:]) if low[:1] == b"(" else requested.first
         _require_unambiguous(stream, [below, requested.last])
-        _observe_range(stream, requested, _ids(sent.seen))
+        _observe_range(stream, requested, _reply_ids(sent.seen))
     return keyspace.check(sent, time_ms=0)
 
 
@@ -362,7 +368,7 @@ def is_refused_in_script(keyspace: Keyspace, command: Command) -> bool:
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
     call.in_script = True
     try:
-        read_options(call, command, in_group=True)
+        parse_read_options(call, command, in_group=True)
     except Error as e:
         return isinstance(e, RefusedInScript)
     return False
@@ -373,9 +379,9 @@ def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
     return len(set(keys)) < len(set(zip(keys, ids, strict=True)))
 
 
-def _xread(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xread(keyspace: Keyspace, sent: SentCommand) -> bool:
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
-    parsed = read_options(call, sent.command, in_group=sent.entry.write)
+    parsed = parse_read_options(call, sent.command, in_group=sent.entry.write)
     if b"$" in parsed.ids:  # `$` is resolved at the time of the call, not of the reply
         raise _UndecidedError
     if (
@@ -385,96 +391,102 @@ def _xread(keyspace: Keyspace, sent: SentCommand) -> bool:
     ):
         # Redis 7.0 waits for the first id only, and later versions for each id.
         raise _UndecidedError
-    replies = dict(_array(each, 2)[:2] for each in _array(sent.seen)) if sent.known else {}
+    replies = (
+        dict(_reply_array(each, 2)[:2] for each in _reply_array(sent.seen)) if sent.known else {}
+    )
     most = parsed.most
     if (
         parsed.block_ms is not None
         and not most
-        and DEFAULT_BLOCKED_COUNT in map(len, map(_array, replies.values()))
+        and DEFAULT_BLOCKED_COUNT in map(len, map(_reply_array, replies.values()))
     ):
         most = DEFAULT_BLOCKED_COUNT  # the default for a client that was blocked
         sent = sent._replace(command=(sent.command[0], b"COUNT", b"%d" % most, *sent.command[1:]))
-    groups: dict[bytes, Group] = {}
-    for key, word in zip(parsed.keys, parsed.ids, strict=True):
-        stream = _stream(keyspace, key)
+    groups: dict[bytes, ConsumerGroup] = {}
+    for key, arg in zip(parsed.keys, parsed.ids, strict=True):
+        stream = _stream_or_empty(keyspace, key)
         group = None if parsed.group is None else stream.groups.get(parsed.group[0])
         if group is not None:
             groups[key] = group
         if not is_uncertain(stream) or (parsed.group is not None and group is None):
             continue
-        if word == b"+" or parsed.keys.count(key) > 1:
+        if arg == b"+" or parsed.keys.count(key) > 1:
             raise _UndecidedError
-        entries = _array(replies.get(_text(key))) if sent.known else None
-        start = group.last_id if group is not None and word == b">" else stream_id(word)
-        if word != b">":
+        entries = _reply_array(replies.get(_as_reply_text(key))) if sent.known else None
+        start = group.last_id if group is not None and arg == b">" else parse_stream_id(arg)
+        if arg != b">":
             _require_unambiguous(stream, [start])
-        if group is not None and parsed.group is not None and word != b">":
-            _observe_history(stream, group, parsed.group[1], _Range(start, LAST_ID, most), entries)
-        elif (first := after(start)) is not None:
-            seen = None if entries is None else _ids(entries)
-            _observe_range(stream, _Range(first, LAST_ID, most), seen)
+        if group is not None and parsed.group is not None and arg != b">":
+            _observe_pending_read(
+                stream, group, parsed.group[1], _RequestedRange(start, LAST_ID, most), entries
+            )
+        elif (first := successor_id(start)) is not None:
+            seen = None if entries is None else _reply_ids(entries)
+            _observe_range(stream, _RequestedRange(first, LAST_ID, most), seen)
     if parsed.group is None:
         return keyspace.check(sent, time_ms=0)
-    return _as_consumer(keyspace, sent, groups, parsed.group[1])
+    return _check_consumer_command(keyspace, sent, groups, parsed.group[1])
 
 
-def _xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check XREADGROUP.
 
     With CLAIM, the reply starts with idle pending entries, and each entry also has its idle time
     and delivery count.
     """
     command = sent.command
-    words = [word.upper() for word in command]
-    end = words.index(b"STREAMS", 4) if b"STREAMS" in words[4:] else 0
-    if words[1] != b"GROUP" or b"CLAIM" not in words[4:end]:
-        return _xread(keyspace, sent)
-    at = words.index(b"CLAIM", 4)
-    plain = (*command[:at], *command[at + 2 :])
+    args = [arg.upper() for arg in command]
+    end = args.index(b"STREAMS", 4) if b"STREAMS" in args[4:] else 0
+    if args[1] != b"GROUP" or b"CLAIM" not in args[4:end]:
+        return _check_xread(keyspace, sent)
+    at = args.index(b"CLAIM", 4)
+    without_claim = (*command[:at], *command[at + 2 :])
     call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
-    parsed = read_options(call, plain, in_group=True)
-    groups = [_stream(keyspace, key).groups.get(command[2]) for key in parsed.keys]
+    parsed = parse_read_options(call, without_claim, in_group=True)
+    groups = [_stream_or_empty(keyspace, key).groups.get(command[2]) for key in parsed.keys]
     if None in groups:
-        return _xread(keyspace, sent._replace(command=plain))
+        return _check_xread(keyspace, sent._replace(command=without_claim))
     if _has_several_ids(parsed.keys, parsed.ids):
         raise _UndecidedError  # a reply would not tell to which of a key's ids it belongs
-    replies = [_array(each, 2) for each in _array(sent.seen)] if sent.known else []
-    for key, word, group in zip(parsed.keys, parsed.ids, filter(None, groups), strict=True):
-        entries = replies.pop(0)[1] if replies and replies[0][0] == _text(key) else None
+    replies = [_reply_array(each, 2) for each in _reply_array(sent.seen)] if sent.known else []
+    for key, arg, group in zip(parsed.keys, parsed.ids, filter(None, groups), strict=True):
+        entries = replies.pop(0)[1] if replies and replies[0][0] == _as_reply_text(key) else None
         claimed = 0
-        if word == b">" and group.pending:
+        if arg == b">" and group.pending:
             if not sent.known:
                 raise _UndecidedError
             claimed = _claim_pending_entries(
-                _stream(keyspace, key), group, command[3], _array(entries)
+                _stream_or_empty(keyspace, key), group, command[3], _reply_array(entries)
             )
-            keyspace.wrote([key], 0, [key])
+            keyspace.record_writes([key], 0, [key])
         if parsed.most and claimed >= parsed.most:
             continue
-        rest = tuple(_array(entry, 2)[:2] for entry in _array(entries)[claimed:])
-        seen = ((_text(key), rest),) if rest or word != b">" else None
+        rest = tuple(_reply_array(entry, 2)[:2] for entry in _reply_array(entries)[claimed:])
+        seen = ((_as_reply_text(key), rest),) if rest or arg != b">" else None
         options = (
             b"COUNT",
             b"%d" % max(0, parsed.most - claimed),
             *[b"NOACK"] * (not parsed.acknowledge),
         )
-        alone = (*command[:4], *options, b"STREAMS", key, word)
-        if not _xread(keyspace, sent._replace(command=alone, keys=[key], seen=seen)):
+        single_key_read = (*command[:4], *options, b"STREAMS", key, arg)
+        if not _check_xread(
+            keyspace, sent._replace(command=single_key_read, keys=[key], seen=seen)
+        ):
             return False
     return not replies
 
 
 def _claim_pending_entries(
-    stream: Stream, group: Group, consumer: bytes, entries: Sequence[Any]
+    stream: Stream, group: ConsumerGroup, consumer: bytes, entries: Sequence[Any]
 ) -> int:
     """Give a consumer the pending entries in a reply to XREADGROUP CLAIM; return their number."""
-    ids = _ids(entries)
+    ids = _reply_ids(entries)
     _require_unambiguous(stream, ids)
     claimed = 0
     for entry_id, entry in zip(ids, entries, strict=True):
         pending = group.pending.get(entry_id)
         # New entries have an idle time and delivery count of 0, and follow all claimed entries.
-        if entry_id > group.last_id and _array(entry, 4)[2:] == (0, 0):
+        if entry_id > group.last_id and _reply_array(entry, 4)[2:] == (0, 0):
             if pending is not None and (pending.count_varies or not pending.count):
                 raise _UndecidedError
             break
@@ -487,8 +499,12 @@ def _claim_pending_entries(
     return claimed
 
 
-def _observe_history(
-    stream: Stream, group: Group, consumer: bytes, requested: _Range, entries: Sequence[Any] | None
+def _observe_pending_read(
+    stream: Stream,
+    group: ConsumerGroup,
+    consumer: bytes,
+    requested: _RequestedRange,
+    entries: Sequence[Any] | None,
 ) -> None:
     """Narrow a stream's uncertainty with a consumer's read of its own pending entries.
 
@@ -499,10 +515,10 @@ def _observe_history(
         for entry_id in later:
             group.pending[entry_id].count_varies = True
         return
-    seen = _ids(entries)
+    seen = _reply_ids(entries)
     _resolve_placeholder_ids(stream, entries)
     for entry_id, entry in zip(seen, entries, strict=True):
-        if _array(entry, 2)[1] is None and may_be_trimmed(stream, entry_id):
+        if _reply_array(entry, 2)[1] is None and may_be_trimmed(stream, entry_id):
             trim_through(stream, entry_id)
         pending = group.pending.get(entry_id)
         if pending is not None and pending.consumer == UNKNOWN_OWNER:
@@ -512,26 +528,30 @@ def _observe_history(
 def _resolve_placeholder_ids(stream: Stream, entries: Sequence[Any]) -> None:
     """Replace placeholders with the real ids in a reply, matching entries by position and
     fields."""
-    for entry_id, entry in zip(_ids(entries), entries, strict=True):
+    for entry_id, entry in zip(_reply_ids(entries), entries, strict=True):
         if not is_ambiguous(stream, entry_id):
             continue
-        fields = None if type(entry) is str else _array(entry, 2)[1]
+        fields = None if type(entry) is str else _reply_array(entry, 2)[1]
         found = []
         for old in stream.entries.irange(None, entry_id, reverse=True):
             if old not in stream.unseen:
                 break
-            if fields in (None, tuple(map(_text, stream.entries[old]))):
+            if fields in (None, tuple(map(_as_reply_text, stream.entries[old]))):
                 found.append(old)
         # Without fields, the id may be that of a deleted entry.
-        if fields is None or len(found) != 1 or not learn_ids(stream, {found[0]: entry_id}):
+        if (
+            fields is None
+            or len(found) != 1
+            or not replace_placeholder_ids(stream, {found[0]: entry_id})
+        ):
             raise _UndecidedError
 
 
 # --- consumer groups
 
 
-def _as_consumer(
-    keyspace: Keyspace, sent: SentCommand, groups: Mapping[bytes, Group], name: bytes
+def _check_consumer_command(
+    keyspace: Keyspace, sent: SentCommand, groups: Mapping[bytes, ConsumerGroup], name: bytes
 ) -> bool:
     """Check a command that a consumer sends, and record whether the consumer is durable.
 
@@ -539,7 +559,7 @@ def _as_consumer(
     replicate its creation.
     """
     marks = {key: group.consumers.get(name) for key, group in groups.items()}
-    is_correct = _check(keyspace, sent)
+    is_correct = _check_with_placeholders(keyspace, sent)
     for key, group in groups.items():
         durable = marks[key] == DURABLE or any(p.consumer == name for p in group.pending.values())
         group.consumers[name] = DURABLE if durable else 0
@@ -548,25 +568,25 @@ def _as_consumer(
     return is_correct
 
 
-def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_claim(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check XCLAIM or XAUTOCLAIM. The reply shows which entries were idle for long enough."""
     command, key = sent.command, sent.keys[0]
-    stream, automatic = _stream(keyspace, key), sent.entry.name == "XAUTOCLAIM"
+    stream, automatic = _stream_or_empty(keyspace, key), sent.entry.name == "XAUTOCLAIM"
     group = stream.groups.get(command[2])
     if group is None:
-        return _check(keyspace, sent)
+        return _check_with_placeholders(keyspace, sent)
     if not keyspace.state.version.since((7, 0), (0, 0)):  # 6.2 claims deleted entries
         raise _UndecidedError
     claimed: Sequence[Any] = ()
     if sent.known:
-        claimed = _array(_array(sent.seen, 3)[1] if automatic else sent.seen)
+        claimed = _reply_array(_reply_array(sent.seen, 3)[1] if automatic else sent.seen)
         _resolve_placeholder_ids(stream, claimed)
     ids = _claim_candidates(stream, group, sent)
-    for entry_id in _ids(sent.seen[2]) if automatic and sent.known else ():
+    for entry_id in _reply_ids(sent.seen[2]) if automatic and sent.known else ():
         _require_unambiguous(stream, [entry_id])
         if may_be_trimmed(stream, entry_id):
             trim_through(stream, entry_id)
-    for entry_id in _ids(claimed):
+    for entry_id in _reply_ids(claimed):
         note_present(stream, entry_id)
         if entry_id in group.pending:
             # Make the entry idle for longer than any minimum, so that the engine claims it too.
@@ -586,7 +606,7 @@ def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
                 pending.consumer = UNKNOWN_OWNER
                 group.consumers[UNKNOWN_OWNER] = 0
         keyspace.written.add(key)
-    is_correct = _as_consumer(keyspace, sent, {key: group}, command[3])
+    is_correct = _check_consumer_command(keyspace, sent, {key: group}, command[3])
     # With FORCE, versions start the delivery count of a new pending entry at 0 or at 1.
     if not automatic and b"FORCE" in map(bytes.upper, command):
         for pending in filter(None, map(group.pending.get, ids)):
@@ -594,7 +614,7 @@ def _claim(keyspace: Keyspace, sent: SentCommand) -> bool:
     return is_correct
 
 
-def _claim_candidates(stream: Stream, group: Group, sent: SentCommand) -> list[StreamId]:
+def _claim_candidates(stream: Stream, group: ConsumerGroup, sent: SentCommand) -> list[StreamId]:
     """Return the ids that a claim may examine."""
     command = sent.command
     if sent.entry.name == "XAUTOCLAIM":
@@ -602,7 +622,7 @@ def _claim_candidates(stream: Stream, group: Group, sent: SentCommand) -> list[S
         _require_unambiguous(stream, [start])
         return [] if sent.known else list(group.pending.irange(start))
     end = next((i for i in range(5, len(command)) if command[i].isalpha()), len(command))
-    ids = [stream_id(word) for word in command[5:end]]
+    ids = [parse_stream_id(arg) for arg in command[5:end]]
     _require_unambiguous(stream, ids)
     if stream.unseen and b"LASTID" in map(bytes.upper, command[end:]):
         raise _UndecidedError
@@ -612,14 +632,14 @@ def _claim_candidates(stream: Stream, group: Group, sent: SentCommand) -> list[S
 def _check_ack_or_delete(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command that acknowledges, releases or deletes the entries that it names."""
     command, name = sent.command, sent.entry.name
-    stream = _stream(keyspace, sent.keys[0])
+    stream = _stream_or_empty(keyspace, sent.keys[0])
     if not is_uncertain(stream):
-        return _check(keyspace, sent)
-    words = command[3:] if name == "XACK" else command[2:]
+        return _check_with_placeholders(keyspace, sent)
+    args = command[3:] if name == "XACK" else command[2:]
     if name not in ("XACK", "XDEL"):
         at = next((i for i in range(2, len(command)) if command[i].upper() == b"IDS"), 0)
-        words = command[at + 2 : at + 2 + integer(command[min(at + 1, len(command) - 1)])]
-    ids = [stream_id(word) for word in words]
+        args = command[at + 2 : at + 2 + integer(command[min(at + 1, len(command) - 1)])]
+    ids = [parse_stream_id(arg) for arg in args]
     group = stream.groups.get(command[2])
     if name != "XACK" or (group is not None and not stream.unseen.isdisjoint(group.pending)):
         _require_unambiguous(stream, ids)
@@ -627,79 +647,79 @@ def _check_ack_or_delete(keyspace: Keyspace, sent: SentCommand) -> bool:
         note_present(stream, min(ids))
     elif name != "XACK" and any(may_be_trimmed(stream, each) for each in ids):
         raise _UndecidedError
-    return _check(keyspace, sent)
+    return _check_with_placeholders(keyspace, sent)
 
 
-def _xsetid(keyspace: Keyspace, sent: SentCommand) -> bool:
-    stream = _stream(keyspace, sent.keys[0])
+def _check_xsetid(keyspace: Keyspace, sent: SentCommand) -> bool:
+    stream = _stream_or_empty(keyspace, sent.keys[0])
     if stream.unseen or stream.trimmable != FIRST_ID:
         raise _UndecidedError
-    return _check(keyspace, sent)
+    return _check_with_placeholders(keyspace, sent)
 
 
-def _xcfgset(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xcfgset(keyspace: Keyspace, sent: SentCommand) -> bool:
     stream, options = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
     if type(stream) is not Stream:
         return not sent.known
-    names = [word.decode("latin-1").lower() for word in options[::2]]
+    names = [arg.decode("latin-1").lower() for arg in options[::2]]
     given = dict(zip(names, map(integer, options[1::2]), strict=False))
-    is_valid = all(0 < value <= _SETTINGS.get(name, 0) for name, value in given.items())
+    is_valid = all(0 < value <= _MAX_SETTING_VALUES.get(name, 0) for name, value in given.items())
     if 2 * len(given) == len(options) and is_valid:
         stream.settings = tuple(sorted({**dict(stream.settings), **given}.items()))
-        keyspace.wrote(sent.keys, 0, sent.keys)
-    elif sent.known or not given.keys() <= _SETTINGS.keys():
+        keyspace.record_writes(sent.keys, 0, sent.keys)
+    elif sent.known or not given.keys() <= _MAX_SETTING_VALUES.keys():
         raise _UndecidedError
     return True
 
 
-def _xidmprecord(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xidmprecord(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute XIDMPRECORD, which changes only the idempotency records."""
     stream = keyspace.state.values.get(sent.keys[0])
     if type(stream) is not Stream:
         return not sent.known
     with suppress(Error):  # a malformed id
-        if sent.known or stream.unseen or stream_id(sent.command[4]) in stream.entries:
-            _count_record(keyspace, sent.keys[0])
+        if sent.known or stream.unseen or parse_stream_id(sent.command[4]) in stream.entries:
+            _count_idempotency_record(keyspace, sent.keys[0])
     return True
 
 
-def _count_record(keyspace: Keyspace, key: bytes) -> None:
+def _count_idempotency_record(keyspace: Keyspace, key: bytes) -> None:
     """Record that a stream may have gained an idempotency record.
 
     No command reads the records, but XINFO STREAM counts them. The model's count is an upper bound,
     so it serves only as a guess.
     """
-    stream = _stream(keyspace, key)
+    stream = _stream_or_empty(keyspace, key)
     settings = dict(stream.settings)
-    count = settings.pop(_RECORDS, 0)
+    count = settings.pop(_RECORD_COUNT_FIELD, 0)
     if keyspace.counts_records():
-        settings[_RECORDS] = count + 1
+        settings[_RECORD_COUNT_FIELD] = count + 1
     if settings != dict(stream.settings):
         stream.settings = tuple(sorted(settings.items()))
         keyspace.written.add(key)
 
 
-def _position_group(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_group_create_or_setid(keyspace: Keyspace, sent: SentCommand) -> bool:
     if sent.command[4] != b"$":
-        position = stream_id(sent.command[4], strict=False)
-        _require_unambiguous(_stream(keyspace, sent.keys[0]), [position])
-    return _check(keyspace, sent)
+        position = parse_stream_id(sent.command[4], strict=False)
+        _require_unambiguous(_stream_or_empty(keyspace, sent.keys[0]), [position])
+    return _check_with_placeholders(keyspace, sent)
 
 
-def _create_consumer(keyspace: Keyspace, sent: SentCommand) -> bool:
-    group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
+def _check_createconsumer(keyspace: Keyspace, sent: SentCommand) -> bool:
+    group = _stream_or_empty(keyspace, sent.keys[0]).groups.get(sent.command[3])
     is_new = group is not None and sent.command[4] not in group.consumers
-    is_correct = _check(keyspace, sent)
+    is_correct = _check_with_placeholders(keyspace, sent)
     if group is not None and is_new:  # for an existing consumer, nothing may be replicated
         group.consumers[sent.command[4]] = DURABLE
     return is_correct
 
 
-def _delete_consumer(keyspace: Keyspace, sent: SentCommand) -> bool:
-    group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
+def _check_delconsumer(keyspace: Keyspace, sent: SentCommand) -> bool:
+    group = _stream_or_empty(keyspace, sent.keys[0]).groups.get(sent.command[3])
     if group is not None and UNKNOWN_OWNER in group.consumers:
         raise _UndecidedError
-    return _check(keyspace, sent)
+    return _check_with_placeholders(keyspace, sent)
 
 
 # --- introspection
@@ -717,20 +737,20 @@ def _observe_length(stream: Stream, length: Any) -> None:
     stream.trimmable = FIRST_ID
 
 
-def _xlen(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xlen(keyspace: Keyspace, sent: SentCommand) -> bool:
     if sent.known:
-        _observe_length(_stream(keyspace, sent.keys[0]), sent.seen)
-    return _check(keyspace, sent)
+        _observe_length(_stream_or_empty(keyspace, sent.keys[0]), sent.seen)
+    return _check_with_placeholders(keyspace, sent)
 
 
-def _xinfo_stream(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xinfo_stream(keyspace: Keyspace, sent: SentCommand) -> bool:
     if not sent.known:
         return True
-    stream, seen = _stream(keyspace, sent.keys[0]), _map(sent.seen)
+    stream, seen = _stream_or_empty(keyspace, sent.keys[0]), _reply_map(sent.seen)
     _observe_length(stream, seen.get("length"))
 
     def matches(reply: Any, _: Any) -> bool:
-        expected = _map(reply)
+        expected = _reply_map(reply)
         names = [name for name in _STREAM_FIELDS if name in expected and name in seen]
         if any(seen.get(name, value) != value for name, value in stream.settings):
             return False
@@ -738,46 +758,52 @@ def _xinfo_stream(keyspace: Keyspace, sent: SentCommand) -> bool:
             _equal_up_to_placeholders(expected[n], seen[n], stream.unseen) for n in names
         )
 
-    return _check(keyspace, sent, matches)
+    return _check_with_placeholders(keyspace, sent, matches)
 
 
-def _xinfo_consumers(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_xinfo_consumers(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check the consumers' pending counts, and that no durable consumer is missing.
 
     The server may list more consumers: a blocked XREADGROUP creates its consumer long before the
     read takes effect.
     """
-    group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
+    group = _stream_or_empty(keyspace, sent.keys[0]).groups.get(sent.command[3])
     if group is None:
-        return _check(keyspace, sent)
+        return _check_with_placeholders(keyspace, sent)
 
     def counts(reply: Any) -> dict[Any, Any]:
-        return {each.get("name"): each.get("pending") for each in map(_map, _array(reply))}
+        return {
+            each.get("name"): each.get("pending") for each in map(_reply_map, _reply_array(reply))
+        }
 
     def matches(reply: Any, recorded: Any) -> bool:
         expected, seen = counts(reply), counts(recorded)
-        unowned = expected.pop(_text(UNKNOWN_OWNER), 0)
-        durable = {_text(name) for name, mark in group.consumers.items() if mark == DURABLE}
+        unowned = expected.pop(_as_reply_text(UNKNOWN_OWNER), 0)
+        durable = {
+            _as_reply_text(name) for name, mark in group.consumers.items() if mark == DURABLE
+        }
         return durable <= seen.keys() and all(
             seen.get(name, 0) in range(least := expected.get(name, 0), least + unowned + 1)
             for name in {*expected, *seen}
         )
 
-    return _check(keyspace, sent, matches)
+    return _check_with_placeholders(keyspace, sent, matches)
 
 
-def _xpending(keyspace: Keyspace, sent: SentCommand) -> bool:
-    command, stream = sent.command, _stream(keyspace, sent.keys[0])
+def _check_xpending(keyspace: Keyspace, sent: SentCommand) -> bool:
+    command, stream = sent.command, _stream_or_empty(keyspace, sent.keys[0])
     group = stream.groups.get(command[2])
     if group is None or not sent.known:
-        return _check(keyspace, sent)
+        return _check_with_placeholders(keyspace, sent)
     unowned = UNKNOWN_OWNER in group.consumers
     if len(command) == 3:
         parts = 3 if unowned else 4
-        return _check(
+        return _check_with_placeholders(
             keyspace,
             sent,
-            lambda a, b: _equal_up_to_placeholders(a[:parts], _array(b)[:parts], stream.unseen),
+            lambda a, b: _equal_up_to_placeholders(
+                a[:parts], _reply_array(b)[:parts], stream.unseen
+            ),
         )
     if command[3].upper() == b"IDLE" or len(command) < 6 or (unowned and len(command) > 6):
         raise _UndecidedError
@@ -786,34 +812,34 @@ def _xpending(keyspace: Keyspace, sent: SentCommand) -> bool:
     def same_entry(expected: Any, seen: Any) -> bool:
         pending = group.pending[_parse_reply_id(expected[0])]
         return (
-            _equal_up_to_placeholders(expected[0], _array(seen, 4)[0], stream.unseen)
+            _equal_up_to_placeholders(expected[0], _reply_array(seen, 4)[0], stream.unseen)
             and (pending.consumer == UNKNOWN_OWNER or expected[1] == seen[1])
             and (pending.count_varies or expected[3] == seen[3])
         )
 
-    return _check(
-        keyspace, sent, lambda a, b: len(a) == len(_array(b)) and all(map(same_entry, a, b))
+    return _check_with_placeholders(
+        keyspace, sent, lambda a, b: len(a) == len(_reply_array(b)) and all(map(same_entry, a, b))
     )
 
 
 _RULES: Final[Mapping[str, Rule]] = {
-    "XADD": _xadd,
-    "XTRIM": _xtrim,
-    "XLEN": _xlen,
-    "XSETID": _xsetid,
-    "XCFGSET": _xcfgset,
-    "XIDMPRECORD": _xidmprecord,
-    "XREAD": _xread,
-    "XREADGROUP": _xreadgroup,
-    "XPENDING": _xpending,
-    "XINFO|STREAM": _xinfo_stream,
-    "XINFO|GROUPS": _check,
-    "XINFO|CONSUMERS": _xinfo_consumers,
-    "XGROUP|CREATECONSUMER": _create_consumer,
-    "XGROUP|DELCONSUMER": _delete_consumer,
-    **dict.fromkeys(("XGROUP|CREATE", "XGROUP|SETID"), _position_group),
-    **dict.fromkeys(("XRANGE", "XREVRANGE"), _xrange),
-    **dict.fromkeys(("XCLAIM", "XAUTOCLAIM"), _claim),
+    "XADD": _check_xadd,
+    "XTRIM": _check_xtrim,
+    "XLEN": _check_xlen,
+    "XSETID": _check_xsetid,
+    "XCFGSET": _check_xcfgset,
+    "XIDMPRECORD": _check_xidmprecord,
+    "XREAD": _check_xread,
+    "XREADGROUP": _check_xreadgroup,
+    "XPENDING": _check_xpending,
+    "XINFO|STREAM": _check_xinfo_stream,
+    "XINFO|GROUPS": _check_with_placeholders,
+    "XINFO|CONSUMERS": _check_xinfo_consumers,
+    "XGROUP|CREATECONSUMER": _check_createconsumer,
+    "XGROUP|DELCONSUMER": _check_delconsumer,
+    **dict.fromkeys(("XGROUP|CREATE", "XGROUP|SETID"), _check_group_create_or_setid),
+    **dict.fromkeys(("XRANGE", "XREVRANGE"), _check_xrange),
+    **dict.fromkeys(("XCLAIM", "XAUTOCLAIM"), _check_claim),
     **dict.fromkeys(("XACK", "XACKDEL", "XDEL", "XDELEX", "XNACK"), _check_ack_or_delete),
 }
 STREAM_RULES: Final = {name: _with_uncertainty_handling(rule) for name, rule in _RULES.items()}

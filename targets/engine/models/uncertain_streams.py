@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from targets.engine.datatypes.streams import after, new_block, remove
+from targets.engine.datatypes.streams import new_block, remove_entry, successor_id
 from targets.engine.values import FIRST_ID, LAST_ID, Stream, StreamId, Value
 
 UNKNOWN_OWNER: Final = b"\0(unknown consumer)"
@@ -49,7 +49,7 @@ def may_be_trimmed(stream: Stream, entry_id: StreamId) -> bool:
 def trim_through(stream: Stream, last: StreamId) -> None:
     """Remove the entries up to and including an id."""
     for entry_id in list(stream.entries.irange(None, last)):
-        remove(stream, entry_id)
+        remove_entry(stream, entry_id)
 
 
 def note_present(stream: Stream, entry_id: StreamId) -> None:
@@ -59,7 +59,7 @@ def note_present(stream: Stream, entry_id: StreamId) -> None:
         stream.trimmable = next(earlier, FIRST_ID)
 
 
-def prune(stream: Stream) -> bool:
+def prune_uncertainty(stream: Stream) -> bool:
     """Drop the uncertainty about entries that have been removed.
 
     Returns False if the stream still refers to the placeholder of a removed entry, which no reply
@@ -78,7 +78,7 @@ def prune(stream: Stream) -> bool:
     )
 
 
-def learn_ids(stream: Stream, real: Mapping[StreamId, StreamId]) -> bool:
+def replace_placeholder_ids(stream: Stream, real: Mapping[StreamId, StreamId]) -> bool:
     """Replace placeholders with real ids; return False if the entries would be out of order."""
     moved: dict[StreamId, StreamId] = {}
     previous, last = FIRST_ID, max(real)
@@ -86,7 +86,7 @@ def learn_ids(stream: Stream, real: Mapping[StreamId, StreamId]) -> bool:
         new = real.get(old, old)
         # A later placeholder moves up, so that it stays above the id that was just revealed.
         if old not in real and old in stream.unseen:
-            new = max(old, after(previous) or LAST_ID)
+            new = max(old, successor_id(previous) or LAST_ID)
         if new <= previous or new < old:
             return False
         if new == old and old > last:

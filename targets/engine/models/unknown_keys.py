@@ -10,18 +10,22 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from targets.engine.execution import Call
-from targets.engine.frozen_state import Deadline
+from targets.engine.frozen_state import UncertainExpiry
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.nondeterminism import replaced_key
 from targets.engine.models.protocol import NEVER_MS, Keyspace, SentCommand
 from targets.engine.models.replies import is_error, is_shortened, uppercase_args
-from targets.engine.models.watch_rules import EMPTY_IF_ABSENT, deleted_all
+from targets.engine.models.watch_rules import EMPTY_IF_ABSENT, deleted_all_unknown_keys
 from targets.engine.protocol import Context
 
 # Commands that overwrite or delete a key regardless of its previous value.
-_FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
-_BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
-_SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
+_OVERWRITING_COMMANDS: Final = frozenset(
+    {"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"}
+)
+_OPTIONS_USING_OLD_VALUE: Final = frozenset(
+    {"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"}
+)
+_INCREMENT_COMMANDS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
 _UNCHANGED: Final = b"(unknown value)"
 
 
@@ -29,47 +33,47 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Execute a command with at least one unknown key, and learn the values that it reveals."""
     name, keys, seen = sent.entry.name, sent.keys, sent.seen
     if _overwrites_keys(sent):
-        held = sum(key in keyspace.state.values for key in set(keys))
+        existing_count = sum(key in keyspace.state.values for key in set(keys))
         unknown = keyspace.unknown.intersection(keys)
         keyspace.unknown -= unknown
         keyspace.written.update(keys)
-        if sent.known and deleted_all(name, seen, held, len(unknown)):
+        if sent.known and deleted_all_unknown_keys(name, seen, existing_count, len(unknown)):
             keyspace.break_watches(unknown)
         return keyspace.check(sent._replace(known=False))
     destination = replaced_key(name, keys, sent.words)
     if destination is not None and keyspace.unknown.intersection(keys) == {destination}:
-        return _store(keyspace, sent, destination)
-    made = _command_to_rebuild_key(name, sent.command, seen) if sent.known else None
+        return _overwrite_unknown_destination(keyspace, sent, destination)
+    rebuild = _command_to_rebuild_key(name, sent.command, seen) if sent.known else None
     if name == "HGETALL" and keyspace.fields_expire:
         return True  # the reply shows neither the fields' TTLs nor whether expired fields remain
-    if made is None:
+    if rebuild is None:
         if sent.entry.write and not is_error(seen):
-            keyspace.forget_effect(sent, _reason(keyspace, keys))
+            keyspace.forget_effect(sent, _unknown_reason(keyspace, keys))
         return True
     keyspace.unknown.difference_update(keys)
-    if made:
-        Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(made)
+    if rebuild:
+        Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(rebuild)
         # The reply revealed the value but not the TTL, so the key may expire at any time or never.
-        keyspace.state.expires[made[1]] = Deadline.of(sent.called, NEVER_MS)
+        keyspace.state.expires[rebuild[1]] = UncertainExpiry.from_interval(sent.called, NEVER_MS)
     keyspace.written.update(keys)
     if sent.entry.write:
         keyspace.break_watches(keys)
     return True
 
 
-def _store(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:
+def _overwrite_unknown_destination(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:
     """Execute a command that replaces an unknown key with a result computed from known keys."""
     # Stop checking the key's WATCHes: the key may have been absent, and may stay absent.
     keyspace.forget([key])
     keyspace.unknown.discard(key)
     keyspace.state.put(key, _UNCHANGED)
-    right = keyspace.run(sent.words, sent.seen, sent.known, (sent.called, sent.returned))
+    is_correct = keyspace.run(sent.words, sent.seen, sent.known, (sent.called, sent.returned))
     if keyspace.state.values.get(key) == _UNCHANGED:  # the command has failed
         keyspace.forget([key])
-    return right
+    return is_correct
 
 
-def _reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
+def _unknown_reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
     """Return the command that made one of these keys unknown, or "" if none is recorded."""
     unknown, reasons = keyspace.unknown, keyspace.reasons
     return next((reasons[key] for key in keys if key in unknown and key in reasons), "")
@@ -81,9 +85,9 @@ def _overwrites_keys(sent: SentCommand) -> bool:
         return False
     if sent.entry.name == "SETNX":
         return bool(sent.known and sent.seen == 1)
-    conditions = _BY_OLD_VALUE & uppercase_args(sent.words[3:])
+    conditions = _OPTIONS_USING_OLD_VALUE & uppercase_args(sent.words[3:])
     was_absent = conditions == {"NX"} and sent.known and sent.seen == "OK"
-    return sent.entry.name in _FIXING and (not conditions or was_absent)
+    return sent.entry.name in _OVERWRITING_COMMANDS and (not conditions or was_absent)
 
 
 def _command_to_rebuild_key(
@@ -102,7 +106,7 @@ def _command_to_rebuild_key(
         return () if seen == 0 and len(command) == 2 else None
     if name == "GET" and seen is None:
         return ()
-    if name in _SUMS:
+    if name in _INCREMENT_COMMANDS:
         return b"SET", key, str(seen).encode()
     shown = (seen,) if name == "GET" else seen
     if not isinstance(shown, tuple) or not all(type(s) is str for s in shown):
@@ -112,9 +116,9 @@ def _command_to_rebuild_key(
     content = [text.encode("latin-1", "replace") for text in shown]
     if name == "GET":
         return b"SET", key, *content
-    whole = {"SMEMBERS": b"SADD", "HGETALL": b"HSET"}.get(name)
+    rebuild_name = {"SMEMBERS": b"SADD", "HGETALL": b"HSET"}.get(name)
     if name == "LRANGE" and command[2:] == (b"0", b"-1"):
-        whole = b"RPUSH"
-    if whole is None:
+        rebuild_name = b"RPUSH"
+    if rebuild_name is None:
         return None
-    return (whole, key, *content) if content else ()
+    return (rebuild_name, key, *content) if content else ()

@@ -13,7 +13,7 @@ from targets.engine.models.uncertain_streams import DURABLE
 from targets.engine.values import Hash, Set, SortedSet, Value
 
 Differences = dict[Hashable, Any]
-_NONE: Final[deque[bytes]] = deque()
+_EMPTY_LIST: Final[deque[bytes]] = deque()
 # The kinds of part that a value has besides its elements. Such a part is identified by its kind
 # alone, or by a tuple that begins with its kind.
 _DEADLINE: Final = "deadline"
@@ -37,8 +37,8 @@ def differences(
     if old or new:
         found = {part: (old.get(part), new.get(part)) for part, _ in old.items() ^ new.items()}
     if isinstance(before, deque) or isinstance(after, deque):
-        first = before if isinstance(before, deque) else _NONE
-        second = after if isinstance(after, deque) else _NONE
+        first = before if isinstance(before, deque) else _EMPTY_LIST
+        second = after if isinstance(after, deque) else _EMPTY_LIST
         counts = _element_count_changes(first, second)
         found.update((("element", each), count) for each, count in counts.items())
         if not counts and first != second:

@@ -33,40 +33,40 @@ _TOLERANCE: Final = 0.01
 _MAGNITUDES: Final = (1e-15, 1e15)
 
 
-def _set(call: Call, key: bytes) -> VectorSet:
+def _vector_set_or_empty(call: Call, key: bytes) -> VectorSet:
     """Return the vector set at a key, or a new, unstored set if the key is absent."""
-    found: VectorSet | None = call.look(key, VectorSet)
+    found: VectorSet | None = call.lookup_typed(key, VectorSet)
     return VectorSet() if found is None else found
 
 
-def _elements(vectors: VectorSet) -> list[bytes]:
+def _sorted_elements(vectors: VectorSet) -> list[bytes]:
     return sorted(field[1:] for field in vectors if field[:1] == _VECTOR)
 
 
-def _take_vector(words: list[bytes]) -> list[float]:
+def _take_vector(args: list[bytes]) -> list[float]:
     """Parse a vector in FP32 or VALUES notation, and remove it from the start of `args`."""
-    kind, size = words.pop(0).upper(), words.pop(0)
+    kind, size = args.pop(0).upper(), args.pop(0)
     if kind == b"FP32" and size and len(size) % 4 == 0:
         return list(struct.unpack(f"<{len(size) // 4}f", size))
     if kind != b"VALUES" or integer(size) <= 0:
         raise BadSyntax
-    return [floating(words.pop(0)) for _ in range(integer(size))]
+    return [floating(args.pop(0)) for _ in range(integer(size))]
 
 
-def _add_arguments(words: list[bytes]) -> tuple[bytes, list[float], dict[bytes, bytes]]:
+def _parse_vadd_arguments(args: list[bytes]) -> tuple[bytes, list[float], dict[bytes, bytes]]:
     """Return the element, the vector and the options of VADD."""
     options = {b"REDUCE": b"0", b"quantization": b"Q8", b"M": b"16"}
     try:
-        if words[0].upper() == b"REDUCE":
-            options[b"REDUCE"], words = words[1], words[2:]
-        vector, element = _take_vector(words), words.pop(0)
-        while words:
-            word = words.pop(0).upper()
-            if word in _QUANTIZATIONS:
-                options[b"quantization"] = word
-            elif word in (b"EF", b"M", b"SETATTR"):
-                options[word] = words.pop(0)
-            elif word != b"CAS":
+        if args[0].upper() == b"REDUCE":
+            options[b"REDUCE"], args = args[1], args[2:]
+        vector, element = _take_vector(args), args.pop(0)
+        while args:
+            arg = args.pop(0).upper()
+            if arg in _QUANTIZATIONS:
+                options[b"quantization"] = arg
+            elif arg in (b"EF", b"M", b"SETATTR"):
+                options[arg] = args.pop(0)
+            elif arg != b"CAS":
                 raise BadSyntax
     except IndexError:
         raise BadSyntax from None
@@ -77,16 +77,16 @@ def _add_arguments(words: list[bytes]) -> tuple[bytes, list[float], dict[bytes, 
 
 @COMMANDS.command("VADD", -5, "write denyoom", ONE)
 def _vadd(call: Call, cmd: Command) -> Any:
-    element, vector, options = _add_arguments(list(cmd[2:]))
-    vectors = _set(call, cmd[1])
+    element, vector, options = _parse_vadd_arguments(list(cmd[2:]))
+    vectors = _vector_set_or_empty(call, cmd[1])
     numbers = integer(options[b"REDUCE"]), integer(options[b"M"]), len(vector)
     layout = [options[b"quantization"], *(b"%d" % number for number in numbers)]
-    held = vectors.get(_FORMAT, b" ".join(layout)).split()
-    if held[0] != layout[0]:
+    stored_layout = vectors.get(_FORMAT, b" ".join(layout)).split()
+    if stored_layout[0] != layout[0]:
         raise Error("ERR asked quantization mismatch with existing vector set")
-    if held[2] != layout[2]:
+    if stored_layout[2] != layout[2]:
         raise Error("ERR asked M value mismatch with existing vector set")
-    if held != layout:
+    if stored_layout != layout:
         raise BadSyntax
     is_new = _VECTOR + element not in vectors
     vectors[_FORMAT] = b" ".join(layout)
@@ -106,7 +106,7 @@ def _set_attributes(vectors: VectorSet, element: bytes, attributes: bytes) -> No
 
 @COMMANDS.command("VSETATTR", 4, "write fast", ONE)
 def _vsetattr(call: Call, cmd: Command) -> Any:
-    vectors = _set(call, cmd[1])
+    vectors = _vector_set_or_empty(call, cmd[1])
     if _VECTOR + cmd[2] not in vectors:
         return 0
     _set_attributes(vectors, cmd[2], cmd[3])
@@ -116,7 +116,7 @@ def _vsetattr(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("VREM", 3, "write", ONE)
 def _vrem(call: Call, cmd: Command) -> Any:
-    vectors = _set(call, cmd[1])
+    vectors = _vector_set_or_empty(call, cmd[1])
     if vectors.pop(_VECTOR + cmd[2], None) is None:
         return 0
     vectors.pop(_ATTRIBUTES + cmd[2], None)
@@ -129,47 +129,47 @@ def _vrem(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("VCARD", 2, "readonly fast", ONE)
 def _vcard(call: Call, cmd: Command) -> Any:
-    return len(_elements(_set(call, cmd[1])))
+    return len(_sorted_elements(_vector_set_or_empty(call, cmd[1])))
 
 
 @COMMANDS.command("VISMEMBER", 3, "readonly", ONE)
 def _vismember(call: Call, cmd: Command) -> Any:
-    return int(_VECTOR + cmd[2] in _set(call, cmd[1]))
+    return int(_VECTOR + cmd[2] in _vector_set_or_empty(call, cmd[1]))
 
 
 @COMMANDS.command("VGETATTR", 3, "readonly fast", ONE)
 def _vgetattr(call: Call, cmd: Command) -> Any:
-    return _set(call, cmd[1]).get(_ATTRIBUTES + cmd[2])
+    return _vector_set_or_empty(call, cmd[1]).get(_ATTRIBUTES + cmd[2])
 
 
 @COMMANDS.command("VRANGE", -4, "readonly", ONE)
 def _vrange(call: Call, cmd: Command) -> Any:
     if cmd[2:] != (b"-", b"+"):  # other ranges are not checked
         raise BadSyntax
-    return _elements(_set(call, cmd[1]))
+    return _sorted_elements(_vector_set_or_empty(call, cmd[1]))
 
 
 @COMMANDS.command("VEMB", -3, "readonly fast", ONE)
 def _vemb(call: Call, cmd: Command) -> Any:
     """Return the vector as it was sent, or only its signs with BIN quantization."""
-    vectors = _set(call, cmd[1])
+    vectors = _vector_set_or_empty(call, cmd[1])
     packed = vectors.get(_VECTOR + cmd[2])
     if packed is None:
         return None
     quantization, reduced, *_ = vectors[_FORMAT].split()
     vector: Sequence[float] = struct.unpack(f"<{len(packed) // 8}d", packed)
-    if len(cmd) > 3 or reduced != b"0" or not all(map(_is_ordinary, vector)):
+    if len(cmd) > 3 or reduced != b"0" or not all(map(_has_safe_magnitude, vector)):
         raise BadSyntax  # the projection of REDUCE is random
     if quantization == b"BIN":
         vector = [1 if each > 0 else -1 for each in vector]
     return [repr(each).encode() for each in vector]
 
 
-def _is_ordinary(component: float) -> bool:
+def _has_safe_magnitude(component: float) -> bool:
     return component == 0 or _MAGNITUDES[0] < abs(component) < _MAGNITUDES[1]
 
 
-def _is_close(expected: Any, seen: Any) -> bool:
+def _vectors_are_close(expected: Any, seen: Any) -> bool:
     if type(expected) is not tuple or type(seen) is not tuple or len(expected) != len(seen):
         return bool(expected == seen)
     try:
@@ -181,7 +181,7 @@ def _is_close(expected: Any, seen: Any) -> bool:
 
 
 def _check_vector(keyspace: Keyspace, sent: SentCommand) -> bool:
-    return keyspace.check(sent, _is_close)
+    return keyspace.check(sent, _vectors_are_close)
 
 
 def _check_attributes(keyspace: Keyspace, sent: SentCommand) -> bool:
@@ -193,7 +193,7 @@ def _check_attributes(keyspace: Keyspace, sent: SentCommand) -> bool:
     return keyspace.check(sent, lambda expected, seen: expected == (None if seen == "" else seen))
 
 
-def _write(keyspace: Keyspace, sent: SentCommand) -> bool:
+def _check_vector_write(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check a vector set write without invalidating WATCHes, since that is up to the module."""
     return keyspace.check(sent, may_change_nothing=True)
 
@@ -201,5 +201,5 @@ def _write(keyspace: Keyspace, sent: SentCommand) -> bool:
 VECTOR_RULES: Final = {
     "VEMB": _check_vector,
     "VGETATTR": _check_attributes,
-    **dict.fromkeys(("VADD", "VREM", "VSETATTR"), _write),
+    **dict.fromkeys(("VADD", "VREM", "VSETATTR"), _check_vector_write),
 }

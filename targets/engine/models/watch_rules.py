@@ -33,7 +33,7 @@ def keys_ignored_by_watch(name: str, keys: Collection[bytes], state: State) -> C
     return ()
 
 
-def deleted_all(name: str, seen: Any, held: int, unknown: int) -> bool:
+def deleted_all_unknown_keys(name: str, seen: Any, held: int, unknown: int) -> bool:
     """Return whether a reply proves that the command deleted all its keys of unknown value.
 
     Args:

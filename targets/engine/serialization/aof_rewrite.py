@@ -12,11 +12,11 @@ from targets.engine.values import Hash, Set, SortedSet, Value
 MEMBERS_PER_COMMAND = 1000
 
 
-def rewritten(state: State) -> list[Command]:
+def rewrite_commands(state: State) -> list[Command]:
     """Return the commands that rebuild `state` in an empty database."""
     commands: list[Command] = []
     for key, value in state.values.items():
-        name, args = _rebuilt(value)
+        name, args = _creating_command(value)
         # An even step, so that field-value and score-member pairs are never split.
         step = 2 * MEMBERS_PER_COMMAND
         for start in range(0, len(args), step):
@@ -26,7 +26,7 @@ def rewritten(state: State) -> list[Command]:
     return commands
 
 
-def _rebuilt(value: Value) -> tuple[bytes, list[bytes]]:
+def _creating_command(value: Value) -> tuple[bytes, list[bytes]]:
     """Return the name of the command that creates a value, and its arguments after the key."""
     if isinstance(value, bytes):
         return b"SET", [value]

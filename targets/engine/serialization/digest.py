@@ -20,13 +20,13 @@ def digest(state: State) -> bytes:
     for key in sorted(state.values):
         value = state.values[key]
         end = b"%d" % state.expires.get(key, -1)
-        sha.update(pack([key, KINDS[type(value)], end, *_items(value)]))
+        sha.update(pack([key, KINDS[type(value)], end, *_canonical_items(value)]))
     for name in sorted(state.libraries):
         sha.update(pack([state.libraries[name].code]))
     return sha.hexdigest().encode()
 
 
-def _items(value: Value) -> list[bytes]:
+def _canonical_items(value: Value) -> list[bytes]:
     if isinstance(value, bytes):
         return [value]
     if isinstance(value, deque):

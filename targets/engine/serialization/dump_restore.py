@@ -21,7 +21,7 @@ def _dump(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("RESTORE", -4, "write denyoom", ONE)
 def _restore(call: Call, cmd: Command) -> Any:
-    replace, absolute = _options(list(cmd[4:]))
+    replace, absolute = _parse_restore_options(list(cmd[4:]))
     if call.peek(cmd[1]) is not None and not replace:
         raise Error("BUSYKEY Target key name already exists.")
     end_ms = integer(cmd[2])
@@ -44,16 +44,16 @@ def _restore(call: Call, cmd: Command) -> Any:
     existed = call.remove(cmd[1])
     if end_ms and end_ms <= call.time_ms:
         if existed:
-            call.instead((b"DEL", cmd[1]))
+            call.propagate_instead((b"DEL", cmd[1]))
         return OK
     call.put(cmd[1], value, keep_ttl=False)
     if end_ms:
-        call.state.expire(cmd[1], end_ms)
-    call.instead(args)
+        call.state.set_expiry(cmd[1], end_ms)
+    call.propagate_instead(args)
     return OK
 
 
-def _options(args: list[bytes]) -> tuple[bool, bool]:
+def _parse_restore_options(args: list[bytes]) -> tuple[bool, bool]:
     replace = absolute = False
     usage = None  # IDLETIME or FREQ, which exclude each other
     while args:

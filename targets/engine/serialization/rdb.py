@@ -18,14 +18,14 @@ from typing import Final
 
 import anycrc
 
-from targets.engine.datatypes.stream_groups import entries_up_to
-from targets.engine.datatypes.streams import UINT64, append, new_block, wrapped
+from targets.engine.datatypes.stream_groups import entries_added_up_to
+from targets.engine.datatypes.streams import UINT64, append_entry, new_block, to_signed_64
 from targets.engine.serialization import listpack
 from targets.engine.values import (
     FIRST_ID,
-    Group,
+    ConsumerGroup,
     Hash,
-    Pending,
+    PendingEntry,
     Set,
     SortedSet,
     Stream,
@@ -66,7 +66,7 @@ def crc64(data: bytes, before: int = 0) -> int:
 # --- writing
 
 
-def length(n: int) -> bytes:
+def encode_length(n: int) -> bytes:
     """Encode a length in RDB's variable-width format."""
     if n < 64:
         return bytes([n])
@@ -75,72 +75,89 @@ def length(n: int) -> bytes:
     return b"\x80" + n.to_bytes(4, "big") if n < 1 << 32 else b"\x81" + n.to_bytes(8, "big")
 
 
-def string(item: bytes) -> bytes:
+def encode_string(item: bytes) -> bytes:
     """Encode a string; canonical integers of up to 32 bits are stored as integers."""
     number = listpack.as_integer(item) if len(item) <= 11 else None
     if number is not None:
         for code, size in ((0xC0, 1), (0xC1, 2), (0xC2, 4)):
             if -(1 << 8 * size - 1) <= number < 1 << 8 * size - 1:
                 return bytes([code]) + number.to_bytes(size, "little", signed=True)
-    return length(len(item)) + item
+    return encode_length(len(item)) + item
 
 
-def _strings(items: list[bytes]) -> bytes:
-    return b"".join(map(string, items))
+def _encode_strings(items: list[bytes]) -> bytes:
+    return b"".join(map(encode_string, items))
 
 
-def value(obj: Value) -> tuple[int, bytes]:
+def encode_value(obj: Value) -> tuple[int, bytes]:
     """Return (RDB type, serialised value)."""
     if isinstance(obj, bytes):
-        return STRING, string(obj)
+        return STRING, encode_string(obj)
     if isinstance(obj, deque):
-        return LIST, length(len(obj)) + _strings(list(obj))
+        return LIST, encode_length(len(obj)) + _encode_strings(list(obj))
     if isinstance(obj, Set):
-        return SET, length(len(obj)) + _strings(list(obj))
+        return SET, encode_length(len(obj)) + _encode_strings(list(obj))
     if isinstance(obj, Hash):
-        return HASH, length(len(obj)) + _strings([item for pair in obj.items() for item in pair])
+        return HASH, encode_length(len(obj)) + _encode_strings(
+            [item for pair in obj.items() for item in pair]
+        )
     if isinstance(obj, SortedSet):
-        pairs = [string(member) + struct.pack("<d", score) for score, member in obj.order]
-        return ZSET_2, length(len(pairs)) + b"".join(pairs)
-    return STREAM_2, _stream(obj)
+        pairs = [encode_string(member) + struct.pack("<d", score) for score, member in obj.order]
+        return ZSET_2, encode_length(len(pairs)) + b"".join(pairs)
+    return STREAM_2, _encode_stream(obj)
 
 
-def _id(entry_id: StreamId) -> bytes:
+def _encode_stream_id(entry_id: StreamId) -> bytes:
     return struct.pack(">QQ", *entry_id)
 
 
-def _stream(stream: Stream) -> bytes:
+def _encode_stream(stream: Stream) -> bytes:
     entries = iter(stream.entries.items())
-    parts = [length(len(stream.blocks))]
+    parts = [encode_length(len(stream.blocks))]
     for block in stream.blocks:
         block_entries = [next(entries) for _ in range(block.live)]
         # The block's original first entry may be deleted, so the written block starts at its first
         # live entry.
-        parts += [string(_id(block_entries[0][0])), string(_block(block_entries))]
-    parts += [length(n) for n in (
+        parts += [
+            encode_string(_encode_stream_id(block_entries[0][0])),
+            encode_string(_encode_stream_block(block_entries)),
+        ]
+    parts += [encode_length(n) for n in (
         len(stream), *stream.last_id, *stream.first_id, *stream.max_deleted, stream.added,
         len(stream.groups),
     )]  # fmt: skip
     for name, group in stream.groups.items():
-        parts += [string(name), *map(length, group.last_id), length(group.read % (1 << 64))]
-        parts.append(length(len(group.pending)))
+        parts += [
+            encode_string(name),
+            *map(encode_length, group.last_id),
+            encode_length(group.read % (1 << 64)),
+        ]
+        parts.append(encode_length(len(group.pending)))
         for at, pending in group.pending.items():
-            parts += [_id(at), struct.pack("<q", pending.time_ms), length(pending.count)]
-        parts.append(length(len(group.consumers)))
+            parts += [
+                _encode_stream_id(at),
+                struct.pack("<q", pending.time_ms),
+                encode_length(pending.count),
+            ]
+        parts.append(encode_length(len(group.consumers)))
         for consumer, seen_ms in group.consumers.items():
             waiting = group.pending_of(consumer)
-            parts += [string(consumer), struct.pack("<q", seen_ms), length(len(waiting))]
-            parts += map(_id, waiting)
+            parts += [
+                encode_string(consumer),
+                struct.pack("<q", seen_ms),
+                encode_length(len(waiting)),
+            ]
+            parts += map(_encode_stream_id, waiting)
     return b"".join(parts)
 
 
-def _block(entries: list[tuple[StreamId, tuple[bytes, ...]]]) -> bytes:
+def _encode_stream_block(entries: list[tuple[StreamId, tuple[bytes, ...]]]) -> bytes:
     (ms, seq), first = entries[0]
     names = first[::2]
     # The master entry: live count, deleted count, field names, and a terminating 0.
     items: list[listpack.Element] = [len(entries), 0, len(names), *names, 0]
     for entry_id, fields in entries:
-        at = [wrapped(entry_id[0] - ms), wrapped(entry_id[1] - seq)]
+        at = [to_signed_64(entry_id[0] - ms), to_signed_64(entry_id[1] - seq)]
         # The flag 2 means that the entry has the master entry's field names.
         if fields[::2] == names:
             items += [2, *at, *fields[1::2], len(names) + 3]
@@ -171,7 +188,7 @@ class Reader:
         return self.take(1)[0]
 
     def length(self) -> int:
-        n, encoded = self._length()
+        n, encoded = self._length_or_encoding()
         if encoded:
             raise Malformed(f"not a length at byte {self.at - 1}")
         return n
@@ -183,7 +200,7 @@ class Reader:
             raise Malformed(f"a count of {n} items exceeds the data left at byte {self.at}")
         return n
 
-    def _length(self) -> tuple[int, bool]:
+    def _length_or_encoding(self) -> tuple[int, bool]:
         """Return (number, whether it is a string encoding rather than a length)."""
         first = self.byte()
         kind = first >> 6
@@ -198,7 +215,7 @@ class Reader:
         return int.from_bytes(self.take(4 if first == 0x80 else 8), "big"), False
 
     def string(self) -> bytes:
-        n, encoded = self._length()
+        n, encoded = self._length_or_encoding()
         if not encoded:
             return self.take(n)
         if n <= 2:
@@ -252,7 +269,7 @@ def _lzf_decompress(data: bytes, size: int) -> bytes:
 def read_value(kind: int, source: Reader) -> Value:
     """Read a value of an RDB type; raises `Malformed`."""
     try:
-        found = _read(kind, source)
+        found = _read_by_type(kind, source)
     except Malformed:
         raise
     except (ValueError, IndexError, struct.error) as e:
@@ -262,24 +279,24 @@ def read_value(kind: int, source: Reader) -> Value:
     return found
 
 
-def _read(kind: int, source: Reader) -> Value:
+def _read_by_type(kind: int, source: Reader) -> Value:
     if kind == STRING:
         return source.string()
     if kind in (LIST, LIST_QUICKLIST):
-        return deque(_list(kind, source))
+        return deque(_read_list_items(kind, source))
     if kind in (SET, SET_INTSET, SET_LISTPACK):
-        items = list(_set(kind, source))
+        items = list(_read_set_members(kind, source))
         members = Set((item, None) for item in items)
         _check_no_duplicates(len(members), len(items), source)
         return members
     if kind in (HASH, HASH_LISTPACK):
-        flat = _flat(source, packed=kind == HASH_LISTPACK)
+        flat = _read_hash_items(source, packed=kind == HASH_LISTPACK)
         pairs = list(zip(flat[::2], flat[1::2], strict=True))
         fields = Hash(pairs)
         _check_no_duplicates(len(fields), len(pairs), source)
         return fields
     if kind in (ZSET, ZSET_2, ZSET_LISTPACK):
-        return _sorted_set(kind, source)
+        return _read_sorted_set(kind, source)
     if kind in (STREAM_1, STREAM_2, STREAM_3):
         return _read_stream(kind, source)
     raise Malformed(f"a value of unsupported type {kind} before byte {source.at}")
@@ -290,7 +307,7 @@ def _check_no_duplicates(found: int, expected: int, source: Reader) -> None:
         raise Malformed(f"duplicate members before byte {source.at}")
 
 
-def _list(kind: int, source: Reader) -> Iterator[bytes]:
+def _read_list_items(kind: int, source: Reader) -> Iterator[bytes]:
     for _ in range(source.count()):
         if kind == LIST or source.length() == _PLAIN_NODE:
             yield source.string()
@@ -298,7 +315,7 @@ def _list(kind: int, source: Reader) -> Iterator[bytes]:
             yield from listpack.unpack(source.string())
 
 
-def _set(kind: int, source: Reader) -> Iterator[bytes]:
+def _read_set_members(kind: int, source: Reader) -> Iterator[bytes]:
     if kind == SET:
         for _ in range(source.count()):
             yield source.string()
@@ -313,19 +330,19 @@ def _set(kind: int, source: Reader) -> Iterator[bytes]:
             yield b"%d" % int.from_bytes(data[i : i + size], "little", signed=True)
 
 
-def _flat(source: Reader, *, packed: bool) -> list[bytes]:
+def _read_hash_items(source: Reader, *, packed: bool) -> list[bytes]:
     if packed:
         return listpack.unpack(source.string())
     return [source.string() for _ in range(2 * source.count(2))]
 
 
-def _sorted_set(kind: int, source: Reader) -> SortedSet:
+def _read_sorted_set(kind: int, source: Reader) -> SortedSet:
     result = SortedSet()
     if kind == ZSET_LISTPACK:
         flat = listpack.unpack(source.string())
         pairs = [(m, float(s)) for m, s in zip(flat[::2], flat[1::2], strict=True)]
     else:
-        pairs = [(source.string(), _score(kind, source)) for _ in range(source.count(2))]
+        pairs = [(source.string(), _read_score(kind, source)) for _ in range(source.count(2))]
     for member, score in pairs:
         if math.isnan(score) or member in result.scores:
             raise Malformed(f"a NaN score or a duplicate member before byte {source.at}")
@@ -333,7 +350,7 @@ def _sorted_set(kind: int, source: Reader) -> SortedSet:
     return result
 
 
-def _score(kind: int, source: Reader) -> float:
+def _read_score(kind: int, source: Reader) -> float:
     if kind == ZSET_2:
         found: float = struct.unpack("<d", source.take(8))[0]
         return found
@@ -346,7 +363,7 @@ def _read_stream(kind: int, source: Reader) -> Stream:
     result = Stream()
     for _ in range(source.count()):
         first = Reader(source.string()).id()
-        _read_block(result, first, listpack.unpack(source.string()))
+        _read_stream_block(result, first, listpack.unpack(source.string()))
     count = source.length()
     last_id = source.length(), source.length()
     added = count
@@ -363,20 +380,20 @@ def _read_stream(kind: int, source: Reader) -> Stream:
         read = (
             source.length()
             if kind != STREAM_1
-            else entries_up_to(result, last_delivered, REFERENCE)
+            else entries_added_up_to(result, last_delivered, REFERENCE)
         )
         # The counter is stored unsigned, so convert it back to restore -1 for "unknown".
-        group = result.groups[name] = Group(
+        group = result.groups[name] = ConsumerGroup(
             last_delivered, read - (1 << 64) if read >> 63 > 0 else read
         )
-        _read_pending(kind, source, group)
+        _read_pending_and_consumers(kind, source, group)
     return result
 
 
-def _read_block(stream: Stream, master: StreamId, items: list[bytes]) -> None:
+def _read_stream_block(stream: Stream, master: StreamId, items: list[bytes]) -> None:
     at = 0
 
-    def number() -> int:
+    def take_number() -> int:
         nonlocal at
         at += 1
         return int(items[at - 1])
@@ -388,33 +405,33 @@ def _read_block(stream: Stream, master: StreamId, items: list[bytes]) -> None:
         at += count
         return items[at - count : at]
 
-    live, deleted = number(), number()
-    names = take(number())
-    number()
+    live, deleted = take_number(), take_number()
+    names = take(take_number())
+    take_number()
     stream.blocks.append(block := new_block(master, tuple(names)))
     for _ in range(live + deleted):
-        flags = number()
-        entry_id = (master[0] + number()) % UINT64, (master[1] + number()) % UINT64
+        flags = take_number()
+        entry_id = (master[0] + take_number()) % UINT64, (master[1] + take_number()) % UINT64
         # The flag 2 means the master entry's field names, and the flag 1 a deleted entry.
         if flags & 2:
             fields = [item for pair in zip(names, take(len(names)), strict=True) for item in pair]
         else:
-            fields = take(2 * number())
-        number()
+            fields = take(2 * take_number())
+        take_number()
         if flags & 1:
             continue
         if entry_id <= stream.last_id and entry_id != FIRST_ID:
             raise Malformed("stream entries that are out of order")
-        append(stream, entry_id, tuple(fields), into=block)
+        append_entry(stream, entry_id, tuple(fields), into=block)
     if block.live != live or not live:
         raise Malformed("a stream block with a wrong number of entries")
 
 
-def _read_pending(kind: int, source: Reader, group: Group) -> None:
+def _read_pending_and_consumers(kind: int, source: Reader, group: ConsumerGroup) -> None:
     for _ in range(source.count(17)):
         at = source.id()
         time_ms, count = source.millis(), source.length()
-        group.pending[at] = Pending(b"", time_ms, count)
+        group.pending[at] = PendingEntry(b"", time_ms, count)
     assigned = 0
     for _ in range(source.count()):
         consumer = source.string()
@@ -438,7 +455,7 @@ def _read_pending(kind: int, source: Reader, group: Group) -> None:
 
 def dump(obj: Value) -> bytes:
     """Return the payload of DUMP for a value."""
-    kind, data = value(obj)
+    kind, data = encode_value(obj)
     return with_footer(bytes([kind]) + data)
 
 

@@ -17,19 +17,19 @@ _FREQUENCY, _IDLE = 0xF9, 0xF8
 _CHUNK_BYTES: Final = 1 << 20
 
 
-def body(state: State) -> Iterator[bytes]:
+def body_chunks(state: State) -> Iterator[bytes]:
     """Yield functions, keys and the end marker in chunks of about a megabyte."""
-    chunk = bytearray(functions.encoded(state.libraries))
+    chunk = bytearray(functions.encode_libraries(state.libraries))
     if state.values:
         chunk += bytes([_SELECT, 0, _RESIZE])
-        chunk += rdb.length(len(state.values)) + rdb.length(len(state.expires))
+        chunk += rdb.encode_length(len(state.values)) + rdb.encode_length(len(state.expires))
     expires = state.expires
     for key, value in state.values.items():
-        kind, data = rdb.value(value)
+        kind, data = rdb.encode_value(value)
         if key in expires:
             chunk += bytes([_EXPIRES_MS]) + expires[key].to_bytes(8, "little", signed=True)
         chunk.append(kind)
-        chunk += rdb.string(key)
+        chunk += rdb.encode_string(key)
         chunk += data
         if len(chunk) >= _CHUNK_BYTES:
             yield bytes(chunk)
@@ -44,18 +44,18 @@ def has_functions(body: bytes) -> bool:
     return body[0] == functions.RDB_OPCODE
 
 
-def assemble(body: bytes, auxiliary: Mapping[bytes, bytes]) -> bytes:
+def assemble_file(body: bytes, auxiliary: Mapping[bytes, bytes]) -> bytes:
     """Build an RDB file from auxiliary fields and a body. Redis skips unknown fields."""
     head = bytearray(_MAGIC + b"%04d" % rdb.VERSION)
     for name, text in auxiliary.items():
-        head += bytes([_AUX]) + rdb.string(name) + rdb.string(text)
+        head += bytes([_AUX]) + rdb.encode_string(name) + rdb.encode_string(text)
     checksum = rdb.crc64(body, rdb.crc64(bytes(head)))
     return b"".join((head, body, checksum.to_bytes(8, "little")))
 
 
 def write(state: State, auxiliary: Mapping[bytes, bytes]) -> bytes:
     """Return a state as the bytes of a file."""
-    return assemble(b"".join(body(state)), auxiliary)
+    return assemble_file(b"".join(body_chunks(state)), auxiliary)
 
 
 def is_damaged(data: bytes) -> bool:
@@ -82,7 +82,7 @@ class Loader:
         self.auxiliary: dict[bytes, bytes] = {}
         self._data = data
         self._source = Reader(data, 9)
-        self._check()
+        self._verify_checksum()
         while self._source.at < len(data) and data[self._source.at] == _AUX:
             self._read_metadata(self._source.byte(), self._source)
         self._body_at = self._source.at
@@ -92,7 +92,7 @@ class Loader:
         """The bytes between the leading auxiliary fields and the checksum."""
         return self._data[self._body_at : -8]
 
-    def _check(self) -> None:
+    def _verify_checksum(self) -> None:
         if is_damaged(self._data):
             raise Malformed("the checksum does not match the data")
 
@@ -114,7 +114,7 @@ class Loader:
                     raise Malformed(f"a duplicate key before byte {source.at}")
                 state.put(key, rdb.read_value(kind, source))
                 if expires is not None:
-                    state.expire(key, expires)
+                    state.set_expiry(key, expires)
                     expires = None
                 count += 1
                 if count % batch_size == 0:
@@ -143,7 +143,7 @@ class Loader:
 
 def _add_library(state: State, code: bytes) -> None:
     try:
-        functions.add(state.libraries, code, None, replace=False)
+        functions.add_library(state.libraries, code, None, replace=False)
     except Error as e:
         raise Malformed(f"a library of functions can't be loaded: {e}") from e
 

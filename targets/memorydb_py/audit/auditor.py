@@ -19,27 +19,36 @@ from harness.history.events import DifferentKey, Digests, LogEntry
 from targets.engine.protocol import Engine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.audit.collector import Collector
-from targets.memorydb_py.audit.differences import Differences, Held, NodeData, engine_contents
+from targets.memorydb_py.audit.differences import (
+    KeyContents,
+    KeyDiffer,
+    NodeDataReader,
+    engine_contents,
+)
 from targets.memorydb_py.audit.reconstruction import (
-    ERRORS,
+    REPLAY_ERRORS,
     AuditableEngine,
     Replayed,
     changed_by_moves,
     replay,
 )
 from targets.memorydb_py.log.interface import LogCopies, Unreachable
-from targets.memorydb_py.snapshots.objects import ObjectStore, ShardObjectStore
-from targets.memorydb_py.snapshots.snapshot import positions, read, restore
+from targets.memorydb_py.snapshots.object_store import ObjectStore, ShardObjectStore
+from targets.memorydb_py.snapshots.snapshot import (
+    load_into_engine,
+    parse_snapshot,
+    snapshots_newest_first,
+)
 
 # Limits that keep the record within one line of the history:
 MAX_REPORTED_SNAPSHOTS = 15
 MAX_REPORTED_MIGRATIONS = 3
 MAX_REPORTED_KEYS = 3  # per node and per snapshot
 # Also the limit on all listed snapshots once keys are reported.
-SNAPSHOTS_WITH_KEYS = 5
+MAX_DIFFED_SNAPSHOTS = 5
 # Size of the JSON record up to which example keys are added.
-BYTES_WITH_KEYS = 3000
-REASON = 80  # length of the error that explains why a node's keys are unreadable
+MAX_AUDIT_RECORD_BYTES = 3000
+MAX_REASON_CHARS = 80  # length of the error that explains why a node's keys are unreadable
 
 
 class StoredSnapshot(NamedTuple):
@@ -65,14 +74,16 @@ class ShardObservation(NamedTuple):
     log: Replayed
 
     @property
-    def wrong_nodes(self) -> list[str]:
+    def diverged_nodes(self) -> list[str]:
         return [node for node, digest in self.nodes.items() if digest != self.log.digest]
 
     @property
-    def wrong_snapshots(self) -> list[tuple[str, StoredSnapshot]]:
-        made = self.log.digests
+    def diverged_snapshots(self) -> list[tuple[str, StoredSnapshot]]:
+        replayed_digests = self.log.digests
         return [
-            (name, its) for name, its in self.snapshots.items() if its.digest != made.get(its.n)
+            (name, snapshot)
+            for name, snapshot in self.snapshots.items()
+            if snapshot.digest != replayed_digests.get(snapshot.n)
         ]
 
 
@@ -88,10 +99,10 @@ class DifferingKeys(NamedTuple):
     told: list[DifferentKey]
 
 
-ALIKE = DifferingKeys(0, [])
+NO_DIFFERENCES = DifferingKeys(0, [])
 
 
-def recorded(
+def build_audit_record(
     shard: str,
     collector: Collector,
     found: ShardObservation,
@@ -105,7 +116,8 @@ def recorded(
     """
     copies = collector.copies
     snapshots = {
-        name: (its.digest, found.log.digests.get(its.n)) for name, its in found.snapshots.items()
+        name: (observed.digest, found.log.digests.get(observed.n))
+        for name, observed in found.snapshots.items()
     }
     # The list is truncated below, so the snapshots that differ must come first.
     differing_first = sorted(snapshots.items(), key=lambda item: item[1][0] == item[1][1])
@@ -113,39 +125,43 @@ def recorded(
         shard=shard,
         nodes=dict(found.nodes),
         replay=found.log.digest,
-        copies=collector.entries(),
+        copies=collector.entry_counts(),
         compared=copies.count_compared_entries(),
         differing=copies.differing[:20],
         entries=copies.last,
         trimmed=found.trimmed,
         snapshots=dict(differing_first[:MAX_REPORTED_SNAPSHOTS]),
     )
-    hidden = {node: why[:REASON] for node, why in unlike.items() if isinstance(why, str)}
+    hidden = {node: why[:MAX_REASON_CHARS] for node, why in unlike.items() if isinstance(why, str)}
     if hidden:
         record = replace(record, hidden=hidden)
-    known = {
-        holder: its for holder, its in unlike.items() if isinstance(its, DifferingKeys) and its.told
+    with_examples = {
+        holder: observed
+        for holder, observed in unlike.items()
+        if isinstance(observed, DifferingKeys) and observed.told
     }
-    return _add_differing_keys(record, known) if known else record
+    return _add_differing_keys(record, with_examples) if with_examples else record
 
 
-def _add_differing_keys(record: Digests, unlike: Mapping[str, DifferingKeys]) -> Digests:
+def _add_differing_keys(record: Digests, differing: Mapping[str, DifferingKeys]) -> Digests:
     """Add the counts of differing keys, and as many examples as fit, taken round-robin."""
     record = replace(
         record,
-        snapshots=dict(list(record.snapshots.items())[:SNAPSHOTS_WITH_KEYS]),
-        unlike={holder: its.number for holder, its in unlike.items()},
+        snapshots=dict(list(record.snapshots.items())[:MAX_DIFFED_SNAPSHOTS]),
+        unlike={holder: differing_keys.number for holder, differing_keys in differing.items()},
     )
-    for each in zip_longest(*(its.told for its in unlike.values())):
-        for key in filter(None, each):
+    for one_per_holder in zip_longest(
+        *(differing_keys.told for differing_keys in differing.values())
+    ):
+        for key in filter(None, one_per_holder):
             longer = replace(record, keys=[*record.keys, key])
-            if len(msgspec.json.encode(longer)) > BYTES_WITH_KEYS:
+            if len(msgspec.json.encode(longer)) > MAX_AUDIT_RECORD_BYTES:
                 return record
             record = longer
     return record
 
 
-TRIES = 20
+MAX_CONVERGENCE_POLLS = 20
 
 
 class AuditedLog:
@@ -156,41 +172,46 @@ class AuditedLog:
         self.copies = copies
         self.collector = Collector(copies)
         self._shard = shard
-        self._engine = engine
+        self._engine_factory = engine
 
-    async def audit(self, objects: ObjectStore | None, nodes: NodeData) -> tuple[Replayed, Digests]:
+    async def audit(
+        self, objects: ObjectStore | None, nodes: NodeDataReader
+    ) -> tuple[Replayed, Digests]:
         """Replay the log; return the result and its comparison with AZs, nodes and snapshots."""
         await self.collector.stop()
         try:
             found = await self._poll_until_converged(objects, nodes)
             at_nodes = {
-                node: await self._differing_keys_on_node(node, nodes) for node in found.wrong_nodes
+                node: await self._differing_keys_on_node(node, nodes)
+                for node in found.diverged_nodes
             }
-            if at_nodes and all(its == ALIKE for its in at_nodes.values()):
+            if at_nodes and all(differing == NO_DIFFERENCES for differing in at_nodes.values()):
                 found = await self._observe_shard(objects, nodes)  # the nodes have converged since
             in_snapshots = {
                 name: self._diff_against_log(name, engine_contents(data), n)
-                for name, (n, _, data) in found.wrong_snapshots[:SNAPSHOTS_WITH_KEYS]
+                for name, (n, _, data) in found.diverged_snapshots[:MAX_DIFFED_SNAPSHOTS]
                 if data is not None
             }
-        except (OSError, ValueError, EnvironmentFailed, Unreachable, *ERRORS) as e:
+        except (OSError, ValueError, EnvironmentFailed, Unreachable, *REPLAY_ERRORS) as e:
             return Replayed(), Digests(shard=self._shard, error=error_reason(e)[:200])
-        return found.log, recorded(self._shard, self.collector, found, at_nodes | in_snapshots)
+        return found.log, build_audit_record(
+            self._shard, self.collector, found, at_nodes | in_snapshots
+        )
 
     async def _poll_until_converged(
-        self, objects: ObjectStore | None, nodes: NodeData
+        self, objects: ObjectStore | None, nodes: NodeDataReader
     ) -> ShardObservation:
         """Poll until the nodes match the log, at most `MAX_CONVERGENCE_POLLS` times."""
-        for _ in range(TRIES):
+        for _ in range(MAX_CONVERGENCE_POLLS):
             found = await self._observe_shard(objects, nodes)
             # An AZ that shows no entries may not have learned the commit index yet.
-            if not found.wrong_nodes and all(self.collector.entries().values()):
+            if not found.diverged_nodes and all(self.collector.entry_counts().values()):
                 break
             await asyncio.sleep(0.1)
         return found
 
     async def _observe_shard(
-        self, objects: ObjectStore | None, nodes: NodeData
+        self, objects: ObjectStore | None, nodes: NodeDataReader
     ) -> ShardObservation:
         # Read the snapshots before the log, so that the log covers every snapshot's position.
         snapshots = await self._read_snapshots(objects)
@@ -208,12 +229,15 @@ class AuditedLog:
         found: dict[str, StoredSnapshot] = {}
         if objects is None:
             return found
-        its = ShardObjectStore(objects, self._shard)
-        for n, short in positions(await its.names()):
-            name = its.full(short)
+        shard_store = ShardObjectStore(objects, self._shard)
+        for n, short_name in snapshots_newest_first(await shard_store.names()):
+            name = shard_store.stored_name(short_name)
             try:
-                snapshot, engine = read(await its.get(short)), self._new_empty_engine()
-                await restore(engine, snapshot)
+                snapshot, engine = (
+                    parse_snapshot(await shard_store.get(short_name)),
+                    self._new_empty_engine(),
+                )
+                await load_into_engine(engine, snapshot)
                 found[name] = StoredSnapshot(snapshot.id.n, engine.digest().decode(), engine)
             except FileNotFoundError:
                 continue  # the snapshotter deleted it after it was listed
@@ -222,7 +246,7 @@ class AuditedLog:
         return found
 
     def _new_empty_engine(self) -> AuditableEngine:
-        engine = self._engine()
+        engine = self._engine_factory()
         if not isinstance(engine, AuditableEngine):
             raise ValueError(
                 "this storage engine does not support comparing its data with the transaction log"
@@ -231,7 +255,9 @@ class AuditedLog:
 
     # --- finding the keys that differ
 
-    async def _differing_keys_on_node(self, node: str, nodes: NodeData) -> DifferingKeys | str:
+    async def _differing_keys_on_node(
+        self, node: str, nodes: NodeDataReader
+    ) -> DifferingKeys | str:
         """Return a node's differing keys, or the reason why they could not be read.
 
         A key that differs is read a second time, because it may have expired between reading the
@@ -240,7 +266,7 @@ class AuditedLog:
         try:
             held = await nodes.keys(node)
             await self.collector.read_all()
-            keys = self._differences().keys(held)
+            keys = self._build_differ().differing_keys(held)
             held = await nodes.keys(node, keys)
         except EnvironmentFailed as e:
             return str(e)
@@ -250,7 +276,7 @@ class AuditedLog:
     def _diff_against_log(
         self,
         holder: str,
-        held: Held,
+        held: KeyContents,
         upto: int | None = None,
         among: Sequence[bytes] | None = None,
     ) -> DifferingKeys:
@@ -262,19 +288,19 @@ class AuditedLog:
             upto: The log position up to which to replay; by default the whole log.
             among: The keys to compare; by default all.
         """
-        differences = self._differences(upto)
-        keys = differences.keys(held, among)
-        told = [
+        differences = self._build_differ(upto)
+        keys = differences.differing_keys(held, among)
+        examples = [
             differences.describe_difference(holder, key, held) for key in keys[:MAX_REPORTED_KEYS]
         ]
-        return DifferingKeys(len(keys), told)
+        return DifferingKeys(len(keys), examples)
 
-    def _differences(self, upto: int | None = None) -> Differences:
+    def _build_differ(self, upto: int | None = None) -> KeyDiffer:
         """Replay the log up to position `upto`, and return an object that compares keys with it."""
         logged = self._new_empty_engine()
         log = self.collector.copies.log
         replay([each for each in log if upto is None or each.last <= upto], logged)
-        return Differences(logged, self._new_empty_engine)
+        return KeyDiffer(logged, self._new_empty_engine)
 
 
 class Auditor:
@@ -294,35 +320,35 @@ class Auditor:
         """
         self._copies = copies
         self._engine = engine
-        self._collects = False
+        self._is_collecting = False
         self.logs = {shard: AuditedLog(shard, copies(shard), engine) for shard in shards}
 
-    def add(self, shard: str) -> None:
+    def add_shard(self, shard: str) -> None:
         """Add the log of a new shard."""
         log = self.logs[shard] = AuditedLog(shard, self._copies(shard), self._engine)
-        if self._collects:
+        if self._is_collecting:
             log.collector.start()
 
-    def collect(self) -> None:
+    def start_collecting(self) -> None:
         """Start reading the logs in the background, before they are trimmed."""
-        self._collects = True
+        self._is_collecting = True
         for log in self.logs.values():
             log.collector.start()
 
-    async def have_voter(self, az: str, shards: Iterable[str]) -> bool:
+    async def is_voter_in_all(self, az: str, shards: Iterable[str]) -> bool:
         """Return whether an AZ is a voting member of the log of every given shard."""
         try:
             return all([await self.logs[shard].copies.is_voter(az) for shard in shards])
         except Unreachable:
             return False
 
-    async def read(
-        self, objects: ObjectStore | None, nodes: NodeData
+    async def audit_all(
+        self, objects: ObjectStore | None, nodes: NodeDataReader
     ) -> tuple[list[LogEntry], list[Digests]]:
         """Audit all logs, and check that slot migrations preserved their keys."""
         audited = {shard: await log.audit(objects, nodes) for shard, log in self.logs.items()}
-        changed = changed_by_moves({shard: made for shard, (made, _) in audited.items()})
-        return [effect for made, _ in audited.values() for effect in made.effects], [
+        changed = changed_by_moves({shard: replayed for shard, (replayed, _) in audited.items()})
+        return [effect for replayed, _ in audited.values() for effect in replayed.effects], [
             replace(found, moved_wrong=changed[shard][:MAX_REPORTED_MIGRATIONS])
             for shard, (_, found) in audited.items()
         ]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from targets.memorydb_py.log.interface import Batch, LogCopies, Unreachable
 
-COLLECT_S = 0.25
+COLLECT_INTERVAL_S = 0.25
 COLLECT_TIMEOUT_S = 1.0
 READ_TIMEOUT_S = 20.0
 
@@ -53,15 +53,15 @@ class Copies:
             else:
                 self._holders[index][copy] = None
 
-    def entries(self, copy: str) -> int:
+    def count_entries_on(self, copy: str) -> int:
         """Return how many entries were read from the log replica `copy`."""
-        return self._count(lambda holders: copy in holders)
+        return self._count_entries_where(lambda holders: copy in holders)
 
     def count_compared_entries(self) -> int:
         """Return how many entries were read from at least two replicas, and so were compared."""
-        return self._count(lambda holders: len(holders) > 1)
+        return self._count_entries_where(lambda holders: len(holders) > 1)
 
-    def _count(self, counts: Callable[[dict[str, None]], bool]) -> int:
+    def _count_entries_where(self, counts: Callable[[dict[str, None]], bool]) -> int:
         return sum(
             batch.last - batch.first + 1
             for batch, holders in zip(self.log, self._holders, strict=True)
@@ -78,12 +78,12 @@ class Collector:
     def __init__(self, source: LogCopies) -> None:
         self.copies = Copies()
         self._source = source
-        self._read = dict.fromkeys(source.names, 0)  # last position read, by replica
+        self._read_upto = dict.fromkeys(source.names, 0)  # last position read, by replica
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
-        self._tasks = [loop.create_task(self._collect(name)) for name in self._source.names]
+        self._tasks = [loop.create_task(self._collect_forever(name)) for name in self._source.names]
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -91,11 +91,11 @@ class Collector:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tasks = []
 
-    async def _collect(self, name: str) -> None:
+    async def _collect_forever(self, name: str) -> None:
         while True:
-            await asyncio.sleep(COLLECT_S)
+            await asyncio.sleep(COLLECT_INTERVAL_S)
             try:
-                await self._read_after(name, self._read[name], COLLECT_TIMEOUT_S)
+                await self._read_replica(name, self._read_upto[name], COLLECT_TIMEOUT_S)
             except (Unreachable, ValueError):
                 # Another replica may have the entries. If none has, `read_all` reports the gap.
                 continue
@@ -106,15 +106,17 @@ class Collector:
         Raises `Unreachable`, or ValueError if entries were trimmed before they were read from any
         replica.
         """
-        return min([await self._read_after(name, 0, READ_TIMEOUT_S) for name in self._source.names])
+        return min(
+            [await self._read_replica(name, 0, READ_TIMEOUT_S) for name in self._source.names]
+        )
 
-    def entries(self) -> dict[str, int]:
+    def entry_counts(self) -> dict[str, int]:
         """Return how many entries were read from each replica of the log."""
-        return {name: self.copies.entries(name) for name in self._source.names}
+        return {name: self.copies.count_entries_on(name) for name in self._source.names}
 
-    async def _read_after(self, name: str, after: int, timeout_s: float) -> int:
-        def take(after: int, batches: Sequence[Batch]) -> None:
+    async def _read_replica(self, name: str, after: int, timeout_s: float) -> int:
+        def store_batches(after: int, batches: Sequence[Batch]) -> None:
             self.copies.add_batches(name, after, batches)
-            self._read[name] = batches[-1].last if batches else after
+            self._read_upto[name] = batches[-1].last if batches else after
 
-        return await self._source.read(name, after, take, timeout_s)
+        return await self._source.read(name, after, store_batches, timeout_s)

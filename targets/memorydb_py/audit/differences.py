@@ -25,14 +25,14 @@ from harness.redis.resp import Command, Error, number_text
 from targets.control import ControlPath
 from targets.engine.protocol import NEVER_MS, Context, Outcome
 from targets.memorydb_py.audit.reconstruction import AuditableEngine
-from targets.memorydb_py.node.admission import DIGEST
-from targets.memorydb_py.topology import Shards
+from targets.memorydb_py.node.admission import DIGEST_COMMAND
+from targets.memorydb_py.topology import TopologyMonitor
 
 MAX_EXCERPT_CHARS = 80  # maximum length of a key or value in a report
-BEFORE = 20  # characters of context before the first difference
+CONTEXT_CHARS = 20  # characters of context before the first difference
 
 # The command that reads a whole value, by type. Replies for unordered types are sorted for display.
-READS: Mapping[bytes, tuple[bytes, ...]] = {
+READ_COMMAND_BY_TYPE: Mapping[bytes, tuple[bytes, ...]] = {
     b"string": (b"GET",),
     b"list": (b"LRANGE", b"0", b"-1"),
     b"set": (b"SMEMBERS",),
@@ -40,18 +40,18 @@ READS: Mapping[bytes, tuple[bytes, ...]] = {
     b"zset": (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
     b"stream": (b"XRANGE", b"-", b"+"),
 }
-UNORDERED = (b"set", b"hash")
+UNORDERED_TYPES = (b"set", b"hash")
 
 # Maps each key to the command that recreates it, or to None if the key exists but is unreadable.
-Held = Mapping[bytes, Command | None]
+KeyContents = Mapping[bytes, Command | None]
 
 
-def engine_contents(engine: AuditableEngine) -> Held:
+def engine_contents(engine: AuditableEngine) -> KeyContents:
     """Return every key of an engine, with the command that recreates the key."""
     return {key: engine.recreated(key) for key in engine.keys}
 
 
-class Differences:
+class KeyDiffer:
     """Compares keys with the result of replaying the log."""
 
     def __init__(self, logged: AuditableEngine, empty: Callable[[], AuditableEngine]) -> None:
@@ -61,45 +61,54 @@ class Differences:
             logged: An engine into which the log has been replayed.
             empty: Returns a new, empty engine.
         """
-        self._logged = logged
-        self._empty = empty
+        self._replayed_engine = logged
+        self._new_engine = empty
 
-    def keys(self, held: Held, among: Iterable[bytes] | None = None) -> list[bytes]:
+    def differing_keys(
+        self, held: KeyContents, among: Iterable[bytes] | None = None
+    ) -> list[bytes]:
         """Return the sorted keys in which `held` differs from the log.
 
         Args:
             among: The keys to compare; by default all keys of both sides.
         """
-        looked = {*held, *self._logged.keys} if among is None else among
-        return [key for key in sorted(looked) if self._differs(key, held)]
+        candidates = {*held, *self._replayed_engine.keys} if among is None else among
+        return [key for key in sorted(candidates) if self._key_differs(key, held)]
 
-    def _differs(self, key: bytes, held: Held) -> bool:
-        if (key in held) != (key in self._logged.keys):
+    def _key_differs(self, key: bytes, held: KeyContents) -> bool:
+        if (key in held) != (key in self._replayed_engine.keys):
             return True
-        its, logged = held.get(key), self._logged.recreated(key)
-        if its is None or its == logged:
+        actual, logged = held.get(key), self._replayed_engine.recreated(key)
+        if actual is None or actual == logged:
             return False
         # Two equal sets can serialize differently if their members were added in another order.
-        return self._digest(its) != self._digest(logged)
+        return self._key_digest(actual) != self._key_digest(logged)
 
-    def describe_difference(self, holder: str, key: bytes, held: Held) -> DifferentKey:
+    def describe_difference(self, holder: str, key: bytes, held: KeyContents) -> DifferentKey:
         """Describe how a key on `holder`, a node or snapshot, differs from the log."""
-        effects = held.get(key, (b"DEL", key)), self._logged.recreated(key)
-        here, there = (self._format_value(key, effect) for effect in effects)
-        if here == there:  # the difference is invisible to reads, as with consumer group state
-            here, there = (f"digest {self._digest(effect)} of {here}" for effect in effects)
-        here, there = excerpts_at_difference(here, there)
+        effects = held.get(key, (b"DEL", key)), self._replayed_engine.recreated(key)
+        held_text, logged_text = (self._format_value(key, effect) for effect in effects)
+        if (
+            held_text == logged_text
+        ):  # the difference is invisible to reads, as with consumer group state
+            held_text, logged_text = (
+                f"digest {self._key_digest(effect)} of {held_text}" for effect in effects
+            )
+        held_text, logged_text = excerpts_at_difference(held_text, logged_text)
         return DifferentKey(
-            holder=holder, key=format_bytes(key)[:MAX_EXCERPT_CHARS], held=here, logged=there
+            holder=holder,
+            key=format_bytes(key)[:MAX_EXCERPT_CHARS],
+            held=held_text,
+            logged=logged_text,
         )
 
     def _single_key_engine(self, effect: Command) -> AuditableEngine:
         """Return an engine that contains only the key that `effect` creates; empty for a DEL."""
-        engine = self._empty()
+        engine = self._new_engine()
         engine.apply([effect])
         return engine
 
-    def _digest(self, effect: Command | None) -> str:
+    def _key_digest(self, effect: Command | None) -> str:
         return "" if effect is None else self._single_key_engine(effect).digest().decode()[:8]
 
     def _format_value(self, key: bytes, effect: Command | None) -> str:
@@ -108,19 +117,25 @@ class Differences:
         engine = self._single_key_engine(effect)
         if key not in engine.keys:
             return "nothing"
-        kind = _reply(engine, (b"TYPE", key))
-        name, *arguments = READS.get(kind, (b"GET",))
-        value = _reply(engine, (name, key, *arguments))
+        kind = _execute_read(engine, (b"TYPE", key))
+        name, *arguments = READ_COMMAND_BY_TYPE.get(kind, (b"GET",))
+        value = _execute_read(engine, (name, key, *arguments))
         if isinstance(value, Error):  # a reduced engine may lack the read command
-            return f"digest {self._digest(effect)}"
-        deadline = _reply(engine, (b"PEXPIRETIME", key))
-        until = f", expires at {deadline} ms" if type(deadline) is int and deadline > 0 else ""
+            return f"digest {self._key_digest(effect)}"
+        expires_at_ms = _execute_read(engine, (b"PEXPIRETIME", key))
+        expiry_text = (
+            f", expires at {expires_at_ms} ms"
+            if type(expires_at_ms) is int and expires_at_ms > 0
+            else ""
+        )
         return (
-            f"{kind.decode()} {format_reply(sorted(value) if kind in UNORDERED else value)}{until}"
+            f"{kind.decode()} "
+            f"{format_reply(sorted(value) if kind in UNORDERED_TYPES else value)}"
+            f"{expiry_text}"
         )
 
 
-def _reply(engine: AuditableEngine, command: Command) -> Any:
+def _execute_read(engine: AuditableEngine, command: Command) -> Any:
     outcome = engine.execute(command, Context(NEVER_MS, random.Random(0)))
     return outcome.reply if isinstance(outcome, Outcome) else Error("ERR it answers later")
 
@@ -144,7 +159,7 @@ def excerpts_at_difference(one: str, other: str) -> tuple[str, str]:
     if max(len(one), len(other)) <= MAX_EXCERPT_CHARS:
         return one, other
     equal = itertools.takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))
-    start = max(0, sum(1 for _ in equal) - BEFORE)
+    start = max(0, sum(1 for _ in equal) - CONTEXT_CHARS)
     return _excerpt(one, start), _excerpt(other, start)
 
 
@@ -154,14 +169,18 @@ def _excerpt(text: str, start: int) -> str:
 
 
 READ_TIMEOUT_S = 20.0  # timeout for one pipeline of reads
-BATCH = 200
+KEYS_PER_PIPELINE = 200
 
 
-class NodeData:
+class NodeDataReader:
     """Reads the data of nodes."""
 
     def __init__(
-        self, env: Environment, control: ControlPath, credentials: Credentials, shards: Shards
+        self,
+        env: Environment,
+        control: ControlPath,
+        credentials: Credentials,
+        shards: TopologyMonitor,
     ) -> None:
         self._env = env
         self._control = control
@@ -175,9 +194,9 @@ class NodeData:
         """
         roles = self._shards.by_name.get(shard)
         nodes = () if roles is None else roles.nodes
-        return {n: await self._digest(n) for n in nodes}
+        return {n: await self._query_digest(n) for n in nodes}
 
-    async def _digest(self, node: str) -> str:
+    async def _query_digest(self, node: str) -> str:
         try:
             return str(await self._control.ask(node, "DEBUG", "DIGEST"))
         except EnvironmentFailed as e:
@@ -185,9 +204,9 @@ class NodeData:
             # name. The options of attached nodes are unknown, so try both.
             if not str(e.__cause__).startswith("unknown command"):
                 raise
-        return str(await self._control.ask(node, DIGEST))
+        return str(await self._control.ask(node, DIGEST_COMMAND))
 
-    async def keys(self, node: str, among: Collection[bytes] | None = None) -> Held:
+    async def keys(self, node: str, among: Collection[bytes] | None = None) -> KeyContents:
         """Return the contents of a node's keys: all keys, or only the keys in `among`.
 
         Raises `EnvironmentFailed`.
@@ -196,10 +215,10 @@ class NodeData:
         connection = RedisConnection(address, self._credentials, READ_TIMEOUT_S, readonly=True)
         try:
             await connection.open()
-            keys = await _all_keys(connection) if among is None else list(among)
+            keys = await _scan_all_keys(connection) if among is None else list(among)
             held: dict[bytes, Command | None] = {}
-            for start in range(0, len(keys), BATCH):
-                held |= await _read_keys(connection, keys[start : start + BATCH])
+            for start in range(0, len(keys), KEYS_PER_PIPELINE):
+                held |= await _read_keys(connection, keys[start : start + KEYS_PER_PIPELINE])
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             raise EnvironmentFailed(f"its keys could not be read: {e}") from e
         finally:
@@ -212,11 +231,13 @@ async def _send_pipeline(connection: RedisConnection, *commands: Sequence[Any]) 
         return await connection.calls(*commands)
 
 
-async def _all_keys(connection: RedisConnection) -> list[bytes]:
+async def _scan_all_keys(connection: RedisConnection) -> list[bytes]:
     found: dict[bytes, None] = {}
     cursor = "0"
     while True:
-        (reply,) = await _send_pipeline(connection, ("SCAN", cursor, "COUNT", 10 * BATCH))
+        (reply,) = await _send_pipeline(
+            connection, ("SCAN", cursor, "COUNT", 10 * KEYS_PER_PIPELINE)
+        )
         if isinstance(reply, Exception):
             raise reply
         cursor, keys = reply
@@ -233,16 +254,16 @@ async def _read_keys(
     A key that an earlier migration left in another shard's slot is unreadable, and maps to None.
     """
     dumps = await _send_pipeline(connection, *(("DUMP", key) for key in keys))
-    ends = await _send_pipeline(connection, *(("PEXPIRETIME", key) for key in keys))
+    expiry_times = await _send_pipeline(connection, *(("PEXPIRETIME", key) for key in keys))
     held: dict[bytes, Command | None] = {}
-    for key, dump, end in zip(keys, dumps, ends, strict=True):
-        if isinstance(dump, rx.MovedError) or isinstance(end, Exception):
+    for key, dump, expires_at in zip(keys, dumps, expiry_times, strict=True):
+        if isinstance(dump, rx.MovedError) or isinstance(expires_at, Exception):
             held[key] = None
         elif isinstance(dump, Exception):
             raise dump
         elif dump is not None:
-            until = b"%d" % max(0, int(end))
+            ttl_argument = b"%d" % max(0, int(expires_at))
             held[key] = (
-                b"RESTORE", key, until, dump.encode("latin-1"), b"REPLACE", b"ABSTTL"
+                b"RESTORE", key, ttl_argument, dump.encode("latin-1"), b"REPLACE", b"ABSTTL"
             )  # fmt: skip
     return held

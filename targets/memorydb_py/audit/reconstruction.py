@@ -7,18 +7,23 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, runtime_checkable
 
-from targets.engine.protocol import Digestible, Engine, Movable, PlainEngine
+from targets.engine.protocol import DigestEngine, Engine, KeyMigrationEngine, SynchronousEngine
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import InapplicableEntry, check
+from targets.memorydb_py.entries import InapplicableEntry, check_applied
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.slots.moves import FLUSHES, Moves, slot_in_ranges, split_migrating_effects
+from targets.memorydb_py.slots.migrations import (
+    FLUSHES,
+    MigrationState,
+    slot_in_ranges,
+    split_migrating_effects,
+)
 from targets.memorydb_py.slots.ownership import slot_of
 
-ERRORS = (InapplicableEntry, entries.UndecodableBatch)  # the exceptions that `replay` raises
+REPLAY_ERRORS = (InapplicableEntry, entries.UndecodableBatch)  # the exceptions that `replay` raises
 
 
 @runtime_checkable
-class AuditableEngine(PlainEngine, Engine, Movable, Digestible, Protocol):
+class AuditableEngine(SynchronousEngine, Engine, KeyMigrationEngine, DigestEngine, Protocol):
     """An engine that supports everything that the audit needs."""
 
 
@@ -55,22 +60,22 @@ def replay(
         positions: The log positions at which to take a digest. A position counts only if a batch
             ends there.
     """
-    moves, made = Moves(engine), Replayed()
-    moved = _MigrationDigests(made, engine, moves)
+    moves, result = MigrationState(engine), Replayed()
+    migration_digests = _MigrationDigests(result, engine, moves)
     for batch in log:
         for n, entry in enumerate(entries.decode(batch.payload), batch.first):
-            if isinstance(entry, entries.Moving):
-                moved.note(entry)
+            if isinstance(entry, entries.MigrationEntry):
+                migration_digests.record_migration_entry(entry)
                 moves.apply(n, entry)
-            elif not isinstance(entry, entries.Control) and entry:
-                words = [[word.decode("latin-1") for word in effect] for effect in entry]
-                made.effects.append((n, words))
-                moved.forward(entry)
-                check(engine.apply(entry))
+            elif not isinstance(entry, entries.ControlEntry) and entry:
+                commands = [[arg.decode("latin-1") for arg in effect] for effect in entry]
+                result.effects.append((n, commands))
+                migration_digests.record_write(entry)
+                check_applied(engine.apply(entry))
         if batch.last in positions:
-            made.digests[batch.last] = engine.digest().decode()
-    made.digest = engine.digest().decode()
-    return made
+            result.digests[batch.last] = engine.digest().decode()
+    result.digest = engine.digest().decode()
+    return result
 
 
 class _MigrationDigests:
@@ -80,51 +85,57 @@ class _MigrationDigests:
     contents of the slots. The digests of a correct migration are therefore equal.
     """
 
-    def __init__(self, made: Replayed, engine: AuditableEngine, moves: Moves) -> None:
-        self._made = made
+    def __init__(self, result: Replayed, engine: AuditableEngine, moves: MigrationState) -> None:
+        self._result = result
         self._engine = engine
         self._moves = moves
-        self._writes: dict[str, hashlib._Hash] = {}  # the running hash of each migration
+        self._hashes: dict[str, hashlib._Hash] = {}  # the running hash of each migration
 
-    def forward(self, entry: entries.Effects) -> None:
+    def record_write(self, entry: entries.Effects) -> None:
         """Hash the effects that outgoing migrations forward. Call before applying the entry."""
         if self._moves.incoming and any(effect[0].upper() in FLUSHES for effect in entry):
-            self._made.spared.update(self._moves.incoming)
+            self._result.spared.update(self._moves.incoming)
         for move, out in self._moves.outgoing.items():
             if not out.committed:
                 commands = self._engine.commands
                 wanted, _ = split_migrating_effects(entry, out.slots, out.copied, commands)
                 if wanted:
-                    self._add(move, entries.encode_parts([(False, wanted)]))
+                    self._update_hash(move, entries.encode_parts([(False, wanted)]))
 
-    def note(self, entry: entries.Moving) -> None:
+    def record_migration_entry(self, entry: entries.MigrationEntry) -> None:
         """Update the digests for a slot migration entry. Call before applying the entry."""
         match entry:
             case entries.Import(move):  # a dropped import may start again
-                self._writes.pop(move, None)
+                self._hashes.pop(move, None)
             case entries.Copied(move, commands):
-                self._add(move, entries.encode_parts([(True, entries.decode_commands(commands))]))
+                self._update_hash(
+                    move, entries.encode_parts([(True, entries.decode_commands(commands))])
+                )
             case entries.Received(move, _, parts):
-                self._add(move, parts)
+                self._update_hash(move, parts)
             case entries.Commit(move):
                 slots, keys = self._moves.outgoing[move].slots, self._engine.staging()
-                its = [key for key in self._engine.keys if slot_in_ranges(slot_of(key), slots)]
-                check(keys.apply([self._engine.recreated(key) for key in its]))
-                self._made.given[move] = self._end(move, keys)
+                migrated_keys = [
+                    key for key in self._engine.keys if slot_in_ranges(slot_of(key), slots)
+                ]
+                check_applied(keys.apply([self._engine.recreated(key) for key in migrated_keys]))
+                self._result.given[move] = self._finish_digest(move, keys)
             case entries.Abort(move):
-                self._made.given[move] = None
+                self._result.given[move] = None
             case entries.Own(move):
-                self._made.taken[move] = self._end(move, self._moves.incoming[move].data)
+                self._result.taken[move] = self._finish_digest(
+                    move, self._moves.incoming[move].data
+                )
 
-    def _add(self, move: str, parts: Sequence[bytes]) -> None:
-        writes = self._writes.setdefault(move, hashlib.sha1())
+    def _update_hash(self, move: str, parts: Sequence[bytes]) -> None:
+        writes = self._hashes.setdefault(move, hashlib.sha1())
         for part in parts:
             writes.update(part)
 
-    def _end(self, move: str, keys: PlainEngine) -> str:
-        assert isinstance(keys, Digestible), "the engine that staged them is"
-        self._add(move, [keys.digest()])
-        return self._writes.pop(move).hexdigest()
+    def _finish_digest(self, move: str, keys: SynchronousEngine) -> str:
+        assert isinstance(keys, DigestEngine), "the engine that staged them is"
+        self._update_hash(move, [keys.digest()])
+        return self._hashes.pop(move).hexdigest()
 
 
 def changed_by_moves(logs: Mapping[str, Replayed]) -> dict[str, list[str]]:
@@ -133,16 +144,18 @@ def changed_by_moves(logs: Mapping[str, Replayed]) -> dict[str, list[str]]:
     A migration whose end is missing from the source's log is accepted, because that log was read
     too early.
     """
-    given = {move: (shard, keys) for shard, log in logs.items() for move, keys in log.given.items()}
+    given = {
+        move: (shard, digest) for shard, log in logs.items() for move, digest in log.given.items()
+    }
     changed: dict[str, list[str]] = {shard: [] for shard in logs}
     for shard, log in logs.items():
-        for move, keys in log.taken.items():
-            source, were = given.get(move, ("", keys))
-            if were is None:
+        for move, digest in log.taken.items():
+            source, source_digest = given.get(move, ("", digest))
+            if source_digest is None:
                 changed[shard].append(
                     f"{shard} owns the slots of migration {move}, which {source} aborted"
                 )
-            elif were != keys:
+            elif source_digest != digest:
                 changed[shard].append(
                     f"slot migration {move} from {source} to {shard} lost, duplicated or altered "
                     "writes"

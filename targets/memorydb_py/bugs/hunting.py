@@ -4,31 +4,41 @@ from __future__ import annotations
 
 from harness.hunting import Hunting, HuntScenario, TimeScale
 
-TWO, THREE = {"shards": "2"}, {"shards": "3"}
-OFTEN, NEVER = {"snapshots": "15"}, {"snapshots": "0"}
+TWO_SHARDS, THREE_SHARDS = {"shards": "2"}, {"shards": "3"}
+FREQUENT_SNAPSHOTS, NO_SNAPSHOTS = {"snapshots": "15"}, {"snapshots": "0"}
 # No margin for clock drift, so a lease that lasts slightly too long overlaps with the next lease.
-TIGHT = {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}
-LONG = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}  # faults outlast the 500 ms lease
+TIGHT_BACKOFF = {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}
+LONG_CYCLES = {
+    "interval_s": 1.0,
+    "rest_s": 0.3,
+    "time_limit_s": 3.4,
+}  # faults outlast the 500 ms lease
 # Each fault starts before the log has recovered from the previous fault.
-RELAY = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
-SOON = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}
-ALWAYS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
+BACK_TO_BACK_FAULTS = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
+SHORT_CYCLES = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}
+CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 # Faults that last longer than the permitted unavailability. Under a fault that the nodes do not
 # notice, the replicas must keep up too.
-LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
+LONG_FAULTS = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 # With such long leases, a disk can be delayed for longer than a reconnect takes.
-PATIENT = {"lease-ms": "4000", "backoff-ms": "7000"}
+LONG_LEASES = {"lease-ms": "4000", "backoff-ms": "7000"}
 # A rate so low that the multi-connection scenarios that need a long lease span several cycles.
-LOOPS = {"rate": 9.0, "concurrency": 20, "interval_s": 0.85, "rest_s": 0.2, "time_limit_s": 11.0}
+SPARSE_DIALOGUES = {
+    "rate": 9.0,
+    "concurrency": 20,
+    "interval_s": 0.85,
+    "rest_s": 0.2,
+    "time_limit_s": 11.0,
+}
 # A light client load leaves CPU time for many faults.
-FEW = {"rate": 50.0, "concurrency": 10}
-STORMY = {**FEW, "interval_s": 0.45, "time_limit_s": 7.0}
-BEYOND = {**STORMY, "beyond_tolerance": True}  # for faults that destroy no data
-GOES_ON = {"max_unavailable_s": 1.6}
-ALL_GO_ON = {**GOES_ON, "write_concern": "wait=2"}
+FEW_CLIENTS = {"rate": 50.0, "concurrency": 10}
+STORM_PACE = {**FEW_CLIENTS, "interval_s": 0.45, "time_limit_s": 7.0}
+STORM_BEYOND_TOLERANCE = {**STORM_PACE, "beyond_tolerance": True}  # for faults that destroy no data
+STAYS_AVAILABLE = {"max_unavailable_s": 1.6}
+REPLICAS_STAY_AVAILABLE = {**STAYS_AVAILABLE, "write_concern": "wait=2"}
 
 DIALOGUES, REGISTER, COUNTER = ("dialogues",), ("register",), ("counter",)
-BOTH = (*DIALOGUES, *REGISTER)
+DIALOGUES_AND_REGISTER = (*DIALOGUES, *REGISTER)
 
 HUNTING = Hunting(
     # Register reads reveal the most bugs. Multi-key reads reveal bugs that single-key reads cannot.
@@ -51,20 +61,20 @@ HUNTING = Hunting(
         # Slow commits widen the window in which a client could see uncommitted data.
         HuntScenario(
             nemesis="slow-disk",
-            paced=ALWAYS,
+            paced=CONTINUOUS_FAULTS,
             workloads=(*DIALOGUES, "keyspace", *DIALOGUES * 2, "list-append", "messages"),
         ),
         HuntScenario(
             nemesis="slow-disk,reset",
-            options=PATIENT,
+            options=LONG_LEASES,
             workloads=REGISTER * 2,
-            paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 4.0},
+            paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 4.0},
         ),
         HuntScenario(
             nemesis="slow-disk",
             options={"max-waiting": "3"},
             workloads=("list-append",),
-            paced=ALWAYS,
+            paced=CONTINUOUS_FAULTS,
         ),
         # No failover happens, so the final audit finds any change on the primary that is not in the
         # log.
@@ -72,34 +82,39 @@ HUNTING = Hunting(
         HuntScenario(
             nemesis="move-slots",
             nodes=4,
-            options=TWO,
-            workloads=(*BOTH, "messages", "queue", "wait", *DIALOGUES),
+            options=TWO_SHARDS,
+            workloads=(*DIALOGUES_AND_REGISTER, "messages", "queue", "wait", *DIALOGUES),
             paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0},
         ),
         # A primary is deposed while clients use it.
         HuntScenario(nemesis="partition-log", workloads=("replica-reads", "messages")),
-        HuntScenario(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
+        HuntScenario(
+            nemesis="partition-log",
+            options=TIGHT_BACKOFF,
+            workloads=DIALOGUES_AND_REGISTER,
+            paced=LONG_CYCLES,
+        ),
         HuntScenario(nemesis="partition-acks", workloads=REGISTER),
-        HuntScenario(nemesis="partition-log", workloads=DIALOGUES, paced=LOOPS),
-        HuntScenario(nemesis="partition-acks", workloads=DIALOGUES, paced=LOOPS),
+        HuntScenario(nemesis="partition-log", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
+        HuntScenario(nemesis="partition-acks", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
         HuntScenario(
             nemesis="partition-turn",
-            options=TIGHT,
+            options=TIGHT_BACKOFF,
             workloads=COUNTER,
-            paced={**FEW, **LONG, "time_limit_s": 6.0},
+            paced={**FEW_CLIENTS, **LONG_CYCLES, "time_limit_s": 6.0},
         ),
         HuntScenario(
             nemesis="partition-acks,partition-one-way,failover",
-            options=TIGHT,
+            options=TIGHT_BACKOFF,
             storm=True,
             workloads=REGISTER,
-            paced=STORMY,
+            paced=STORM_PACE,
         ),
         HuntScenario(
             nemesis="partition-log,partition-one,pause",
             storm=True,
             workloads=REGISTER * 2,
-            paced={**STORMY, "interval_s": 0.8},
+            paced={**STORM_PACE, "interval_s": 0.8},
         ),
         HuntScenario(
             nemesis="failover,reset",
@@ -110,7 +125,10 @@ HUNTING = Hunting(
         ),
         HuntScenario(nemesis="clock-jump,partition-log", workloads=("ttl",)),
         HuntScenario(
-            nemesis="partition-log,clock-jump", options=TIGHT, workloads=COUNTER, paced=SOON
+            nemesis="partition-log,clock-jump",
+            options=TIGHT_BACKOFF,
+            workloads=COUNTER,
+            paced=SHORT_CYCLES,
         ),
         HuntScenario(nemesis="pause-and-kill", workloads=REGISTER),
         HuntScenario(
@@ -118,26 +136,28 @@ HUNTING = Hunting(
         ),
         HuntScenario(
             nemesis="failover,kill,restart",
-            options=NEVER,
+            options=NO_SNAPSHOTS,
             storm=True,
             workloads=COUNTER * 3,
-            paced=STORMY,
+            paced=STORM_PACE,
         ),
-        HuntScenario(nemesis="ambush,failover", workloads=REGISTER, paced=RELAY),
+        HuntScenario(nemesis="ambush,failover", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
         HuntScenario(
             nemesis="ambush,failover,kill",
-            options=TIGHT,
+            options=TIGHT_BACKOFF,
             storm=True,
             workloads=COUNTER * 2,
-            paced={**STORMY, "interval_s": 0.9, "time_limit_s": 10.0},
+            paced={**STORM_PACE, "interval_s": 0.9, "time_limit_s": 10.0},
         ),
         # A replica falls behind, or rebuilds its data.
         HuntScenario(
-            nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")
+            nemesis="partition-one",
+            options=FREQUENT_SNAPSHOTS,
+            workloads=("wait", "messages", "sessions"),
         ),
         HuntScenario(
             nemesis="restart",
-            options=OFTEN,
+            options=FREQUENT_SNAPSHOTS,
             workloads=("replica-reads", *DIALOGUES),
             paced={"interval_s": 0.3, "time_limit_s": 3.0},
         ),
@@ -149,16 +169,16 @@ HUNTING = Hunting(
         ),
         HuntScenario(
             nemesis="pause",
-            options=OFTEN,
+            options=FREQUENT_SNAPSHOTS,
             workloads=COUNTER,  # the pause lasts until the log has been trimmed
             paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0},
         ),
         HuntScenario(
             nemesis="damage-snapshot,restart",
-            options=OFTEN,
+            options=FREQUENT_SNAPSHOTS,
             storm=True,
             workloads=COUNTER,
-            paced=STORMY,
+            paced=STORM_PACE,
         ),
         HuntScenario(
             nemesis="damage-snapshot",
@@ -166,82 +186,109 @@ HUNTING = Hunting(
             paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0},
         ),
         # The log elects a new leader, which may lack records.
-        HuntScenario(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
-        HuntScenario(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=RELAY),
-        HuntScenario(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
-        HuntScenario(nemesis="wipe-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
+        HuntScenario(nemesis="partition-azs", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
+        HuntScenario(
+            nemesis="slow-disk,partition-az", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS
+        ),
+        HuntScenario(nemesis="partition-az,wipe", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
+        HuntScenario(
+            nemesis="wipe-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
+        ),
         HuntScenario(
             nemesis="partition-azs,partition-az,slow-disk,restart",
             storm=True,
             workloads=COUNTER * 4,
-            paced=BEYOND,
+            paced=STORM_BEYOND_TOLERANCE,
         ),
         HuntScenario(nemesis="split-and-kill", workloads=REGISTER),
         HuntScenario(
-            nemesis="slow-disk,power-all", options=OFTEN, workloads=("set", "replica-reads")
+            nemesis="slow-disk,power-all",
+            options=FREQUENT_SNAPSHOTS,
+            workloads=("set", "replica-reads"),
         ),
         HuntScenario(
             nemesis="slow-disk,power-all",
-            options=NEVER,
+            options=NO_SNAPSHOTS,
             workloads=("replica-reads",) * 2,
             paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0},
         ),
         HuntScenario(nemesis="partition-azs,power-all"),
         HuntScenario(
-            nemesis="damage-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}
+            nemesis="damage-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
         ),
         # A tolerated fault must not make the shard unavailable for long.
-        HuntScenario(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
-        HuntScenario(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
-        HuntScenario(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
+        HuntScenario(
+            nemesis="partition-azs",
+            workloads=COUNTER,
+            paced=LONG_FAULTS,
+            bounds=REPLICAS_STAY_AVAILABLE,
+        ),
+        HuntScenario(
+            nemesis="partition-az",
+            workloads=COUNTER,
+            paced=LONG_FAULTS,
+            bounds=REPLICAS_STAY_AVAILABLE,
+        ),
+        HuntScenario(nemesis="pause", workloads=COUNTER, paced=LONG_FAULTS, bounds=STAYS_AVAILABLE),
         HuntScenario(
             nemesis="slow-disk",
             options={"lease-ms": "600", "backoff-ms": "1000"},
             workloads=COUNTER,
-            paced={**ALWAYS, "timeout_s": 2.0},
+            paced={**CONTINUOUS_FAULTS, "timeout_s": 2.0},
             bounds={"max_p99_s": 1.0},
         ),
         HuntScenario(
             nemesis="slow-disk,reset",
             options={"lease-ms": "1000", "backoff-ms": "2500"},
             workloads=COUNTER,
-            paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 5.0, "timeout_s": 2.0},
-            bounds=GOES_ON,
+            paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 5.0, "timeout_s": 2.0},
+            bounds=STAYS_AVAILABLE,
         ),
         # Faults hit a slot migration.
-        HuntScenario(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
-        HuntScenario(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
         HuntScenario(
-            nemesis="move-slots,restart", nodes=4, options=TWO | OFTEN, workloads=("ttl",)
+            nemesis="move-and-kill", nodes=4, options=TWO_SHARDS, workloads=("ttl", *DIALOGUES)
         ),
         HuntScenario(
-            nemesis="slow-disk,move-slots", nodes=4, options=TWO, workloads=("list-append",)
+            nemesis="slow-disk,move-and-kill", nodes=4, options=TWO_SHARDS, workloads=REGISTER
         ),
-        HuntScenario(nemesis="move-slots,membership", nodes=6, options=THREE, workloads=REGISTER),
-        HuntScenario(nemesis="move-slots,partition-log", nodes=4, options=TWO, workloads=REGISTER),
-        HuntScenario(nemesis="ambush,move-slots", nodes=4, options=TWO, workloads=REGISTER),
+        HuntScenario(
+            nemesis="move-slots,restart",
+            nodes=4,
+            options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
+            workloads=("ttl",),
+        ),
+        HuntScenario(
+            nemesis="slow-disk,move-slots", nodes=4, options=TWO_SHARDS, workloads=("list-append",)
+        ),
+        HuntScenario(
+            nemesis="move-slots,membership", nodes=6, options=THREE_SHARDS, workloads=REGISTER
+        ),
+        HuntScenario(
+            nemesis="move-slots,partition-log", nodes=4, options=TWO_SHARDS, workloads=REGISTER
+        ),
+        HuntScenario(nemesis="ambush,move-slots", nodes=4, options=TWO_SHARDS, workloads=REGISTER),
         HuntScenario(
             nemesis="move-slots,failover,restart",
             nodes=4,
-            options=TWO | OFTEN,
+            options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
             storm=True,
             workloads=("counter", "list-append", "register"),
-            paced={**STORMY, "interval_s": 0.6, "rate": 80.0},
+            paced={**STORM_PACE, "interval_s": 0.6, "rate": 80.0},
         ),
         HuntScenario(
             nemesis="slow-disk,move-slots,failover,restart",
             nodes=4,
-            options=TWO | OFTEN,
+            options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
             storm=True,
             workloads=REGISTER,
-            paced={**STORMY, "time_limit_s": 10.0},
+            paced={**STORM_PACE, "time_limit_s": 10.0},
         ),
         HuntScenario(
             nemesis="move-and-kill",
             nodes=4,
-            options=TWO,
+            options=TWO_SHARDS,
             workloads=COUNTER * 2,
-            paced={**FEW, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
+            paced={**FEW_CLIENTS, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
         ),
         # Lists no workloads, so it is only sampled later. The first runs include `damage-behind`.
         HuntScenario(nemesis="damage"),

@@ -8,26 +8,26 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from targets.bugs import Bugs, Hit, Right
+from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.memorydb_py.log.interface import Batch, Id
-from targets.memorydb_py.log.messages import Propose, Record, Refusal, Vote
+from targets.memorydb_py.log.messages import ProposalRefused, Propose, Record, Vote
+from targets.memorydb_py.log.raft.election import ElectionState
 from targets.memorydb_py.log.raft.leader import Leader
-from targets.memorydb_py.log.raft.terms import ElectionState
-from targets.memorydb_py.log.serving.feeds import Feed, Feeds
-from targets.memorydb_py.log.serving.requests import Proposals
-from targets.memorydb_py.log.session.requests import Requests
+from targets.memorydb_py.log.serving.feeds import EntryFeed, EntryFeeds
+from targets.memorydb_py.log.serving.requests import ConditionalAppends
+from targets.memorydb_py.log.session.requests import PendingRequests
 from targets.memorydb_py.log.store import Store
 
 BUGS = Bugs()
 
 
-@BUGS.replaces(Proposals, "propose")
+@BUGS.replaces(ConditionalAppends, "propose")
 def appends_not_fenced(
-    right: Right, hit: Hit, proposals: Proposals, connection: Any, ask: Propose
+    right: OriginalMethod, hit: Hit, proposals: ConditionalAppends, connection: Any, ask: Propose
 ) -> None:
     """The transaction log accepts appends from a primary that has been replaced."""
     last = proposals._store.index.last_id
-    if proposals._replica.terms.leads and ask.epoch < last.epoch and ask.first > ask.epoch:
+    if proposals._replica.terms.is_leader and ask.epoch < last.epoch and ask.first > ask.epoch:
         hit()
         first, count = last.n + 1, ask.last - ask.first
         ask = replace(
@@ -36,8 +36,10 @@ def appends_not_fenced(
     right(proposals, connection, ask)
 
 
-@BUGS.replaces(Requests, "_refused")
-def refused_and_tried_again(right: Right, hit: Hit, requests: Requests, refusal: Refusal) -> None:
+@BUGS.replaces(PendingRequests, "_fail_refused_appends")
+def refused_and_tried_again(
+    right: OriginalMethod, hit: Hit, requests: PendingRequests, refusal: ProposalRefused
+) -> None:
     """A primary retries a rejected append at the new end of the log instead of stepping down."""
     proposal = requests._proposals.get(refusal.number)
     leader = requests.leader
@@ -47,14 +49,14 @@ def refused_and_tried_again(right: Right, hit: Hit, requests: Requests, refusal:
     hit()
     batch, tail = proposal.batch, Id(refusal.tail_epoch, refusal.tail_n)
     last = tail.n + 1 + batch.last - batch.first
-    again = proposal._replace(after=tail, batch=Batch(tail.epoch, tail.n + 1, last, batch.payload))
-    requests._proposals[refusal.number] = again
-    requests._propose(leader, refusal.number, again)
+    retry = proposal._replace(after=tail, batch=Batch(tail.epoch, tail.n + 1, last, batch.payload))
+    requests._proposals[refusal.number] = retry
+    requests._send_proposal(leader, refusal.number, retry)
 
 
-@BUGS.replaces(Proposals, "_handle_retry_or_conflict")
+@BUGS.replaces(ConditionalAppends, "_handle_retry_or_conflict")
 def checked_before_written(
-    right: Right, hit: Hit, proposals: Proposals, connection: Any, ask: Propose
+    right: OriginalMethod, hit: Hit, proposals: ConditionalAppends, connection: Any, ask: Propose
 ) -> None:
     """A race in the transaction log lets two nodes win the same election. The log validates two
     concurrent leadership entries before it writes either."""
@@ -63,13 +65,13 @@ def checked_before_written(
         right(proposals, connection, ask)
         return
     hit()
-    proposals._accept(connection, ask, index.last)
-    proposals.acknowledge(connection, proposals._replica.commit.index)
+    proposals._acknowledge_on_commit(connection, ask, index.last)
+    proposals.acknowledge_committed(connection, proposals._replica.commit.index)
 
 
-@BUGS.replaces(Feeds, "_send")
+@BUGS.replaces(EntryFeeds, "_send_committed")
 def uncommitted_delivered(
-    right: Right, hit: Hit, feeds: Feeds, connection: Any, feed: Feed
+    right: OriginalMethod, hit: Hit, feeds: EntryFeeds, connection: Any, feed: EntryFeed
 ) -> None:
     """The transaction log delivers uncommitted entries to its readers."""
     commit = feeds._commit
@@ -84,7 +86,7 @@ def uncommitted_delivered(
 
 @BUGS.replaces(Store, "append")
 def acknowledged_before_fsync(
-    right: Right, hit: Hit, store: Store, records: Sequence[Record]
+    right: OriginalMethod, hit: Hit, store: Store, records: Sequence[Record]
 ) -> None:
     """A transaction log replica acknowledges entries before they are synced to its disk."""
     durable = store.durable
@@ -101,8 +103,8 @@ def acknowledged_before_fsync(
     asyncio.get_running_loop().call_soon(sync)
 
 
-@BUGS.replaces(Leader, "_advance")
-def one_az_is_enough(right: Right, hit: Hit, leader: Leader) -> None:
+@BUGS.replaces(Leader, "_advance_commit_index")
+def one_az_is_enough(right: OriginalMethod, hit: Hit, leader: Leader) -> None:
     """The transaction log commits entries that only one of its three replicas has stored."""
     quorum, before = leader._quorum, leader._commit.index
     leader._quorum = 1
@@ -115,7 +117,9 @@ def one_az_is_enough(right: Right, hit: Hit, leader: Leader) -> None:
 
 
 @BUGS.replaces(ElectionState, "_is_log_up_to_date")
-def damaged_records_forgotten(right: Right, hit: Hit, terms: ElectionState, vote: Vote) -> bool:
+def damaged_records_forgotten(
+    right: OriginalMethod, hit: Hit, terms: ElectionState, vote: Vote
+) -> bool:
     """A log replica with corrupted records votes as if it had never acknowledged those records."""
     index = terms._store.index
     is_new_enough = (vote.last_term, vote.last_index) >= (index.term_at(index.last), index.last)

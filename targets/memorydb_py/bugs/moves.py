@@ -8,20 +8,24 @@ from dataclasses import replace
 from typing import Any
 
 from harness.redis.resp import Command
-from targets.bugs import Bugs, Hit, Right
+from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.engine.python import PythonEngine
 from targets.engine.table import CommandSpec
 from targets.memorydb_py import entries
+from targets.memorydb_py.node.moving.coordinator import MigrationCoordinator
 from targets.memorydb_py.node.moving.exports import Exports
 from targets.memorydb_py.node.moving.imports import Imports
-from targets.memorydb_py.node.moving.mover import Mover
 from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.slots.moves import Incoming, Moves, split_migrating_effects
+from targets.memorydb_py.slots.migrations import (
+    IncomingMigration,
+    MigrationState,
+    split_migrating_effects,
+)
 from targets.memorydb_py.slots.ownership import slot_of
 
-AGAIN = 1  # how many entries `resumed_too_early` applies twice
+REAPPLIED_ENTRIES = 1  # how many entries `resumed_too_early` applies twice
 # How long `old_owner_serves_on` keeps serving migrated slots.
-LONGER_S = 0.5
+STALE_OWNERSHIP_S = 0.5
 BUGS = Bugs()
 
 
@@ -30,7 +34,7 @@ BUGS = Bugs()
 
 @BUGS.replaces(Exports, "wrote")
 def new_keys_not_copied(
-    right: Right, hit: Hit, exports: Exports, effects: Sequence[Sequence[bytes]]
+    right: OriginalMethod, hit: Hit, exports: Exports, effects: Sequence[Sequence[bytes]]
 ) -> None:
     """Keys created during a slot migration are not copied to the destination shard."""
     moves, commands = exports._moves, exports._node.engine.commands
@@ -40,9 +44,13 @@ def new_keys_not_copied(
             hit()
 
 
-@BUGS.replaces(Incoming, "receive")
+@BUGS.replaces(IncomingMigration, "receive")
 def last_writes_not_forwarded(
-    right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
+    right: OriginalMethod,
+    hit: Hit,
+    its: IncomingMigration,
+    upto: int,
+    parts: Sequence[entries.MigratedPart],
 ) -> None:
     """The destination shard of a slot migration loses the last writes before it takes ownership."""
     right(its, upto, vars(its).pop("late", ()))
@@ -52,9 +60,13 @@ def last_writes_not_forwarded(
         hit()
 
 
-@BUGS.replaces(Incoming, "receive")
+@BUGS.replaces(IncomingMigration, "receive")
 def deletions_not_forwarded(
-    right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
+    right: OriginalMethod,
+    hit: Hit,
+    its: IncomingMigration,
+    upto: int,
+    parts: Sequence[entries.MigratedPart],
 ) -> None:
     """Keys deleted during a slot migration reappear on the destination shard."""
     _receive_dropping_effects(
@@ -62,9 +74,13 @@ def deletions_not_forwarded(
     )
 
 
-@BUGS.replaces(Incoming, "receive")
+@BUGS.replaces(IncomingMigration, "receive")
 def first_effect_forwarded(
-    right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
+    right: OriginalMethod,
+    hit: Hit,
+    its: IncomingMigration,
+    upto: int,
+    parts: Sequence[entries.MigratedPart],
 ) -> None:
     """During a slot migration, only the first write of a transaction reaches the destination
     shard."""
@@ -72,23 +88,30 @@ def first_effect_forwarded(
 
 
 def _receive_dropping_effects(
-    right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part], lost: Any
+    right: OriginalMethod,
+    hit: Hit,
+    incoming: IncomingMigration,
+    upto: int,
+    parts: Sequence[entries.MigratedPart],
+    lost: Any,
 ) -> None:
     """Receive forwarded writes, dropping each effect for which `lost(index, effect)` is true.
 
     `index` is the effect's position within its entry. Copied keys are never dropped.
     """
-    kept = []
+    filtered_parts = []
     for recreates, effects in parts:
-        left = [e for n, e in enumerate(effects) if recreates or not lost(n, e)]
-        if len(left) < len(effects):
+        remaining = [e for n, e in enumerate(effects) if recreates or not lost(n, e)]
+        if len(remaining) < len(effects):
             hit()
-        kept.append((recreates, left))
-    right(its, upto, kept)
+        filtered_parts.append((recreates, remaining))
+    right(incoming, upto, filtered_parts)
 
 
 @BUGS.replaces(PythonEngine, "recreated")
-def deadlines_not_copied(right: Right, hit: Hit, engine: PythonEngine, key: bytes) -> Command:
+def deadlines_not_copied(
+    right: OriginalMethod, hit: Hit, engine: PythonEngine, key: bytes
+) -> Command:
     """Keys lose their TTL when their slot is migrated."""
     command: Command = right(engine, key)
     if command[0] != b"RESTORE" or command[2] == b"0":
@@ -104,8 +127,10 @@ def slots_of(command: Command, spec: CommandSpec[Any]) -> list[int]:
     return [slot_of(key) for key in spec.keys_of(command)]
 
 
-@BUGS.replaces(Moves, "apply")
-def old_owner_serves_on(right: Right, hit: Hit, moves: Moves, n: int, entry: Any) -> bool:
+@BUGS.replaces(MigrationState, "apply")
+def old_owner_serves_on(
+    right: OriginalMethod, hit: Hit, moves: MigrationState, n: int, entry: Any
+) -> bool:
     """The source shard briefly keeps serving slots after their migration is committed."""
     if not isinstance(entry, entries.Commit):
         return bool(right(moves, n, entry))
@@ -114,17 +139,17 @@ def old_owner_serves_on(right: Right, hit: Hit, moves: Moves, n: int, entry: Any
     assert isinstance(engine, PythonEngine)
     copied, out.committed, out.copied = out.copied, True, {}
 
-    def leave() -> None:
+    def give_up_slots() -> None:
         engine.forget(copied)
         moves.slots.remove(out.slots)
 
-    asyncio.get_running_loop().call_later(LONGER_S, leave)
+    asyncio.get_running_loop().call_later(STALE_OWNERSHIP_S, give_up_slots)
     return False
 
 
 @BUGS.replaces(Routing, "_must_wait")
 def writes_while_slots_are_handed_over(
-    right: Right, hit: Hit, routing: Routing, command: Command, spec: CommandSpec[Any]
+    right: OriginalMethod, hit: Hit, routing: Routing, command: Command, spec: CommandSpec[Any]
 ) -> bool:
     """The source shard keeps serving slots while their change of ownership is being committed."""
     waits: bool = right(routing, command, spec)
@@ -134,30 +159,36 @@ def writes_while_slots_are_handed_over(
     return waits
 
 
-@BUGS.replaces(Mover, "_poll_migrations")
-def unfinished_moves_committed(right: Right, hit: Hit, mover: Mover) -> None:
+@BUGS.replaces(MigrationCoordinator, "_poll_migrations")
+def unfinished_moves_committed(
+    right: OriginalMethod, hit: Hit, mover: MigrationCoordinator
+) -> None:
     """A new primary commits a slot migration that the previous primary had not finished copying."""
     for move, out in mover._node.shard.moves.outgoing.items():
-        if move not in mover._work and not out.committed:
+        if move not in mover._tasks and not out.committed:
             hit()
-            mover._work.append_and_apply(entries.Commit(move))
+            mover._tasks.append_and_apply(entries.Commit(move))
     right(mover)
 
 
-@BUGS.replaces(Mover, "_poll_migrations")
-def moves_not_aborted(right: Right, hit: Hit, mover: Mover) -> None:
+@BUGS.replaces(MigrationCoordinator, "_poll_migrations")
+def moves_not_aborted(right: OriginalMethod, hit: Hit, mover: MigrationCoordinator) -> None:
     """A new primary does not abort the slot migrations that the previous primary started."""
     outgoing = mover._node.shard.moves.outgoing
-    begun = {m: out for m, out in outgoing.items() if m not in mover._work and not out.committed}
-    for move in begun:
+    inherited = {
+        m: out for m, out in outgoing.items() if m not in mover._tasks and not out.committed
+    }
+    for move in inherited:
         hit()
         del outgoing[move]
     right(mover)
-    outgoing.update(begun)
+    outgoing.update(inherited)
 
 
 @BUGS.replaces(Routing, "is_foreign")
-def replicas_answer_for_moved_slots(right: Right, hit: Hit, routing: Routing, slot: int) -> bool:
+def replicas_answer_for_moved_slots(
+    right: OriginalMethod, hit: Hit, routing: Routing, slot: int
+) -> bool:
     """Replicas of the source shard keep serving reads for slots that have been migrated away."""
     foreign: bool = right(routing, slot)
     if foreign and routing._shard.role == "replica":
@@ -168,21 +199,28 @@ def replicas_answer_for_moved_slots(right: Right, hit: Hit, routing: Routing, sl
 
 @BUGS.replaces(Imports, "_receive")
 def taken_over_before_the_commit(
-    right: Right, hit: Hit, imports: Imports, move: str, its: Incoming, *batch: Any
+    right: OriginalMethod,
+    hit: Hit,
+    imports: Imports,
+    move: str,
+    its: IncomingMigration,
+    *batch: Any,
 ) -> bool | None:
     """The destination shard takes ownership of slots as soon as their first keys arrive."""
     owns: bool | None = right(imports, move, its, *batch)
-    return _wrongly_owned(hit, owns, wrong=owns is None and bool(its.copied))
+    return _force_ownership_if(hit, owns, wrong=owns is None and bool(its.copied))
 
 
 @BUGS.replaces(Imports, "_receive")
-def aborted_moves_taken_over(right: Right, hit: Hit, imports: Imports, *batch: Any) -> bool | None:
+def aborted_moves_taken_over(
+    right: OriginalMethod, hit: Hit, imports: Imports, *batch: Any
+) -> bool | None:
     """The destination shard takes ownership of slots although the source aborted the migration."""
     owns: bool | None = right(imports, *batch)
-    return _wrongly_owned(hit, owns, wrong=owns is False)
+    return _force_ownership_if(hit, owns, wrong=owns is False)
 
 
-def _wrongly_owned(hit: Hit, owns: bool | None, *, wrong: bool) -> bool | None:
+def _force_ownership_if(hit: Hit, owns: bool | None, *, wrong: bool) -> bool | None:
     """Return True and count a hit if `wrong` is set; otherwise return the correct `owns`."""
     if wrong:
         hit()
@@ -193,30 +231,36 @@ def _wrongly_owned(hit: Hit, owns: bool | None, *, wrong: bool) -> bool | None:
 
 
 @BUGS.replaces(PythonEngine, "forget")
-def moved_keys_kept(right: Right, hit: Hit, engine: PythonEngine, keys: Iterable[bytes]) -> None:
+def moved_keys_kept(
+    right: OriginalMethod, hit: Hit, engine: PythonEngine, keys: Iterable[bytes]
+) -> None:
     """The source shard keeps the keys of migrated slots, so they reappear if the slots return."""
     if any(key in engine.keys for key in keys):
         hit()
 
 
-@BUGS.replaces(Moves, "apply")
-def keys_of_aborted_moves_kept(right: Right, hit: Hit, moves: Moves, n: int, entry: Any) -> bool:
+@BUGS.replaces(MigrationState, "apply")
+def keys_of_aborted_moves_kept(
+    right: OriginalMethod, hit: Hit, moves: MigrationState, n: int, entry: Any
+) -> bool:
     """The destination shard keeps the keys that it received from an aborted slot migration."""
-    if isinstance(entry, entries.Drop) and (its := moves.incoming.get(entry.move)) is not None:
-        if its.copied:
+    if isinstance(entry, entries.Drop) and (incoming := moves.incoming.get(entry.move)) is not None:
+        if incoming.copied:
             hit()
         assert isinstance(moves._engine, PythonEngine)
-        assert isinstance(its.data, PythonEngine)
-        moves._engine.absorb(its.data)
+        assert isinstance(incoming.data, PythonEngine)
+        moves._engine.absorb(incoming.data)
     return bool(right(moves, n, entry))
 
 
 @BUGS.replaces(Imports, "take_over")
 async def resumed_too_early(
-    right: Right, hit: Hit, imports: Imports, move: str, its: Incoming
+    right: OriginalMethod, hit: Hit, imports: Imports, move: str, its: IncomingMigration
 ) -> None:
     """A new primary that resumes an incoming slot migration applies the last writes twice."""
     if its.copied:
         hit()
-        its = imports._node.shard.moves.incoming[move] = replace(its, upto=its.upto - AGAIN)
+        its = imports._node.shard.moves.incoming[move] = replace(
+            its, upto=its.upto - REAPPLIED_ENTRIES
+        )
     await right(imports, move, its)

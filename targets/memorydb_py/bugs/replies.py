@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from targets.bugs import Bugs, Hit, Right
+from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.engine.protocol import Blocked, Outcome
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.admission import CLUSTERDOWN
@@ -17,9 +17,13 @@ from targets.memorydb_py.node.tracker import Tracker
 BUGS = Bugs()
 
 
-@BUGS.replaces(Execution, "settle")
+@BUGS.replaces(Execution, "log_outcome")
 def reply_before_commit(
-    right: Right, hit: Hit, execution: Execution, session: Connection | None, outcome: Outcome
+    right: OriginalMethod,
+    hit: Hit,
+    execution: Execution,
+    session: Connection | None,
+    outcome: Outcome,
 ) -> int:
     """The primary acknowledges a write before the transaction log has committed it."""
     position: int = right(execution, session, outcome)
@@ -29,27 +33,27 @@ def reply_before_commit(
     return position
 
 
-@BUGS.replaces(Tracker, "position")
-def reads_not_held(right: Right, hit: Hit, tracker: Tracker, keys: Iterable[bytes]) -> int:
+@BUGS.replaces(Tracker, "wait_position")
+def reads_not_held(right: OriginalMethod, hit: Hit, tracker: Tracker, keys: Iterable[bytes]) -> int:
     """Reads return values that are not yet committed."""
     if right(tracker, keys):
         hit()
     return 0
 
 
-@BUGS.replaces(Tracker, "position")
-def first_key_only(right: Right, hit: Hit, tracker: Tracker, keys: Iterable[bytes]) -> int:
+@BUGS.replaces(Tracker, "wait_position")
+def first_key_only(right: OriginalMethod, hit: Hit, tracker: Tracker, keys: Iterable[bytes]) -> int:
     """A multi-key read waits only for the first key's pending writes to commit."""
-    every = list(keys)
-    first: int = right(tracker, every[:1])
-    if right(tracker, every) > first:
+    all_keys = list(keys)
+    first: int = right(tracker, all_keys[:1])
+    if right(tracker, all_keys) > first:
         hit()
     return first
 
 
-@BUGS.replaces(Execution, "_answer")
+@BUGS.replaces(Execution, "_reply_or_block")
 def no_ops_not_held(
-    right: Right,
+    right: OriginalMethod,
     hit: Hit,
     execution: Execution,
     session: Connection,
@@ -60,14 +64,18 @@ def no_ops_not_held(
     if not spec.write or out.effects or type(out.reply) is Blocked:
         right(execution, session, spec, out)
         return
-    if execution.settle(session, out) > execution._tracker.committed:
+    if execution.log_outcome(session, out) > execution._tracker.committed:
         hit()
     session.reply(out.reply)
 
 
-@BUGS.replaces(Execution, "settle")
+@BUGS.replaces(Execution, "log_outcome")
 def deletions_not_tracked(
-    right: Right, hit: Hit, execution: Execution, session: Connection | None, outcome: Outcome
+    right: OriginalMethod,
+    hit: Hit,
+    execution: Execution,
+    session: Connection | None,
+    outcome: Outcome,
 ) -> int:
     """A read reports a key as deleted before the deletion is committed."""
     position: int = right(execution, session, outcome)
@@ -78,9 +86,9 @@ def deletions_not_tracked(
     return position
 
 
-@BUGS.replaces(Execution, "answer")
+@BUGS.replaces(Execution, "reply_when_committed")
 def exec_of_reads_not_held(
-    right: Right,
+    right: OriginalMethod,
     hit: Hit,
     execution: Execution,
     session: Connection,
@@ -93,13 +101,13 @@ def exec_of_reads_not_held(
     if type(outcome) is not Outcome or outcome.effects:
         right(execution, session, reply, outcome, after)
         return
-    if max(execution.settle(session, outcome), after) > execution._tracker.committed:
+    if max(execution.log_outcome(session, outcome), after) > execution._tracker.committed:
         hit()
     session.reply(reply)
 
 
-@BUGS.replaces(Node, "demoted")
-def failed_commits_are_errors(right: Right, hit: Hit, node: Node) -> None:
+@BUGS.replaces(Node, "on_demotion")
+def failed_commits_are_errors(right: OriginalMethod, hit: Hit, node: Node) -> None:
     """A demoted primary reports in-flight writes as failed, although they may still commit."""
     node.reclaim_held_replies()
     for session in node.sessions.values():

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Iterable, Sequence
 
 from harness.redis.resp import Command
-from targets.bugs import Bugs, Hit, Right
+from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.engine.python import PythonEngine
-from targets.memorydb_py.node.appends import Appends
-from targets.memorydb_py.node.election import Election, ElectionWin
-from targets.memorydb_py.node.lease import MS
+from targets.memorydb_py.node.appends import AppendPipeline
+from targets.memorydb_py.node.election import ElectionWin, PrimaryElection
+from targets.memorydb_py.node.lease import NS_PER_MS
 from targets.memorydb_py.node.shard import Shard
 
 BUGS = Bugs()
@@ -20,28 +20,28 @@ BUGS = Bugs()
 
 
 @BUGS.replaces(Shard, "serves")
-def lease_not_checked(right: Right, hit: Hit, shard: Shard) -> bool:
+def lease_not_checked(right: OriginalMethod, hit: Hit, shard: Shard) -> bool:
     """A primary keeps serving clients after its lease has expired."""
     if shard.role == "primary" and not right(shard):
         hit()
     return shard.role == "primary"
 
 
-@BUGS.replaces(Election, "may_campaign")
-def short_backoff(right: Right, hit: Hit, election: Election) -> bool:
+@BUGS.replaces(PrimaryElection, "may_campaign")
+def short_backoff(right: OriginalMethod, hit: Hit, election: PrimaryElection) -> bool:
     """A replica starts an election before the primary's lease has expired."""
     if right(election):
         return True
     waited = election._host.lease_ns() - election._observed
-    early = waited > election._settings.lease_ms * MS // 2
+    early = waited > election._settings.lease_ms * NS_PER_MS // 2
     if early:
         hit()
     return early
 
 
-@BUGS.replaces(Election, "campaign")
+@BUGS.replaces(PrimaryElection, "campaign")
 async def campaigns_on_received(
-    right: Right, hit: Hit, election: Election, first_slots: str | None
+    right: OriginalMethod, hit: Hit, election: PrimaryElection, first_slots: str | None
 ) -> ElectionWin | None:
     """A replica can be elected primary before it has applied all log entries."""
     progress = election._progress
@@ -60,9 +60,9 @@ async def campaigns_on_received(
     return won
 
 
-@BUGS.replaces(Election, "campaign")
+@BUGS.replaces(PrimaryElection, "campaign")
 async def leadership_unconditional(
-    right: Right, hit: Hit, election: Election, first_slots: str | None
+    right: OriginalMethod, hit: Hit, election: PrimaryElection, first_slots: str | None
 ) -> ElectionWin | None:
     """A replica that lost an election still becomes primary, right after the winner."""
     progress = election._progress
@@ -76,7 +76,7 @@ async def leadership_unconditional(
 
 
 @BUGS.replaces(PythonEngine, "clear")
-def memory_kept(right: Right, hit: Hit, engine: PythonEngine) -> None:
+def memory_kept(right: OriginalMethod, hit: Hit, engine: PythonEngine) -> None:
     """A demoted primary replays the log on top of its old data instead of discarding that data."""
     if len(engine.keys):
         hit()
@@ -85,9 +85,13 @@ def memory_kept(right: Right, hit: Hit, engine: PythonEngine) -> None:
 # --- the contents of log entries
 
 
-@BUGS.replaces(Appends, "write")
+@BUGS.replaces(AppendPipeline, "append_effects")
 def transactions_split(
-    right: Right, hit: Hit, appends: Appends, effects: Sequence[Command], keys: Iterable[bytes]
+    right: OriginalMethod,
+    hit: Hit,
+    appends: AppendPipeline,
+    effects: Sequence[Command],
+    keys: Iterable[bytes],
 ) -> int:
     """A transaction's writes are appended to the log one by one instead of atomically."""
     changed, position = list(keys), 0
@@ -95,21 +99,25 @@ def transactions_split(
         position = right(appends, [effect], changed)
         if len(effects) > 1:
             hit()
-            appends.send(everything=True)
+            appends.send_batch(everything=True)
     return position
 
 
-@BUGS.replaces(Appends, "write")
+@BUGS.replaces(AppendPipeline, "append_effects")
 def relative_times_to_live(
-    right: Right, hit: Hit, appends: Appends, effects: Sequence[Command], keys: Iterable[bytes]
+    right: OriginalMethod,
+    hit: Hit,
+    appends: AppendPipeline,
+    effects: Sequence[Command],
+    keys: Iterable[bytes],
 ) -> int:
     """The log stores relative TTLs instead of absolute expiry times."""
-    now, written = appends._host.wall_ns() // MS, []
+    now, written = appends._host.wall_ns() // NS_PER_MS, []
     for effect in effects:
         if effect[0] == b"SET" and effect[3:4] == (b"PXAT",):
             hit()
-            left = max(1, int(effect[4]) - now)
-            written.append((*effect[:3], b"PX", b"%d" % left))
+            ttl_ms = max(1, int(effect[4]) - now)
+            written.append((*effect[:3], b"PX", b"%d" % ttl_ms))
         else:
             written.append(effect)
     position: int = right(appends, written, keys)

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 from harness.host import Host
 from targets.memorydb_py.log.interface import FIRST_SHARD, Batch, Id, NodeInfo
-from targets.memorydb_py.log.messages import Hello, ReportAt, Trim
-from targets.memorydb_py.log.session.azs import Az
-from targets.memorydb_py.log.session.connections import Connections
+from targets.memorydb_py.log.messages import NodeHello, ReportAtRequest, Trim
+from targets.memorydb_py.log.session.azs import RemoteAz
+from targets.memorydb_py.log.session.connections import AzConnections
 from targets.memorydb_py.log.session.entry_stream import EntryStream
 from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
-from targets.memorydb_py.log.session.requests import Requests
+from targets.memorydb_py.log.session.requests import PendingRequests
 
 
 class LogClient:
@@ -36,14 +36,14 @@ class LogClient:
             name: The client's name as other nodes see it; by default the process name.
         """
         name = name or host.name
-        self._azs = [Az(az) for az in azs]
+        self._azs = [RemoteAz(az) for az in azs]
         numbers = itertools.count(1)
-        self._requests = Requests(self._azs, numbers)
+        self._requests = PendingRequests(self._azs, numbers)
         self._following = EntryStream(self._azs, numbers)
         self._positions = NodePositions(name, self._azs)
         self._directory = NodeDirectory(self._azs)
-        self._connections = Connections(
-            host, Hello(name, log), secret, self._azs, self._requests, self._following,
+        self._connections = AzConnections(
+            host, NodeHello(name, log), secret, self._azs, self._requests, self._following,
             self._positions, self._directory,
         )  # fmt: skip
 
@@ -51,7 +51,7 @@ class LogClient:
         return self._requests.append(after, batch)
 
     async def tail(self) -> Id:
-        return await self._requests.tail()
+        return await self._requests.read_tail()
 
     def follow(
         self, after: int, deliver: Callable[[Batch], None], trimmed: Callable[[int], None]
@@ -62,11 +62,11 @@ class LogClient:
         self._following.unfollow()
 
     def applied(self, n: int) -> None:
-        self._following.note_applied(n)
+        self._following.record_applied(n)
 
     def report_at(self, n: int) -> None:
         for az in self._azs:
-            az.send(ReportAt(n))
+            az.send(ReportAtRequest(n))
 
     def positions(self, watch: Callable[[Mapping[str, int]], None] | None) -> None:
         self._positions.watch(watch)

@@ -27,8 +27,8 @@ import msgspec
 from harness.host import Disk, Host
 from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.log.scoped_host import LogScopedHost
-from targets.memorydb_py.log.storage.meta import META, Unreadable, read_meta, replace_meta
-from targets.memorydb_py.log.storage.records import Damaged
+from targets.memorydb_py.log.storage.meta import META, UnreadableStore, read_meta, replace_meta
+from targets.memorydb_py.log.storage.records import DamagedData
 from targets.memorydb_py.log.storage.segments import SEGMENT
 from targets.memorydb_py.log.store import is_store_file
 
@@ -38,24 +38,24 @@ _WIPED_META: Final = msgspec.msgpack.encode((1, 0, None, 0))  # as release 0.1 w
 async def upgrade_data_directory(host: Host, logs: Sequence[str], *, create: bool) -> None:
     """Upgrade the files of an earlier release. `logs` names the logs that the AZ will serve.
 
-    Raises `Unreadable` if the files cannot be upgraded, or if the directory contains only other
-    logs and `create` is false.
+    Raises `UnreadableStore` if the files cannot be upgraded, or if the directory contains only
+    other logs and `create` is false.
     """
     names = host.disk.names()
     old = [name for name in names if name == META or SEGMENT.fullmatch(name)]
     if old:
         await _upgrade_format_1(host, logs, old)
     elif not create:
-        _check_names(names, logs)
+        _check_has_expected_log(names, logs)
 
 
 async def _upgrade_format_1(host: Host, logs: Sequence[str], old: list[str]) -> None:
     """Rename the format 1 files `old` to the log `s1`, unless `s1` is already in use."""
-    disk, first = host.disk, LogScopedHost(host, FIRST_SHARD).disk
-    newer = [name for name in first.names() if name == META or "damaged-" in name]
-    if newer and not _is_idle(first):
+    disk, first_log_disk = host.disk, LogScopedHost(host, FIRST_SHARD).disk
+    newer = [name for name in first_log_disk.names() if name == META or "damaged-" in name]
+    if newer and not _is_unused_wiped_store(first_log_disk):
         # An unused format 1 store is only the placeholder that an upgrade leaves behind.
-        if _is_idle(disk):
+        if _is_unused_wiped_store(disk):
             return
         host.log(
             f"log: ignoring {old[0]} from an earlier release, because "
@@ -64,25 +64,25 @@ async def _upgrade_format_1(host: Host, logs: Sequence[str], old: list[str]) -> 
         )
         return
     if META not in old:
-        raise Unreadable(
+        raise UnreadableStore(
             f"found {old[0]} without its {META} file; restore {META}, or move the log files out "
             "of this directory"
         )
     try:
         read_meta(disk)
-    except Damaged as e:
-        raise Unreadable(
+    except DamagedData as e:
+        raise UnreadableStore(
             f"{e}, or not of this program's format; move it and segment-* out of this directory "
             "so that this log replica copies the log from the other two, or use another --dir"
         ) from e
     if FIRST_SHARD not in logs:
-        raise Unreadable(
+        raise UnreadableStore(
             f"{META} is from an earlier release, whose log is now named {FIRST_SHARD}; add --shard "
             f"{FIRST_SHARD}"
         )
     if newer:
-        for name in filter(is_store_file, first.names()):
-            first.remove(name)
+        for name in filter(is_store_file, first_log_disk.names()):
+            first_log_disk.remove(name)
         await disk.fsync_dir()
     for name in old:
         if name != META:
@@ -95,24 +95,24 @@ async def _upgrade_format_1(host: Host, logs: Sequence[str], old: list[str]) -> 
     host.log(f"log: renamed the files of an earlier release to {FIRST_SHARD}-*")
 
 
-def _is_idle(disk: Disk) -> bool:
+def _is_unused_wiped_store(disk: Disk) -> bool:
     """Return whether a store belongs to a wiped AZ that no leader has ever contacted."""
     if any(SEGMENT.fullmatch(name) or "damaged-" in name for name in disk.names()):
         return False
     try:
         meta = read_meta(disk)
-    except Damaged:
+    except DamagedData:
         return False
     return meta.term == 0 and meta.incarnation != 0 and meta.base.index == 0
 
 
-def _check_names(names: Sequence[str], logs: Sequence[str]) -> None:
-    """Raise `Unreadable` if the directory contains logs, but none of `logs`."""
+def _check_has_expected_log(names: Sequence[str], logs: Sequence[str]) -> None:
+    """Raise `UnreadableStore` if the directory contains logs, but none of `logs`."""
     end = f"-{META}"
     found = [name.removesuffix(end) for name in names if name.endswith(end)]
     found = [log for log in found if not log.endswith("-damaged")]
     if found and not any(log in found for log in logs):
-        raise Unreadable(
+        raise UnreadableStore(
             f"the directory contains the log of {', '.join(found)}, not of {', '.join(logs)}; use "
             f"--shard {found[0]} or another --dir"
         )

@@ -14,17 +14,17 @@ from targets.memorydb_py.log.interface import FIRST_SHARD, Batch, Unreachable
 from targets.memorydb_py.log.messages import (
     Challenge,
     Create,
-    Entries,
+    EntriesReply,
     Follow,
-    Hello,
     Message,
+    NodeHello,
     Status,
     StatusRequest,
     Trimmed,
 )
 from targets.memorydb_py.log.wire import client_proof, server_proof
 
-TIMEOUT_S = 1.0
+REQUEST_TIMEOUT_S = 1.0
 READ_TIMEOUT_S = 20.0
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
@@ -73,7 +73,7 @@ async def _connect_to_az(
         connection.close()
 
 
-async def _status(connection: _InspectionConnection, log: str) -> Status:
+async def _query_status(connection: _InspectionConnection, log: str) -> Status:
     connection.send(StatusRequest(log))
     while True:
         message = await connection.receive()
@@ -88,22 +88,28 @@ async def is_member(
 
     Raises OSError, TimeoutError or IncompleteReadError.
     """
-    async with asyncio.timeout(TIMEOUT_S), _connect_to_az(name, address, secret) as connection:
-        return (await _status(connection, log)).member
+    async with (
+        asyncio.timeout(REQUEST_TIMEOUT_S),
+        _connect_to_az(name, address, secret) as connection,
+    ):
+        return (await _query_status(connection, log)).member
 
 
-async def create(name: str, address: Address, secret: bytes, log: str) -> None:
+async def create_log(name: str, address: Address, secret: bytes, log: str) -> None:
     """Create a log on an AZ, with that AZ as an original member.
 
     Raises OSError, TimeoutError or IncompleteReadError.
     """
-    async with asyncio.timeout(TIMEOUT_S), _connect_to_az(name, address, secret) as connection:
+    async with (
+        asyncio.timeout(REQUEST_TIMEOUT_S),
+        _connect_to_az(name, address, secret) as connection,
+    ):
         connection.send(Create(log))
         while not isinstance(await connection.receive(), Status):
             pass
 
 
-async def read_from(
+async def read_committed_entries(
     name: str,
     address: Address,
     after: int,
@@ -119,24 +125,26 @@ async def read_from(
     before a failure are valid. Raises OSError, TimeoutError or IncompleteReadError.
     """
     async with asyncio.timeout(timeout_s), _connect_to_az(name, address, secret) as connection:
-        status = await _status(connection, log)
+        status = await _query_status(connection, log)
         trimmed = status.trimmed
-        at = max(after, trimmed)
-        take(at, ())
-        connection.send(Hello("onlooker", log))
-        connection.send(Follow(1, at))
-        while at < status.commit:
+        position = max(after, trimmed)
+        take(position, ())
+        connection.send(NodeHello("onlooker", log))
+        connection.send(Follow(1, position))
+        while position < status.commit:
             message = await connection.receive()
-            if isinstance(message, Entries):
-                take(at, [Batch(r.epoch, r.first, r.last, r.payload) for r in message.records])
-                at = message.records[-1].last
+            if isinstance(message, EntriesReply):
+                take(
+                    position, [Batch(r.epoch, r.first, r.last, r.payload) for r in message.records]
+                )
+                position = message.records[-1].last
             elif isinstance(message, Trimmed):  # the AZ trimmed its log after reporting its status
-                at = trimmed = message.n
-                connection.send(Follow(1, at))
+                position = trimmed = message.n
+                connection.send(Follow(1, position))
     return trimmed
 
 
-class AzCopies:
+class AzLogReplicas:
     """Implements `LogCopies` for the AZs of one log. `address` resolves an AZ's name."""
 
     def __init__(
@@ -164,7 +172,9 @@ class AzCopies:
     ) -> int:
         with _translate_connection_errors(name):
             address = self._address(name)
-            return await read_from(name, address, after, take, timeout_s, self._secret, self._log)
+            return await read_committed_entries(
+                name, address, after, take, timeout_s, self._secret, self._log
+            )
 
 
 class LogCreator:
@@ -186,7 +196,7 @@ class LogCreator:
     async def create(self, log: str) -> None:
         """Create a log. Raises `Unreachable` unless a majority of the AZs respond."""
         self._pending_creations += [(az, log) for az in self._azs]
-        await self.complete()
+        await self.retry_pending()
         if 2 * sum(pending_log == log for _, pending_log in self._pending_creations) > len(
             self._azs
         ):
@@ -195,11 +205,11 @@ class LogCreator:
                 f"could not create the transaction log of {log} on a majority of the log replicas"
             )
 
-    async def complete(self) -> None:
+    async def retry_pending(self) -> None:
         """Retry the creation of logs on the AZs that still lack them."""
         for az, log in list(self._pending_creations):
             try:
-                await create(az, self._address(az), self._secret, log)
+                await create_log(az, self._address(az), self._secret, log)
             except (OSError, TimeoutError, asyncio.IncompleteReadError):
                 continue
             if (az, log) in self._pending_creations:  # a concurrent task may have removed it

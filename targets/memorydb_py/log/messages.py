@@ -27,7 +27,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     payload: bytes
 
 
-class Base(msgspec.Struct, frozen=True, array_like=True):
+class LogBase(msgspec.Struct, frozen=True, array_like=True):
     """The last trimmed record, after which a store's log starts. It is always committed.
 
     Attributes:
@@ -63,7 +63,7 @@ class Proof(msgspec.Struct, frozen=True, array_like=True, tag=27):
     nonce: bytes = b""
 
 
-class Peer(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class PeerHello(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The first message from another AZ after `Proof`; selects the log for this connection."""
 
     name: str
@@ -134,18 +134,18 @@ class InstallBase(msgspec.Struct, frozen=True, array_like=True, tag=23):
 
     term: int
     name: str
-    base: Base
+    base: LogBase
     round: int
 
 
-class Hello(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class NodeHello(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The first message from a node after `Proof`; selects the log for this connection."""
 
     node: str
     log: str = FIRST_SHARD
 
 
-class Leading(msgspec.Struct, frozen=True, array_like=True, tag=7):
+class LeadershipStatus(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """Reports to a node whether this AZ is the leader, on connecting and on every change."""
 
     term: int
@@ -167,13 +167,13 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=8):
     payload: bytes
 
 
-class Committed(msgspec.Struct, frozen=True, array_like=True, tag=9):
+class ProposalsCommitted(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """Acknowledges that the `Propose` requests with these numbers are committed."""
 
     numbers: list[int]
 
 
-class Refusal(msgspec.Struct, frozen=True, array_like=True, tag=10):
+class ProposalRefused(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """Refuses a proposal that conflicts with a committed entry, and reports the log's tail."""
 
     number: int
@@ -193,7 +193,7 @@ class TailRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
     number: int
 
 
-class Tail(msgspec.Struct, frozen=True, array_like=True, tag=13):
+class TailReply(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The response to `TailRequest`: the id of the last committed entry."""
 
     number: int
@@ -225,14 +225,14 @@ class Trim(msgspec.Struct, frozen=True, array_like=True, tag=25):
     n: int
 
 
-class Entries(msgspec.Struct, frozen=True, array_like=True, tag=15):
+class EntriesReply(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """Committed records, streamed in response to the `Follow` request with this `number`."""
 
     number: int
     records: list[Record]
 
 
-class Beat(msgspec.Struct, frozen=True, array_like=True, tag=16):
+class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=16):
     """The heartbeat of an AZ.
 
     Attributes:
@@ -242,44 +242,44 @@ class Beat(msgspec.Struct, frozen=True, array_like=True, tag=16):
     fresh: bool
 
 
-class Applied(msgspec.Struct, frozen=True, array_like=True, tag=17):
+class AppliedReport(msgspec.Struct, frozen=True, array_like=True, tag=17):
     """Reports that a node has applied all entries up to n. It is also the node's heartbeat."""
 
     n: int
 
 
-class Positions(msgspec.Struct, frozen=True, array_like=True, tag=18):
+class PositionsUpdate(msgspec.Struct, frozen=True, array_like=True, tag=18):
     """The last log position that each node has applied, or -1 if it has disconnected."""
 
     by_node: dict[str, int]
 
 
-class ReportAt(msgspec.Struct, frozen=True, array_like=True, tag=28):
+class ReportAtRequest(msgspec.Struct, frozen=True, array_like=True, tag=28):
     """Asks nodes to report as soon as they have applied entry n, because a client is in WAIT."""
 
     n: int
 
 
-class Watch(msgspec.Struct, frozen=True, array_like=True, tag=21):
+class WatchPositions(msgspec.Struct, frozen=True, array_like=True, tag=21):
     """Subscribes a node to the applied positions of the other nodes, or unsubscribes it."""
 
     on: bool
 
 
-class Tell(msgspec.Struct, frozen=True, array_like=True, tag=29):
+class Announce(msgspec.Struct, frozen=True, array_like=True, tag=29):
     """A node's announcement of itself, sent on connecting and on every change."""
 
     node: NodeInfo
 
 
-class Told(msgspec.Struct, frozen=True, array_like=True, tag=30):
+class Announcements(msgspec.Struct, frozen=True, array_like=True, tag=30):
     """Announcements of other nodes. `gone` names the nodes that disconnected from this AZ."""
 
     nodes: list[NodeInfo]
     gone: list[str] = []
 
 
-class Published(msgspec.Struct, frozen=True, array_like=True, tag=31):
+class PubSubRelay(msgspec.Struct, frozen=True, array_like=True, tag=31):
     """Pub/sub messages, as (channel, text), relayed to the nodes of other shards.
 
     The nodes of the publisher's own shard receive them through the log.
@@ -317,8 +317,36 @@ class Status(msgspec.Struct, frozen=True, array_like=True, tag=20):
 
 
 Message = (
-    Challenge | Proof | Peer | Vote | VoteReply | Append | AppendReply | Hello | Leading | Propose
-    | Committed | Refusal | Gap | TailRequest | Tail | Follow | Entries | Beat | Applied | Positions
-    | StatusRequest | Status | Unfollow | Watch | InstallBase | Trimmed | Trim | ReportAt
-    | Tell | Told | Published | Create
-)  # fmt: skip
+    Challenge
+    | Proof
+    | PeerHello
+    | Vote
+    | VoteReply
+    | Append
+    | AppendReply
+    | NodeHello
+    | LeadershipStatus
+    | Propose
+    | ProposalsCommitted
+    | ProposalRefused
+    | Gap
+    | TailRequest
+    | TailReply
+    | Follow
+    | EntriesReply
+    | Heartbeat
+    | AppliedReport
+    | PositionsUpdate
+    | StatusRequest
+    | Status
+    | Unfollow
+    | WatchPositions
+    | InstallBase
+    | Trimmed
+    | Trim
+    | ReportAtRequest
+    | Announce
+    | Announcements
+    | PubSubRelay
+    | Create
+)

@@ -10,19 +10,24 @@ from collections.abc import Callable, Sequence
 
 from harness.host import Host
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Vote, VoteReply
-from targets.memorydb_py.log.raft.acceptor import MAX_TIMEOUT_EXTENSION_MS, Acceptor
+from targets.memorydb_py.log.raft.election import ElectionState
+from targets.memorydb_py.log.raft.follower import MAX_TIMEOUT_EXTENSION_MS, RaftFollower
 from targets.memorydb_py.log.raft.leader import Leader
-from targets.memorydb_py.log.raft.membership import CommitIndex, Membership, Peers, Reply
+from targets.memorydb_py.log.raft.membership import (
+    CommitIndex,
+    Membership,
+    PeerTransport,
+    SendReply,
+)
 from targets.memorydb_py.log.raft.replication import Replication
-from targets.memorydb_py.log.raft.terms import ElectionState
 from targets.memorydb_py.log.store import Store
 
-TICK_S = 0.015
+TICK_INTERVAL_S = 0.015
 
 Request = Append | InstallBase | Vote
 
 
-class Replica:
+class RaftReplica:
     """The Raft replica of an AZ."""
 
     def __init__(
@@ -30,7 +35,7 @@ class Replica:
         host: Host,
         store: Store,
         azs: Sequence[str],
-        peers: Peers,
+        peers: PeerTransport,
         changed: Callable[[], None],
     ) -> None:
         """Create the replica. `changed` is called when leadership or commit index may change."""
@@ -42,22 +47,24 @@ class Replica:
         self.leader = Leader(
             host, store, self.commit, members, self.terms, self.replication, changed
         )
-        self._acceptor = Acceptor(store, self.commit, self.terms, changed)
+        self._follower = RaftFollower(store, self.commit, self.terms, changed)
         self._store = store
         self._peers = peers
-        self._inbox: asyncio.Queue[tuple[Request, Reply]] = asyncio.Queue()
+        self._inbox: asyncio.Queue[tuple[Request, SendReply]] = asyncio.Queue()
         self._is_handling = False  # whether a request that may change the store is in progress
 
     async def run(self) -> None:
         """Run the replica. Never returns."""
-        self.terms.begin()
-        await asyncio.gather(self._store.keep_synced(), self._handle(), self._tick())
+        self.terms.start_election_timer()
+        await asyncio.gather(
+            self._store.fsync_forever(), self._handle_requests_forever(), self._tick_forever()
+        )
 
-    def receive(self, request: Request, reply: Reply) -> None:
+    def enqueue_request(self, request: Request, reply: SendReply) -> None:
         """Queue a request from another AZ. Requests are handled one at a time."""
         self._inbox.put_nowait((request, reply))
 
-    async def _handle(self) -> None:
+    async def _handle_requests_forever(self) -> None:
         while True:
             request, reply = await self._inbox.get()
             self._is_handling = True
@@ -65,20 +72,20 @@ class Replica:
                 case Vote():
                     await self.terms.vote(request, reply)
                 case Append():
-                    await self._acceptor.append(request, reply)
+                    await self._follower.append(request, reply)
                 case InstallBase():
-                    await self._acceptor.install(request, reply)
+                    await self._follower.install_base(request, reply)
             self._is_handling = False
 
-    async def _tick(self) -> None:
+    async def _tick_forever(self) -> None:
         while True:
-            await asyncio.sleep(TICK_S)
-            if self.terms.leads:
+            await asyncio.sleep(TICK_INTERVAL_S)
+            if self.terms.is_leader:
                 self.leader.heartbeat_or_step_down()
             # Do not campaign while handling a request: it may be about to change the log.
             elif not self._is_handling:
                 self._extend_timeout_while_receiving()
-                self.terms.campaign()
+                self.terms.campaign_if_timed_out()
 
     def _extend_timeout_while_receiving(self) -> None:
         """Extend the election timeout while a long message from the leader is still arriving.
@@ -87,19 +94,21 @@ class Replica:
         same records and be deposed in turn.
         """
         terms = self.terms
-        for_s = self._peers.arriving(self._acceptor.leader) - terms.heard
-        terms.patience_s = max(terms.patience_s, min(for_s, MAX_TIMEOUT_EXTENSION_MS / 1000))
+        receiving_for_s = self._peers.partial_request_time(self._follower.leader) - terms.heard
+        terms.patience_s = max(
+            terms.patience_s, min(receiving_for_s, MAX_TIMEOUT_EXTENSION_MS / 1000)
+        )
 
-    def answered(self, name: str, answer: AppendReply | VoteReply) -> None:
+    def on_peer_reply(self, name: str, answer: AppendReply | VoteReply) -> None:
         """Handle another AZ's reply to an append or to a vote request."""
         if isinstance(answer, AppendReply):
-            self.leader.appended(name, answer)
+            self.leader.on_append_reply(name, answer)
         elif self.terms.on_vote_reply(name, answer):
-            self.leader.begin()
+            self.leader.become_leader()
 
     def on_fsync(self) -> None:
         """Commit or acknowledge records that have become durable; called by the store."""
-        if self.terms.leads:
+        if self.terms.is_leader:
             self.leader.on_fsync()
         else:
-            self._acceptor.on_fsync()
+            self._follower.on_fsync()

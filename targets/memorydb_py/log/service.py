@@ -14,36 +14,36 @@ from harness.host import Host
 from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
 from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.log.messages import (
+    Announce,
     Append,
     AppendReply,
-    Applied,
-    Beat,
+    AppliedReport,
     Create,
     Follow,
-    Hello,
+    Heartbeat,
     InstallBase,
-    Leading,
+    LeadershipStatus,
     Message,
-    Peer,
+    NodeHello,
+    PeerHello,
     Propose,
-    Published,
-    ReportAt,
+    PubSubRelay,
+    ReportAtRequest,
     Status,
     StatusRequest,
     TailRequest,
-    Tell,
     Trim,
     Unfollow,
     Vote,
     VoteReply,
-    Watch,
+    WatchPositions,
 )
-from targets.memorydb_py.log.replica import Replica
+from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.scoped_host import LogScopedHost
-from targets.memorydb_py.log.serving.feeds import Feeds
-from targets.memorydb_py.log.serving.peers import AppliedPositions, Registry
-from targets.memorydb_py.log.serving.requests import Proposals, TailReads
-from targets.memorydb_py.log.storage.meta import Unreadable
+from targets.memorydb_py.log.serving.feeds import EntryFeeds
+from targets.memorydb_py.log.serving.peers import AppliedPositions, NodeRegistry
+from targets.memorydb_py.log.serving.requests import ConditionalAppends, TailReads
+from targets.memorydb_py.log.storage.meta import UnreadableStore
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection, keep_connected, new_nonce
 
@@ -73,10 +73,12 @@ class AzSettings:
 async def serve_az(host: Host, settings: AzSettings) -> None:
     """Open the logs of an AZ and serve them until the process exits."""
     async with asyncio.TaskGroup() as running:
-        logs = _Logs(host, settings, running)
+        logs = _LogRouter(host, settings, running)
         with _exit_on_storage_error(settings.folder):
             await upgrade_data_directory(host, settings.logs, create=settings.create)
-            await asyncio.gather(*(logs.open(log, create=settings.create) for log in settings.logs))
+            await asyncio.gather(
+                *(logs.open_log(log, create=settings.create) for log in settings.logs)
+            )
 
         def accept() -> Connection:
             nonce, secret = new_nonce(host), settings.secret
@@ -92,29 +94,29 @@ def _exit_on_storage_error(folder: str) -> Iterator[None]:
     """Exit with a one-line message if the data directory cannot be opened."""
     try:
         yield
-    except (Unreadable, OSError) as e:
-        raise SystemExit(f"log: can't open {folder}: {_reason(e)}") from e
+    except (UnreadableStore, OSError) as e:
+        raise SystemExit(f"log: can't open {folder}: {_describe_storage_error(e)}") from e
 
 
-def _reason(error: Unreadable | OSError) -> str:
-    if isinstance(error, Unreadable) or error.strerror is None:
+def _describe_storage_error(error: UnreadableStore | OSError) -> str:
+    if isinstance(error, UnreadableStore) or error.strerror is None:
         return str(error)
     return error.strerror + (f": {error.filename}" if error.filename else "")
 
 
-class _Logs:
+class _LogRouter:
     """The logs of an AZ. Routes each new connection to the log named in its first message."""
 
     def __init__(self, host: Host, settings: AzSettings, running: asyncio.TaskGroup) -> None:
         self._host = host
         self._settings = settings
         self._running = running
-        self._registry = Registry()
-        self._services: dict[str, Service] = {}
+        self._registry = NodeRegistry()
+        self._services: dict[str, LogService] = {}
         self._creating = asyncio.Lock()
 
-    async def open(self, log: str, *, create: bool) -> None:
-        service = Service(LogScopedHost(self._host, log), self._settings, log, self._registry)
+    async def open_log(self, log: str, *, create: bool) -> None:
+        service = LogService(LogScopedHost(self._host, log), self._settings, log, self._registry)
         await service.open(create=create)
         self._services[log] = service
 
@@ -122,77 +124,79 @@ class _Logs:
         for service in self._services.values():
             self._running.create_task(service.run())
 
-    def received(self, connection: Connection, message: Message) -> None:
+    def on_message(self, connection: Connection, message: Message) -> None:
         service = None
         if isinstance(message, Create) and message.log not in self._services:
-            self._running.create_task(self._create(connection, message.log))
+            self._running.create_task(self._create_log(connection, message.log))
             return
-        if isinstance(message, Peer | Hello | StatusRequest | Create):
+        if isinstance(message, PeerHello | NodeHello | StatusRequest | Create):
             service = self._services.get(message.log)
         if service is None:
             connection.abort()
         else:
             connection.receiver = service
-            service.received(connection, message)
+            service.on_message(connection, message)
 
-    async def _create(self, connection: Connection, log: str) -> None:
+    async def _create_log(self, connection: Connection, log: str) -> None:
         """Create a log. A disk error does not affect other logs, and the request can be retried."""
         async with self._creating:  # a second request may come before the first one is done
             if log not in self._services:
                 try:
-                    await self.open(log, create=True)
-                except (Unreadable, OSError) as e:
+                    await self.open_log(log, create=True)
+                except (UnreadableStore, OSError) as e:
                     folder = self._settings.folder
-                    self._host.log(f"log: can't create {log} in {folder}: {_reason(e)}")
+                    self._host.log(
+                        f"log: can't create {log} in {folder}: {_describe_storage_error(e)}"
+                    )
                     connection.abort()
                     return
                 self._running.create_task(self._services[log].run())
         connection.receiver = self._services[log]
-        connection.receiver.received(connection, StatusRequest(log))
+        connection.receiver.on_message(connection, StatusRequest(log))
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         return None
 
 
 class _PeerReplyReceiver:
     """Receives another AZ's responses on the outgoing connection to that AZ."""
 
-    def __init__(self, replica: Replica, name: str) -> None:
+    def __init__(self, replica: RaftReplica, name: str) -> None:
         self._replica = replica
         self._name = name
 
-    def received(self, connection: Connection, message: Message) -> None:
+    def on_message(self, connection: Connection, message: Message) -> None:
         match message:
             case AppendReply() | VoteReply():
-                self._replica.answered(self._name, message)
-            case Beat():
+                self._replica.on_peer_reply(self._name, message)
+            case Heartbeat():
                 return
             case _:
                 connection.abort()
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         return None
 
 
-class Service:
+class LogService:
     """The part of an AZ that serves one log. It also provides Raft's `PeerTransport`."""
 
-    def __init__(self, host: Host, settings: AzSettings, log: str, registry: Registry) -> None:
+    def __init__(self, host: Host, settings: AzSettings, log: str, registry: NodeRegistry) -> None:
         self._host = host
         self._log = log
         self._registry = registry
         self._secret = settings.secret
         self._azs = list(settings.azs)
         self._store = Store(host, self._azs, lambda: self._replica.on_fsync())
-        self._replica = Replica(host, self._store, self._azs, self, self._changed)
-        self._proposals = Proposals(self._replica, self._store)
-        self._tails = TailReads(self._replica)
-        self._feeds = Feeds(self._store, self._replica.commit)
-        self._reports = AppliedPositions()
+        self._replica = RaftReplica(host, self._store, self._azs, self, self._on_raft_change)
+        self._proposals = ConditionalAppends(self._replica, self._store)
+        self._tail_reads = TailReads(self._replica)
+        self._feeds = EntryFeeds(self._store, self._replica.commit)
+        self._applied_positions = AppliedPositions()
         self._outgoing: dict[str, Connection] = {}
         self._nodes: dict[Connection, bool] = {}  # True once the node has sent a heartbeat
         self._peers: dict[Connection, str] = {}  # incoming connections, with the AZ's name
-        self._announced: tuple[int, bool] = (0, False)
+        self._announced_leadership: tuple[int, bool] = (0, False)
         self._trim_to = 0  # the position up to which entries may be trimmed
         self._trim_wanted = asyncio.Event()
 
@@ -206,56 +210,58 @@ class Service:
 
     async def run(self) -> None:
         """Serve the log. Never returns."""
-        dialing = [self._dial(az) for az in self._azs if az != self._host.name]
-        await asyncio.gather(self._replica.run(), self._heartbeat_loop(), self._trim(), *dialing)
+        dialing = [self._keep_peer_connected(az) for az in self._azs if az != self._host.name]
+        await asyncio.gather(
+            self._replica.run(), self._heartbeat_loop(), self._trim_forever(), *dialing
+        )
 
     # --- outgoing connections to the other AZs
 
-    async def _dial(self, az: str) -> None:
+    async def _keep_peer_connected(self, az: str) -> None:
         def opened(connection: Connection) -> None:
             self._outgoing[az] = connection
-            connection.send(Peer(self._host.name, self._log))
-            self._replica.replication.connected(az)
+            connection.send(PeerHello(self._host.name, self._log))
+            self._replica.replication.on_reconnect(az)
 
-        end = _PeerReplyReceiver(self._replica, az)
-        await keep_connected(self._host, az, end, opened, IDLE_TIMEOUT_S, self._secret)
+        receiver = _PeerReplyReceiver(self._replica, az)
+        await keep_connected(self._host, az, receiver, opened, IDLE_TIMEOUT_S, self._secret)
 
     def send(self, name: str, message: Message) -> None:
         connection = self._outgoing.get(name)
         if connection is not None and connection.open:
             connection.send(message)
 
-    def heard(self, name: str) -> float:
+    def last_receive_time(self, name: str) -> float:
         connection = self._outgoing.get(name)
         return connection.heard if connection is not None and connection.open else 0.0
 
-    def arriving(self, name: str) -> float:
+    def partial_request_time(self, name: str) -> float:
         receiving = (each for each, az in self._peers.items() if az == name and each.is_receiving)
         return max((each.heard for each in receiving), default=0.0)
 
     # --- incoming connections
 
-    def received(self, connection: Connection, message: Message) -> None:
+    def on_message(self, connection: Connection, message: Message) -> None:
         if connection in self._nodes:
-            self._serve(connection, message)
+            self._handle_node_request(connection, message)
         elif connection in self._peers:
             self._handle_peer_request(connection, message)
         else:
-            self._greet(connection, message)
+            self._handle_first_message(connection, message)
 
-    def _greet(self, connection: Connection, message: Message) -> None:
+    def _handle_first_message(self, connection: Connection, message: Message) -> None:
         """Handle the first message, which identifies the other side."""
         match message:
-            case Peer() if message.name in self._azs:
+            case PeerHello() if message.name in self._azs:
                 self._peers[connection] = message.name
-            case Hello() if message.log == self._log:
+            case NodeHello() if message.log == self._log:
                 self._nodes[connection] = False
-                self._reports.joined(connection, message.node)
+                self._applied_positions.add_node(connection, message.node)
                 terms = self._replica.terms
-                connection.send(Leading(terms.current, terms.leads))
-                connection.send(Beat(terms.is_fresh))
+                connection.send(LeadershipStatus(terms.current_term, terms.is_leader))
+                connection.send(Heartbeat(terms.is_fresh))
             case StatusRequest() | Create():  # the log already exists
-                connection.send(self._status())
+                connection.send(self._build_status())
             case _:
                 connection.abort()
 
@@ -263,30 +269,30 @@ class Service:
         """Handle a request from another AZ, which must name that AZ as its sender."""
         match message:
             case Append() | InstallBase() | Vote() if message.name == self._peers[connection]:
-                self._replica.receive(message, connection.send)
+                self._replica.enqueue_request(message, connection.send)
             case _:
                 connection.abort()
 
-    def _status(self) -> Status:
+    def _build_status(self) -> Status:
         terms, trimmed = self._replica.terms, self._store.base.last
         commit = self._replica.commit.id.n
         member = terms.is_member and not self._store.needs_repair
-        return Status(member, terms.leads, terms.current, commit, trimmed)
+        return Status(member, terms.is_leader, terms.current_term, commit, trimmed)
 
-    def _serve(self, connection: Connection, message: Message) -> None:
+    def _handle_node_request(self, connection: Connection, message: Message) -> None:
         """Dispatch a message from a database node."""
         match message:
             case Propose() if message.first <= message.last:
                 self._proposals.propose(connection, message)
-            case Applied():
+            case AppliedReport():
                 self._nodes[connection] = True
-                self._reports.record_position(connection, message.n)
-            case ReportAt():
+                self._applied_positions.record_position(connection, message.n)
+            case ReportAtRequest():
                 for other in self._nodes:
                     if other is not connection and other in self._feeds:
                         other.send(message)
             case TailRequest():
-                self._tails.ask(connection, message.number)
+                self._tail_reads.add_request(connection, message.number)
             case Follow():
                 self._feeds.follow(connection, message)
             case Unfollow():
@@ -294,23 +300,23 @@ class Service:
             case Trim():
                 self._trim_to = max(self._trim_to, message.n)
                 self._trim_wanted.set()
-            case Tell():
-                self._registry.tell(connection, message.node)
-            case Watch():
-                self._reports.watch(connection, message.on)
-            case Published():
-                self._registry.publish(connection, message)
+            case Announce():
+                self._registry.record_announcement(connection, message.node)
+            case WatchPositions():
+                self._applied_positions.set_watching(connection, message.on)
+            case PubSubRelay():
+                self._registry.relay_pubsub(connection, message)
             case _:
                 connection.abort()
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         self._peers.pop(connection, None)
         self._nodes.pop(connection, None)
-        self._registry.lost(connection)
-        self._reports.lost(connection)
+        self._registry.on_connection_lost(connection)
+        self._applied_positions.on_connection_lost(connection)
         self._feeds.unfollow(connection)
-        self._tails.lost(connection)
-        self._proposals.lost(connection)
+        self._tail_reads.on_connection_lost(connection)
+        self._proposals.on_connection_lost(connection)
 
     async def _heartbeat_loop(self) -> None:
         """Send heartbeats, and disconnect nodes that send none. Never returns."""
@@ -321,20 +327,20 @@ class Service:
             now = loop.time()
             # After a stall of this process, the nodes' heartbeats may be waiting unread.
             if now - before < 2 * HEARTBEAT_INTERVAL_S:
-                for connection, pings in list(self._nodes.items()):
-                    if pings and now - connection.heard > IDLE_TIMEOUT_S:
+                for connection, sends_heartbeats in list(self._nodes.items()):
+                    if sends_heartbeats and now - connection.heard > IDLE_TIMEOUT_S:
                         connection.abort()
             before = now
             was_fresh, fresh = fresh, self._replica.terms.is_fresh
             for connection in (*self._nodes, *self._peers):
                 # Any other message also serves as a heartbeat, but does not carry `fresh`.
                 if connection.idle or fresh != was_fresh:
-                    connection.send(Beat(fresh))
+                    connection.send(Heartbeat(fresh))
                 connection.idle = True
             for connection in self._nodes:  # resume streams that a full socket had paused
-                self._feeds.send(connection, self._replica.commit.index)
+                self._feeds.send_if_behind(connection, self._replica.commit.index)
 
-    async def _trim(self) -> None:
+    async def _trim_forever(self) -> None:
         """Trim the store after each `Trim` request. Never returns."""
         while True:
             await self._trim_wanted.wait()
@@ -343,18 +349,18 @@ class Service:
 
     # --- reacting to Raft
 
-    def _changed(self) -> None:
+    def _on_raft_change(self) -> None:
         """Send the replies that a change of leader or commit index has made possible."""
-        leading = (self._replica.terms.current, self._replica.terms.leads)
-        if leading != self._announced:
-            self._announced = leading
+        leading = (self._replica.terms.current_term, self._replica.terms.is_leader)
+        if leading != self._announced_leadership:
+            self._announced_leadership = leading
             for connection in self._nodes:
-                connection.send(Leading(*leading))
-            self._proposals.forget()
-            self._tails.forget()
+                connection.send(LeadershipStatus(*leading))
+            self._proposals.drop_pending()
+            self._tail_reads.drop_pending()
         commit = self._replica.commit.index
         for connection in self._nodes:
-            self._proposals.acknowledge(connection, commit)
-            self._feeds.send(connection, commit)
-        self._proposals.refuse()
-        self._tails.answer()
+            self._proposals.acknowledge_committed(connection, commit)
+            self._feeds.send_if_behind(connection, commit)
+        self._proposals.refuse_committed_conflicts()
+        self._tail_reads.reply_to_confirmed()

@@ -17,15 +17,15 @@ import msgspec
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.log.interface import Id
-from targets.memorydb_py.log.messages import MEMBERS, Base, Record
-from targets.memorydb_py.log.storage.disk_writability import PROBE, DiskWritability
-from targets.memorydb_py.log.storage.index import Index
+from targets.memorydb_py.log.messages import MEMBERS, LogBase, Record
+from targets.memorydb_py.log.storage.disk_writability import PROBE_FILE, DiskWritability
+from targets.memorydb_py.log.storage.format_conversion import convert_segments, is_converted_segment
+from targets.memorydb_py.log.storage.index import LogIndex
 from targets.memorydb_py.log.storage.meta import META, NEW_META, Meta, MetaFile
-from targets.memorydb_py.log.storage.migration import is_copy, migrate
-from targets.memorydb_py.log.storage.records import Damaged, decode, encode
-from targets.memorydb_py.log.storage.recovery import DAMAGED_PREFIX, recover
+from targets.memorydb_py.log.storage.records import DamagedData, decode, encode
+from targets.memorydb_py.log.storage.recovery import DAMAGED_PREFIX, recover_segment
 from targets.memorydb_py.log.storage.segments import (
     SEGMENT,
     BrokenRecord,
@@ -50,22 +50,22 @@ class Store:
         """Create the store. `synced` is called after each fsync that advances `durable`."""
         self.room = DiskWritability(host.disk)
         self.file = MetaFile(host, self.room)
-        self.index = Index()
+        self.index = LogIndex()
         self.durable = 0
         self._host = host
         self._disk = host.disk
         self._azs = azs
-        self._synced = synced
+        self._on_fsync = synced
         self._segments = Segments(host)
         self._written = asyncio.Event()
-        self._changing = asyncio.Lock()  # held while segments change or are synced
+        self._segments_lock = asyncio.Lock()  # held while segments change or are synced
 
     @property
     def meta(self) -> Meta:
         return self.file.now
 
     @property
-    def base(self) -> Base:
+    def base(self) -> LogBase:
         return self.index.base
 
     @property
@@ -85,24 +85,24 @@ class Store:
     # --- opening
 
     async def open(self, *, create: bool) -> None:
-        """Load the store, or create it if there is none. Raises `Unreadable` and OSError.
+        """Load the store, or create it if there is none. Raises `UnreadableStore` and OSError.
 
         A new store is an original member only if `create` is set and no damaged files exist.
         Otherwise the AZ counts as wiped.
         """
         try:
-            whole = await self._load()
-        except Damaged as e:
-            for name in self._own_names():
+            is_complete = await self._load()
+        except DamagedData as e:
+            for name in self._own_file_names():
                 self._disk.rename(name, DAMAGED_PREFIX + name)
             sometimes("an AZ found its store damaged")
             self._host.log(f"log: {e}; the store is set aside, this AZ counts as wiped")
-            whole = False
-        if not whole:
+            is_complete = False
+        if not is_complete:
             # A crash may have happened after damaged files were set aside but before the new store
             # was created.
             damaged = any(name.startswith(DAMAGED_PREFIX) for name in self._disk.names())
-            await self._make(create and not damaged)
+            await self._create_empty(create and not damaged)
             if self.meta.incarnation:
                 instead = (
                     f"move {DAMAGED_PREFIX}* away first" if create and damaged else "see --create"
@@ -121,12 +121,12 @@ class Store:
 
         Raises `DamagedData`.
         """
-        names = self._own_names()
+        names = self._own_file_names()
         found = [name for name in names if SEGMENT.fullmatch(name)]
         if META not in names:
             # A store whose creation was interrupted has at most the first record.
-            if sum(map(self._disk.size, found)) > len(encode(self._first_record())):
-                raise Damaged(f"{META} is missing")
+            if sum(map(self._disk.size, found)) > len(encode(self._initial_members_record())):
+                raise DamagedData(f"{META} is missing")
             return False
         self.file.load()
         base = self.meta.base
@@ -143,41 +143,41 @@ class Store:
                 segments.append(name)
         if not segments:
             self._check_not_empty()
-        await migrate(self._host, self.file, segments)
+        await convert_segments(self._host, self.file, segments)
         while segments:
             name = segments.pop(0)
             try:
                 records = self._segments.load(name, self.last)
             except BrokenRecord as broken:
-                if not await recover(self._host, self.file, broken, segments):
+                if not await recover_segment(self._host, self.file, broken, segments):
                     segments = []
                 records = self._segments.load(name, self.last)
-            self.index.add(records, len(self._segments) - 1, 0)
+            self.index.add_records(records, len(self._segments) - 1, 0)
         self._check_not_empty()
         return True
 
     def _check_not_empty(self) -> None:
         if not self.last and not self.meta.incarnation and not any(self.meta.lost):
-            raise Damaged("all records are missing")  # an original member always has record 1
+            raise DamagedData("all records are missing")  # an original member always has record 1
 
-    def _own_names(self) -> list[str]:
+    def _own_file_names(self) -> list[str]:
         return [name for name in self._disk.names() if is_store_file(name)]
 
-    def _first_record(self) -> Record:
+    def _initial_members_record(self) -> Record:
         members = msgspec.msgpack.encode(dict.fromkeys(self._azs, 0))
         return Record(1, 0, MEMBERS, 0, 1, 0, members)
 
-    async def _make(self, create: bool) -> None:
+    async def _create_empty(self, create: bool) -> None:
         """Create a new store: as an original member if `create` is set, otherwise as a wiped AZ."""
-        for name in self._own_names():
+        for name in self._own_file_names():
             self._disk.remove(name)
-        self._segments.forget(len(self._segments))
-        self.index.reset_to_base(Base())
+        self._segments.detach_oldest(len(self._segments))
+        self.index.reset_to_base(LogBase())
         # A random, nonzero incarnation matches no members record, so the AZ cannot vote until it is
         # readmitted.
         incarnation = 0 if create else self._host.rng.getrandbits(62) + 1
         if create:
-            self.append([self._first_record()])
+            self.append([self._initial_members_record()])
             await self._segments.sync_at_startup()
         # `meta` is written last, because its presence marks the store as complete.
         self.file.now = Meta(incarnation, 0, None, agreed=int(create))
@@ -185,7 +185,7 @@ class Store:
 
     # --- records
 
-    def record(self, index: int) -> Record:
+    def read_record(self, index: int) -> Record:
         """Return the record with a Raft index after the base.
 
         If the record is corrupt, the process exits, and recovery runs at the next startup.
@@ -193,8 +193,8 @@ class Store:
         record = self.index.cached_record(index)
         if record is None:
             try:
-                record = self._segments.read(index, self.index.location_of(index))
-            except (Damaged, OSError) as e:
+                record = self._segments.read_record(index, self.index.location_of(index))
+            except (DamagedData, OSError) as e:
                 self._host.log(f"log: record {index} can't be read: {e}; this AZ stops")
                 raise SystemExit(3) from e
         return record
@@ -209,14 +209,14 @@ class Store:
             # Start a segment only when all earlier records are durable, so that a power loss can
             # tear only the last segment.
             if not segments or (full and self.durable == self.last):
-                segments.begin(self.base.generation, records[0].index)
+                segments.start_segment(self.base.generation, records[0].index)
             offset = segments.size
             segments.append(records)
         except OSError as e:
             self.room.record_write_failure(e)
             raise
         self.room.refused = None
-        self.index.add(records, len(segments) - 1, offset)
+        self.index.add_records(records, len(segments) - 1, offset)
         self._written.set()
 
     async def truncate(self, last: int) -> None:
@@ -224,31 +224,31 @@ class Store:
 
         Raises OSError if the disk refuses; some records at the end may have been removed by then.
         """
-        async with self._changing:
-            segments, place = self._segments, self.index.location_of(last + 1)
+        async with self._segments_lock:
+            segments, location = self._segments, self.index.location_of(last + 1)
             try:
                 # Remove segments from the end, each durably, so that a crash never leaves a gap in
                 # the log.
-                while len(segments) > place.segment + 1:
-                    self._cut(segments.drop())
+                while len(segments) > location.segment + 1:
+                    self._truncate_index(segments.remove_last_segment())
                     await segments.sync_directory()
-                segments.cut(last, place.offset)
+                segments.truncate_last_segment(last, location.offset)
             except OSError as e:
                 self.room.record_write_failure(e)
                 raise
-            self._cut(last)
+            self._truncate_index(last)
             await segments.sync()
 
-    def _cut(self, last: int) -> None:
-        self.index.cut(last)
+    def _truncate_index(self, last: int) -> None:
+        self.index.truncate_after(last)
         self.durable = min(self.durable, last)
 
-    async def keep_synced(self) -> None:
+    async def fsync_forever(self) -> None:
         """Fsync written records in the background (group commit). Never returns."""
         while True:
             await self._written.wait()
             self._written.clear()
-            async with self._changing:
+            async with self._segments_lock:
                 # Records that are written during the fsync may not be covered by it.
                 last = self.last
                 if last > self.durable:
@@ -257,12 +257,12 @@ class Store:
                     if needed_repair and not self.needs_repair:
                         sometimes("an AZ repaired its log from a leader")
                         self._host.log("log: repaired from the leader's log")
-                    self._synced()
+                    self._on_fsync()
 
     def check_durable(self, index: int) -> None:
         """Check that a record is really fsynced before other AZs rely on it."""
         if index > self._segments.synced and index > self.base.index:
-            raise Broken(
+            raise InvariantViolation(
                 f"record {index} was treated as durable, but only records up to "
                 f"{self._segments.synced} are synced to disk"
             )
@@ -274,21 +274,21 @@ class Store:
 
         The last segment is never removed. It is closed instead, so that a later call can remove it.
         """
-        async with self._changing:
+        async with self._segments_lock:
             before = self.base
             names = self._advance_base(n, commit)
             base = self.base
         if base is not before:
             # Save the base first. After a crash in between, the next startup removes the segments.
             await self.file.save(base=base)
-            await self._segments.remove(names)
+            await self._segments.delete_obsolete(names)
             sometimes("the log was trimmed")
             self._host.log(f"log: begins after {Id(base.epoch, base.last)}")
 
     def _advance_base(self, n: int, commit: int) -> list[str]:
         """Advance the base in memory; return the segments that are now obsolete."""
         index, segments = self.index, self._segments
-        upto = min(index.index_of(n + 1) - 1, self.durable, commit)
+        upto = min(index.index_of_entry(n + 1) - 1, self.durable, commit)
         if upto <= self.base.index:
             return []
         last = len(segments) - 1
@@ -296,33 +296,37 @@ class Store:
         segments.ended = segments.ended or first == last
         if not first:
             return []
-        base = index.before(first)
+        base = index.base_before_segment(first)
         if base.index > commit:
-            raise Broken(
+            raise InvariantViolation(
                 f"uncommitted record {base.index} was trimmed from the log; the last committed "
                 f"record is {commit}"
             )
         index.trim_to_base(base, first)
-        return segments.forget(first)
+        return segments.detach_oldest(first)
 
-    async def install(self, base: Base) -> None:
+    async def install_base(self, base: LogBase) -> None:
         """Durably discard all records, and restart the log after a base from the leader."""
-        async with self._changing:
+        async with self._segments_lock:
             # A new generation keeps leftover segments from being mistaken for new ones after a
             # crash.
             base = msgspec.structs.replace(base, generation=self.base.generation + 1)
-            names = self._segments.forget(len(self._segments))
+            names = self._segments.detach_oldest(len(self._segments))
             self.index.reset_to_base(base)
             self.durable = 0
             await self.file.save(base=base)
             self.durable = base.index
-            await self._segments.remove(names)
+            await self._segments.delete_obsolete(names)
         self._host.log(f"log: begins after {Id(base.epoch, base.last)}, the leader's base")
 
 
 def is_store_file(name: str) -> bool:
     """Return whether a file name belongs to a store. Files that were set aside do not."""
-    return name in (META, NEW_META, PROBE) or bool(SEGMENT.fullmatch(name)) or is_copy(name)
+    return (
+        name in (META, NEW_META, PROBE_FILE)
+        or bool(SEGMENT.fullmatch(name))
+        or is_converted_segment(name)
+    )
 
 
-__all__ = ["META", "Damaged", "Meta", "Store", "decode", "encode", "is_store_file"]
+__all__ = ["META", "DamagedData", "Meta", "Store", "decode", "encode", "is_store_file"]

@@ -18,7 +18,7 @@ from harness.host import Host
 from targets.memorydb_py.log.messages import Challenge, Message, Proof
 
 # Longer messages are written separately from their length prefix, to avoid a copy.
-JOINED_BYTES_MAX = 1 << 16
+MAX_COPIED_MESSAGE_BYTES = 1 << 16
 FRAME_BYTES_MAX = 1 << 30
 MAX_UNAUTHENTICATED_BYTES = 1 << 10  # frame limit before authentication
 AUTH_TIMEOUT_S = 1.0
@@ -29,27 +29,27 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
-class Receiver(Protocol):
+class MessageReceiver(Protocol):
     """Handles the messages of a connection, and the loss of the connection."""
 
-    def received(self, connection: Connection, message: Message) -> None: ...
+    def on_message(self, connection: Connection, message: Message) -> None: ...
 
-    def lost(self, connection: Connection) -> None: ...
+    def on_connection_lost(self, connection: Connection) -> None: ...
 
 
 def client_proof(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
     """Return the connecting side's proof, which is valid only for the process `name`."""
-    return Proof(_shared_digest(secret, "opens", name, challenge, nonce), nonce)
+    return Proof(_keyed_digest(secret, "opens", name, challenge, nonce), nonce)
 
 
 def server_proof(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
     """Return the proof of the process `name`, which accepted the connection."""
-    return Proof(_shared_digest(secret, "accepts", name, challenge, nonce))
+    return Proof(_keyed_digest(secret, "accepts", name, challenge, nonce))
 
 
-def _shared_digest(secret: bytes, *said: str | bytes) -> bytes:
+def _keyed_digest(secret: bytes, *fields: str | bytes) -> bytes:
     key = hashlib.sha256(secret).digest()
-    return hashlib.blake2b(_encoder.encode(said), key=key).digest()
+    return hashlib.blake2b(_encoder.encode(fields), key=key).digest()
 
 
 class Connection(asyncio.Protocol):
@@ -57,7 +57,7 @@ class Connection(asyncio.Protocol):
 
     def __init__(
         self,
-        receiver: Receiver,
+        receiver: MessageReceiver,
         opened: Callable[[Connection], None],
         *,
         name: str,
@@ -79,7 +79,7 @@ class Connection(asyncio.Protocol):
         self.heard = 0.0  # loop time when data last arrived
         self.idle = True  # cleared by `send`; the heartbeat loop sets it again
         self.receiver = receiver
-        self._opened = opened
+        self._on_opened = opened
         self._secret = secret
         self._name = name
         self._accepts = accepts
@@ -87,7 +87,7 @@ class Connection(asyncio.Protocol):
         self._challenge: bytes | None = nonce if accepts else None
         self._authenticated = False
         self._buffer = bytearray()
-        self._ending: asyncio.Task[None] | None = None
+        self._exit_task: asyncio.Task[None] | None = None
         self._transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -105,7 +105,7 @@ class Connection(asyncio.Protocol):
         if not self._authenticated:
             self.abort()
 
-    def _prove(self, message: Message) -> None:
+    def _handle_auth_message(self, message: Message) -> None:
         """Handle an authentication message. Raises DecodeError."""
         if self._challenge is None:
             if not isinstance(message, Challenge):
@@ -128,7 +128,7 @@ class Connection(asyncio.Protocol):
         if self._accepts:
             self.send(server_proof(self._secret, self._name, *nonces))
         self._authenticated = True
-        self._opened(self)
+        self._on_opened(self)
 
     def data_received(self, data: bytes) -> None:
         self.heard = self._time()
@@ -142,7 +142,7 @@ class Connection(asyncio.Protocol):
                 and len(data) == 4 + int.from_bytes(data[:4], "big")
             ):
                 # Fast path: the data is exactly one message, so it need not be buffered.
-                self.receiver.received(self, _decoder.decode(memoryview(data)[4:]))
+                self.receiver.on_message(self, _decoder.decode(memoryview(data)[4:]))
                 return
             buffer += data
             size = len(buffer)
@@ -156,14 +156,14 @@ class Connection(asyncio.Protocol):
                 message = _decoder.decode(memoryview(buffer)[position + 4 : end].toreadonly())
                 position = end
                 if self._authenticated:
-                    self.receiver.received(self, message)
+                    self.receiver.on_message(self, message)
                 else:
-                    self._prove(message)
+                    self._handle_auth_message(message)
         except (msgspec.DecodeError, msgspec.ValidationError):
             self.abort()
         except SystemExit as e:  # uvloop swallows SystemExit in a callback, but not in a task
             self.abort()
-            self._ending = asyncio.get_running_loop().create_task(_end(e))
+            self._exit_task = asyncio.get_running_loop().create_task(_raise_in_task(e))
         del buffer[:position]
 
     @property
@@ -173,7 +173,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.open = False
-        self.receiver.lost(self)
+        self.receiver.on_connection_lost(self)
 
     def pause_writing(self) -> None:
         self.writable = False
@@ -188,7 +188,7 @@ class Connection(asyncio.Protocol):
             self.idle = False
             body = _encoder.encode(message)
             head = len(body).to_bytes(4, "big")
-            if len(body) <= JOINED_BYTES_MAX:
+            if len(body) <= MAX_COPIED_MESSAGE_BYTES:
                 self._transport.write(head + body)
             else:
                 self._transport.writelines((head, body))
@@ -198,7 +198,7 @@ class Connection(asyncio.Protocol):
             self.open = False
             self._transport.abort()
 
-    def discard(self) -> None:
+    def clean_up_failed_connect(self) -> None:
         """Clean up after a failed or cancelled connect.
 
         uvloop may have just called `connection_made`. It then closes the transport without calling
@@ -206,21 +206,21 @@ class Connection(asyncio.Protocol):
         """
         if self.open:
             self.open = False
-            self.receiver.lost(self)
+            self.receiver.on_connection_lost(self)
 
 
 def new_nonce(host: Host) -> bytes:
     return host.rng.getrandbits(128).to_bytes(16, "big")
 
 
-async def _end(why: SystemExit) -> None:
+async def _raise_in_task(why: SystemExit) -> None:
     raise why
 
 
 async def keep_connected(
     host: Host,
     name: str,
-    receiver: Receiver,
+    receiver: MessageReceiver,
     opened: Callable[[Connection], None],
     silence_s: float,
     secret: bytes,
@@ -236,7 +236,7 @@ async def keep_connected(
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await loop.create_connection(lambda made=connection: made, *host.address(name))  # type: ignore[misc]
         except (OSError, TimeoutError):
-            connection.discard()
+            connection.clean_up_failed_connect()
         before = loop.time()
         while connection.open:
             await asyncio.sleep(silence_s / 4)

@@ -17,14 +17,21 @@ from typing import Any, Final, Protocol
 
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
-from targets.engine.protocol import Engine, Estimating, Scripted
-from targets.engine.table import FUNCTIONS, ONE, CommandSpec, find, unknown, wrong_number
-from targets.memorydb_py.node.access.guard import Guard
+from targets.engine.protocol import CostEstimatingEngine, Engine, ScriptingEngine
+from targets.engine.table import (
+    FUNCTIONS,
+    ONE,
+    CommandSpec,
+    arity_error,
+    find,
+    unknown_command_error,
+)
+from targets.memorydb_py.node.access.enforcement import AclEnforcer
 from targets.memorydb_py.node.channels import subscriber_mode_error
-from targets.memorydb_py.node.cluster import Cluster
+from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.node.lease import LONG_WORK
+from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
@@ -37,13 +44,13 @@ from targets.servers.statistics import Statistics
 
 # Source: https://docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html, which spells
 # ADDSLOTS and DELSLOTS without their last letter.
-RESTRICTED: Final = frozenset({
+RESTRICTED_COMMANDS: Final = frozenset({
     "ACL|DELUSER", "ACL|LOAD", "ACL|SAVE", "ACL|SETUSER", "BGREWRITEAOF", "BGSAVE",
     "CLUSTER|ADDSLOTS", "CLUSTER|DELSLOTS", "CLUSTER|SETSLOT", "CONFIG", "DEBUG", "MIGRATE",
     "MODULE", "PSYNC", "REPLICAOF", "SAVE", "SHUTDOWN", "SLAVEOF", "SYNC",
 })  # fmt: skip
 # The audit at the end of a run needs DEBUG DIGEST, so a restricted node offers it under this name.
-DIGEST: Final = "DATASET-DIGEST"
+DIGEST_COMMAND: Final = "DATASET-DIGEST"
 
 
 def without_restricted(
@@ -53,10 +60,10 @@ def without_restricted(
     allowed = {
         name: spec
         for name, spec in commands.items()
-        if RESTRICTED.isdisjoint((spec.name, spec.name.partition("|")[0]))
+        if RESTRICTED_COMMANDS.isdisjoint((spec.name, spec.name.partition("|")[0]))
     }
     if (digest := commands.get(b"DEBUG|DIGEST")) is not None:
-        allowed[DIGEST.encode()] = replace(digest, name=DIGEST, arity=1)
+        allowed[DIGEST_COMMAND.encode()] = replace(digest, name=DIGEST_COMMAND, arity=1)
     return allowed
 
 
@@ -66,7 +73,7 @@ def without_restricted(
 _WRITE_LIKE_COMMANDS = ("PUBLISH", "SPUBLISH", "PFCOUNT")
 
 
-class Pauses:
+class ClientPause:
     """The state of CLIENT PAUSE. `timer` ends the pause; it is None if there is no pause."""
 
     def __init__(self, engine: Engine, table: Mapping[bytes, CommandSpec[Any]]) -> None:
@@ -74,45 +81,45 @@ class Pauses:
         self._engine = engine
         self._table = table
         self._until = 0.0
-        self._all = False
-        self._held: dict[int, Connection] = {}
+        self._pauses_all = False
+        self._paused_sessions: dict[int, Connection] = {}
 
-    def begin(self, ms: int, *, of_all: bool) -> None:
+    def pause(self, ms: int, *, of_all: bool) -> None:
         """Start a pause. Overlapping pauses use the later end and the stricter mode."""
         loop = asyncio.get_running_loop()
         if self.timer is not None:
             self.timer.cancel()
         self._until = max(self._until, loop.time() + ms / 1000)
-        self._all = self._all or of_all
-        self.timer = loop.call_later(self._until - loop.time(), self.end)
+        self._pauses_all = self._pauses_all or of_all
+        self.timer = loop.call_later(self._until - loop.time(), self.unpause)
 
-    def end(self) -> None:
+    def unpause(self) -> None:
         if self.timer is not None:
             self.timer.cancel()
-        self.timer, self._until, self._all = None, 0.0, False
-        held, self._held = self._held, {}
+        self.timer, self._until, self._pauses_all = None, 0.0, False
+        held, self._paused_sessions = self._paused_sessions, {}
         for session in held.values():
             session.unblock()
 
-    def forget(self, session: Connection) -> None:
-        self._held.pop(session.number, None)
+    def remove_session(self, session: Connection) -> None:
+        self._paused_sessions.pop(session.number, None)
 
     def postpone_if_paused(
         self, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> bool:
         """Postpone a command if the pause applies to it; return whether it was postponed."""
         commands = session.queued if spec.name == "EXEC" and session.queued else [command]
-        if self.timer is None or not (self._all or any(map(self._may_write, commands))):
+        if self.timer is None or not (self._pauses_all or any(map(self._may_write, commands))):
             return False
         session.postpone(command)
-        self._held[session.number] = session
+        self._paused_sessions[session.number] = session
         return True
 
     def _may_write(self, command: Command) -> bool:
         spec = find(self._table, command)
         assert spec is not None, "only known commands get here"
         if spec.nested:
-            return not isinstance(self._engine, Scripted) or self._engine.may_write(command)
+            return not isinstance(self._engine, ScriptingEngine) or self._engine.may_write(command)
         return spec.write or spec.name in _WRITE_LIKE_COMMANDS
 
 
@@ -127,7 +134,7 @@ FUNCTIONS_MIN_VERSION = 4  # the first engine version that supports functions
 ENGINE_TOO_OLD = Error(
     f"ERR functions need engine-version {FUNCTIONS_MIN_VERSION}: upgrade this node"
 )
-_WITHOUT_AUTH = ("AUTH", "HELLO", "QUIT", "RESET")
+_NO_AUTH_COMMANDS = ("AUTH", "HELLO", "QUIT", "RESET")
 LARGE_REQUEST_BYTES = 1 << 20  # larger requests take the log noticeably longer
 BYTES_PER_ELEMENT = 100  # for a large request, the bytes that count as one element of work
 
@@ -144,17 +151,17 @@ class AdmissionNode(Protocol):
     engine: Engine
     settings: Settings
     shard: Shard
-    cluster: Cluster
+    cluster: ClusterView
     routing: Routing
     table: Mapping[bytes, CommandSpec[Any]]
     own: Mapping[bytes, CommandSpec[Any]]
-    guard: Guard
+    guard: AclEnforcer
     statistics: Statistics
 
-    def waiting_replies(self) -> int: ...
+    def count_waiting_replies(self) -> int: ...
 
 
-class Admission:
+class AdmissionControl:
     """Decides whether a command is executed, rejected or postponed.
 
     Attributes:
@@ -170,7 +177,7 @@ class Admission:
         self._shard = node.shard
         self._routing = node.routing
         self._appends, self._tracker = node.shard.appends, node.shard.tracker
-        self._estimating = node.engine if isinstance(node.engine, Estimating) else None
+        self._estimating = node.engine if isinstance(node.engine, CostEstimatingEngine) else None
         self.brief = frozenset() if self._estimating is None else self._estimating.brief
         self.plain = {
             spec.name
@@ -194,56 +201,71 @@ class Admission:
             and spec.name in self.plain
             and size <= LARGE_REQUEST_BYTES
             and size <= self._node.settings.max_record_bytes
-            and self.overloaded() is None
+            and self.overload_error() is None
             and not (spec.write and self._appends.is_full)
         ):
             return True  # the common case: a short single-key command on a healthy primary
-        error = self.redirect(session, command, spec) or self.overloaded()
+        error = self.routing_error(session, command, spec) or self.overload_error()
         writes = spec.write or spec.nested
         if writes and size > self._node.settings.max_record_bytes:
-            error = error or self._too_big((command,))
+            error = error or self._entry_size_error((command,))
         if error is not None:
-            self.refuse(session, command, error)
+            self.reject(session, command, error)
             # A postponed command will be retried, so it does not count as rejected.
             self._node.statistics.by_name[spec.name].rejected += not session.postponed
             return False
-        if self._routing.unsettled and self._routing.postpone_if_migrating(session, command, spec):
+        if self._routing.may_postpone_commands and self._routing.postpone_if_migrating(
+            session, command, spec
+        ):
             return False
-        if writes and self._appends.is_full and self._waits_for_log(session, command):
+        if writes and self._appends.is_full and self._postpone_for_backpressure(session, command):
             return False
         if spec.name in self.brief and size <= LARGE_REQUEST_BYTES:
             return True
         work = self._estimate_elements(session, command, spec)
-        return work < LONG_WORK or not self._waits_for_lease(session, command, work)
+        return work < LONG_WORK_ELEMENTS or not self._postpone_for_long_lease(
+            session, command, work
+        )
 
-    def admits_plain(self, count: int, size: int) -> bool:
+    def admits_fast_path_batch(self, count: int, size: int) -> bool:
         """Return whether `count` single-key commands of up to `size` bytes may execute now.
 
         They must fit in one log entry, and within `max_waiting`.
         """
         settings = self._node.settings
-        waiting = max(self._node.waiting_replies(), self._tracker.waiting)
-        room = waiting + count <= settings.max_waiting
-        return room and count * size <= settings.max_record_bytes and not self._appends.is_full
+        waiting = max(self._node.count_waiting_replies(), self._tracker.waiting)
+        has_capacity = waiting + count <= settings.max_waiting
+        return (
+            has_capacity and count * size <= settings.max_record_bytes and not self._appends.is_full
+        )
 
     def admits_transaction(self, session: Connection) -> bool:
         """Return whether EXEC can be executed or rejected now. If not, it has been postponed."""
-        if not self.serving and self.waits_for_renewal(session, (b"EXEC",)):
+        if not self.serving and self.postpone_if_lease_in_doubt(session, (b"EXEC",)):
             return False
         if session.queued and not session.aborted:
             specs = [(c, find(self._node.table, c)) for c in session.queued]
             known = [(c, spec) for c, spec in specs if spec is not None]
             writes = any(spec.write or spec.nested for _, spec in known)
-            if writes and self._appends.is_full and self._waits_for_log(session, (b"EXEC",)):
+            if (
+                writes
+                and self._appends.is_full
+                and self._postpone_for_backpressure(session, (b"EXEC",))
+            ):
                 return False
             work = sum(self._estimate_elements(session, c, spec) for c, spec in known)
-            if work >= LONG_WORK and self._waits_for_lease(session, (b"EXEC",), work):
+            if work >= LONG_WORK_ELEMENTS and self._postpone_for_long_lease(
+                session, (b"EXEC",), work
+            ):
                 return False
-        return not (self._routing.unsettled and self._routing.holds_transaction(session))
+        return not (
+            self._routing.may_postpone_commands
+            and self._routing.postpone_transaction_if_migrating(session)
+        )
 
     # --- rejecting commands
 
-    def refusal(
+    def validation_error(
         self, session: Connection, command: Command, spec: CommandSpec[Any] | None
     ) -> Error | None:
         """Return the error for a command that is invalid whatever the node's role, or None.
@@ -252,13 +274,15 @@ class Admission:
         and subscriber mode.
         """
         if spec is None:
-            return unknown(self._node.table, command)
-        if not spec.fits(command):
-            return wrong_number(spec.name)
-        if not session.trusted and spec.name not in _WITHOUT_AUTH:
+            return unknown_command_error(self._node.table, command)
+        if not spec.has_valid_arity(command):
+            return arity_error(spec.name)
+        if not session.trusted and spec.name not in _NO_AUTH_COMMANDS:
             return NOAUTH
         error = (
-            None if session.user.allows_all else self._node.guard.refusal(session, spec, command)
+            None
+            if session.user.allows_all
+            else self._node.guard.noperm_error(session, spec, command)
         )
         if error is None and spec.write and spec.name.startswith("FUNCTION|"):
             error = (
@@ -266,16 +290,16 @@ class Admission:
                 if self._node.settings.engine_version < FUNCTIONS_MIN_VERSION
                 else None
             )
-        error = error or self.out_of_memory(spec)
+        error = error or self.oom_error(spec)
         return error or (subscriber_mode_error(spec.name) if session.in_subscriber_mode else None)
 
-    def out_of_memory(self, spec: CommandSpec[Any]) -> Error | None:
+    def oom_error(self, spec: CommandSpec[Any]) -> Error | None:
         """Return OOM for a `denyoom` command while the primary exceeds `maxmemory`."""
         limit = self._node.settings.maxmemory
         grows = limit and self.serving and "denyoom" in spec.flags
         return OOM if grows and self._node.context.usage().memory > limit else None
 
-    def refuse(
+    def reject(
         self, session: Connection, command: Command, error: Error, reply: Error | None = None
     ) -> None:
         """Reject a command with `error`, or with `reply` if that is given.
@@ -283,14 +307,14 @@ class Admission:
         CLUSTERDOWN also closes the connection. Otherwise, if a primary appeared soon afterwards,
         the client's pipelined commands would execute without this one.
         """
-        if error is CLUSTERDOWN and self.waits_for_renewal(session, command):
+        if error is CLUSTERDOWN and self.postpone_if_lease_in_doubt(session, command):
             return
         session.reply(reply or error)
         if error is CLUSTERDOWN:
             sometimes("a command was refused for want of a primary")
             session.close()
 
-    def redirect(
+    def routing_error(
         self, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> Error | None:
         """Return None if this node can serve a command's keys now, or an error such as MOVED."""
@@ -305,10 +329,10 @@ class Admission:
             return error
         if self.serving:
             return None
-        data = bool(keys) or spec.write or spec.nested
-        data = data or "readonly" in spec.flags or "pubsub" in spec.flags
-        data = data or spec.name in ("FUNCTION|LIST", "FUNCTION|DUMP")
-        if not data:
+        uses_data = bool(keys) or spec.write or spec.nested
+        uses_data = uses_data or "readonly" in spec.flags or "pubsub" in spec.flags
+        uses_data = uses_data or spec.name in ("FUNCTION|LIST", "FUNCTION|DUMP")
+        if not uses_data:
             return None
         reads = not spec.write and "pubsub" not in spec.flags
         # A replica never serves another shard's slot. It redirects to its primary, which makes the
@@ -321,27 +345,27 @@ class Admission:
             return None if shard.follower.ready else LOADING
         election = shard.election
         leader = self._node.cluster.addresses.get(election.leader or "")
-        if leader is None or not election.knows_leader:
+        if leader is None or not election.has_recent_primary:
             return CLUSTERDOWN
         if spec.write and not keys:
             return READONLY
         host, port = leader
         return Error(f"MOVED {slot} {host}:{port}")
 
-    def overloaded(self) -> Error | None:
+    def overload_error(self) -> Error | None:
         """Return TRYAGAIN while `max_waiting` replies or uncommitted entries wait for the log."""
         limit = self._node.settings.max_waiting
         if self.serving and (
-            self._node.waiting_replies() >= limit or self._tracker.waiting >= limit
+            self._node.count_waiting_replies() >= limit or self._tracker.waiting >= limit
         ):
             sometimes("a command was refused, as too much waited for the log")
             return TRYAGAIN
         return None
 
-    def _too_big(self, commands: Sequence[Command]) -> Error | None:
+    def _entry_size_error(self, commands: Sequence[Command]) -> Error | None:
         """Return an error if the entry of these commands might exceed `max_record_bytes`."""
         limit = self._node.settings.max_record_bytes
-        size = sum(len(word) for command in commands for word in command)
+        size = sum(len(arg) for command in commands for arg in command)
         if size <= limit:
             return None
         sometimes("a command was refused, as its entry would be too big")
@@ -356,17 +380,17 @@ class Admission:
             spec = find(self._node.table, command)
             assert spec is not None, "only known commands are queued"
             # ACLs may have changed since the command was queued.
-            error = self._node.guard.refusal(session, spec, command)
-            error = error or self.redirect(session, command, spec)
+            error = self._node.guard.noperm_error(session, spec, command)
+            error = error or self.routing_error(session, command, spec)
             if error is not None:
                 return error
             slots.update(dict.fromkeys(slot_of(key) for key in spec.keys_of(command)))
         error = CROSSSLOT if len(slots) > 1 else None
-        return error or self.overloaded() or self._too_big(commands)
+        return error or self.overload_error() or self._entry_size_error(commands)
 
     # --- postponing commands
 
-    def waits_for_renewal(self, session: Connection, command: Command) -> bool:
+    def postpone_if_lease_in_doubt(self, session: Connection, command: Command) -> bool:
         """Postpone a command while an expired lease may still be renewed; return whether it was.
 
         On a busy machine a renewal can be acknowledged late.
@@ -374,10 +398,10 @@ class Admission:
         if not self._shard.lease.is_in_doubt:
             return False
         session.postpone(command)
-        self._shard.lease.when_decided(session.unblock)
+        self._shard.lease.call_when_renewed_or_lost(session.unblock)
         return True
 
-    def _waits_for_log(self, session: Connection, command: Command) -> bool:
+    def _postpone_for_backpressure(self, session: Connection, command: Command) -> bool:
         """Postpone a command under backpressure from the log; return whether it was postponed.
 
         A command waits only once, so that a client that writes continuously cannot starve it.
@@ -390,12 +414,12 @@ class Admission:
         self._appends.call_when_window_opens(session.unblock)
         return True
 
-    def _waits_for_lease(self, session: Connection, command: Command, work: int) -> bool:
+    def _postpone_for_long_lease(self, session: Connection, command: Command, work: int) -> bool:
         """Postpone a slow command until the lease outlasts it; return whether it was postponed.
 
         The command blocks the event loop, so the lease cannot be renewed while it runs.
         """
-        if not self.serving or self._shard.lease.outlasts(work, session.unblock):
+        if not self.serving or self._shard.lease.covers_work_or_extend(work, session.unblock):
             return False
         session.postpone(command)
         return True
@@ -407,8 +431,8 @@ class Admission:
         if self._estimating is None or spec.name.encode() in self._node.own:
             return 0
         work = self._estimating.work(command, spec)
-        if spec.name in FUNCTIONS and self._shard.moves.under_way:
-            work += LONG_WORK  # a script cannot yield during a slot migration
+        if spec.name in FUNCTIONS and self._shard.moves.has_open_migrations:
+            work += LONG_WORK_ELEMENTS  # a script cannot yield during a slot migration
         if session.largest > LARGE_REQUEST_BYTES:
             work += sum(map(len, command)) // BYTES_PER_ELEMENT
         return work

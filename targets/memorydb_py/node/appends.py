@@ -24,21 +24,21 @@ from typing import Any
 from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py import entries
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.log.interface import Batch, Id, Refused, TransactionLog
-from targets.memorydb_py.node.tracker import Progress, Tracker
+from targets.memorydb_py.node.tracker import LogProgress, Tracker
 
 BATCH_BYTES_MAX = 4 << 20
 BATCH_DELAY_S = 0.001  # how long new entries accumulate while a batch is in flight
 COMMIT_DELAY_MIN_CLIENTS = 64  # number of waiting clients from which the commit delay applies
 MAX_COMMIT_DELAY_NS = 10_000_000  # the longest that a batch waits for more clients
-UNACKNOWLEDGED_BATCHES = 4  # beyond this, later entries accumulate into one batch
-ENTRY_BYTES = 100  # the log's overhead per entry, counted against the window
+MAX_BATCHES_IN_FLIGHT = 4  # beyond this, later entries accumulate into one batch
+ENTRY_OVERHEAD_BYTES = 100  # the log's overhead per entry, counted against the window
 INITIAL_WINDOW_BYTES = 128 << 10  # used until the log's speed has been measured
 MIN_WINDOW_BYTES = 32 << 10
 
 
-class Window:
+class CongestionWindow:
     """A congestion window: `size` is how many bytes the log can commit within a target time.
 
     Only queueing delay counts, not the base round trip, so a distant log is not treated as slow.
@@ -46,7 +46,7 @@ class Window:
 
     def __init__(self, within_ns: int) -> None:
         self.size = INITIAL_WINDOW_BYTES
-        self._within_ns = within_ns
+        self._target_delay_ns = within_ns
         self._base_round_trip_ns: int | None = None
 
     def record_commit_latency(self, batch: int, under_way: int, ns: int) -> None:
@@ -59,24 +59,24 @@ class Window:
         """
         # The base round trip is the minimum seen. It may rise by 1% per batch, so that it follows a
         # network that has become slower.
-        known = (
+        relaxed_base_ns = (
             ns
             if self._base_round_trip_ns is None
             else self._base_round_trip_ns + self._base_round_trip_ns // 100
         )
-        self._base_round_trip_ns = min(ns, known)
+        self._base_round_trip_ns = min(ns, relaxed_base_ns)
         queued_ns = ns - self._base_round_trip_ns
-        if queued_ns > self._within_ns:
+        if queued_ns > self._target_delay_ns:
             # Too slow: shrink to the number of bytes that the log would have committed in time.
-            fits = under_way * self._within_ns // queued_ns
+            fits = under_way * self._target_delay_ns // queued_ns
             self.size = max(MIN_WINDOW_BYTES, min(fits, self.size))
-        elif 2 * under_way > self.size and 2 * queued_ns < self._within_ns:
+        elif 2 * under_way > self.size and 2 * queued_ns < self._target_delay_ns:
             # Grow only while more than half of the window is in use and the delay is well below the
             # target.
             self.size += batch
 
 
-class Appends:
+class AppendPipeline:
     """Batches the primary's entries and appends them to the log.
 
     Attributes:
@@ -87,7 +87,7 @@ class Appends:
         self,
         host: Host,
         log: TransactionLog,
-        progress: Progress,
+        progress: LogProgress,
         tracker: Tracker,
         within_ms: int,
         committed: Callable[[int], None],
@@ -105,7 +105,7 @@ class Appends:
         self._log = log
         self._progress = progress
         self._tracker = tracker
-        self._window = Window(within_ms * 1_000_000)
+        self._window = CongestionWindow(within_ms * 1_000_000)
         self._committed = committed
         self._failed = failed
         self._loop = asyncio.get_running_loop()
@@ -113,56 +113,64 @@ class Appends:
         self._unsent_first = 0
         self._peak_waiters = 0  # recent peak of concurrently waiting clients
         # The number of clients with a write in the unsent batch, and when the first of them wrote.
-        self._joined = self._joined_ns = 0
-        self._sent = 0  # the part of `under_way` that has been sent
-        self._batches = 0  # batches in flight
-        self._flushing = False
-        self._waiting: list[Callable[[], None]] = []  # callbacks waiting for window space
+        self._batch_clients = self._batch_started_ns = 0
+        self._sent_bytes = 0  # the part of `under_way` that has been sent
+        self._batches_in_flight = 0  # batches in flight
+        self._flush_scheduled = False
+        self._window_waiters: list[Callable[[], None]] = []  # callbacks waiting for window space
 
-    def begin(self) -> None:
+    def reset(self) -> None:
         """Reset the pipeline when this node gains or loses the primary role."""
         self._unsent.clear()
-        self._batches = self.under_way = self._sent = self._peak_waiters = self._joined = 0
-        self._wake()
+        self._batches_in_flight = self.under_way = self._sent_bytes = self._peak_waiters = (
+            self._batch_clients
+        ) = 0
+        self._wake_window_waiters()
 
     # --- entries
 
-    def write(self, effects: Sequence[Any], keys: Collection[bytes], size: int = 0) -> int:
+    def append_effects(self, effects: Sequence[Any], keys: Collection[bytes], size: int = 0) -> int:
         """Append the effects of a write to `keys`; return the position that replies wait for.
 
         `size` is the entry's size in bytes, if the caller knows it.
         """
         if not size:
             size = sum(map(len, effects[0] if len(effects) == 1 else chain.from_iterable(effects)))
-        self.under_way += size + ENTRY_BYTES
+        self.under_way += size + ENTRY_OVERHEAD_BYTES
         progress = self._progress
         n = progress.n = progress.n + 1
         if not self._unsent:
             self._unsent_first = n
         self._unsent.append(effects)
-        self._tracker.wrote(n, keys)
-        if not self._flushing:
-            self._flushing = True
+        self._tracker.record_write(n, keys)
+        if not self._flush_scheduled:
+            self._flush_scheduled = True
             # Even without a delay, the timer lets the writes of this loop iteration share a batch.
-            self._loop.call_later(BATCH_DELAY_S if self._batches else 0.0, self._flush)
+            self._loop.call_later(
+                BATCH_DELAY_S if self._batches_in_flight else 0.0, self._on_flush_timer
+            )
         return n
 
-    def append_migration_entry(self, entry: entries.Moving) -> int:
+    def append_migration_entry(self, entry: entries.MigrationEntry) -> int:
         """Append a slot migration entry; return its position."""
-        return self.write(entries.fields(entry), (), len(entries.encode_control(entry)))
+        return self.append_effects(
+            entries.control_fields(entry), (), len(entries.encode_control(entry))
+        )
 
-    async def control(self, entry: Callable[[int], entries.Leadership]) -> bool:
+    async def append_leadership_entry(
+        self, entry: Callable[[int], entries.LeadershipEntry]
+    ) -> bool:
         """Append a leadership entry after all pending entries; return whether it committed.
 
         `entry` builds it from the running checksum of all earlier batches.
         """
-        self.send(everything=True)
+        self.send_batch(everything=True)
         progress = self._progress
         n = progress.n = progress.n + 1
         payload = entries.encode_control(entry(progress.checksum))
         batch = Batch(progress.epoch, n, n, payload)
         try:
-            await self._append(batch)
+            await self._append_batch(batch)
         except Refused:
             return False
         return True
@@ -177,16 +185,16 @@ class Appends:
     def call_when_window_opens(self, then: Callable[[], None]) -> None:
         """Call `then` when the window is half empty or this node is no longer the primary."""
         sometimes("a command waited until the log had taken more")
-        self._waiting.append(then)
+        self._window_waiters.append(then)
 
-    def _wake(self) -> None:
-        waiting, self._waiting = self._waiting, []
+    def _wake_window_waiters(self) -> None:
+        waiting, self._window_waiters = self._window_waiters, []
         for then in waiting:
             then()
 
     # --- batches
 
-    def join(self, clients: int, waiting: int) -> None:
+    def record_waiting_clients(self, clients: int, waiting: int) -> None:
         """Record fast-path clients for the commit delay.
 
         Args:
@@ -194,92 +202,100 @@ class Appends:
             waiting: How many clients are waiting for a reply in total.
         """
         if self._unsent:
-            self._joined_ns = self._joined_ns if self._joined else self._host.lease_ns()
-            self._joined += clients
+            self._batch_started_ns = (
+                self._batch_started_ns if self._batch_clients else self._host.lease_ns()
+            )
+            self._batch_clients += clients
             self._peak_waiters = max(self._peak_waiters, waiting)
             if self.has_many_waiters:
-                self.send()
+                self.send_batch()
 
     @property
     def has_many_waiters(self) -> bool:
         """Whether enough clients are waiting for the commit delay to apply."""
         return self._peak_waiters >= COMMIT_DELAY_MIN_CLIENTS
 
-    def _expects_more(self) -> bool:
+    def _should_delay_commit(self) -> bool:
         """Return whether to wait until three quarters of the usual writers are in the batch."""
         if (
             not self.has_many_waiters
-            or not 0 < 4 * self._joined < 3 * self._peak_waiters
+            or not 0 < 4 * self._batch_clients < 3 * self._peak_waiters
             or self.is_full
         ):
             return False
-        if self._host.lease_ns() - self._joined_ns >= MAX_COMMIT_DELAY_NS:
+        if self._host.lease_ns() - self._batch_started_ns >= MAX_COMMIT_DELAY_NS:
             self._peak_waiters = 0  # the other clients have stopped writing
         return self._peak_waiters > 0
 
-    def _flush(self) -> None:
-        self._flushing = False
-        self.send()
+    def _on_flush_timer(self) -> None:
+        self._flush_scheduled = False
+        self.send_batch()
 
-    def send(self, *, everything: bool = False) -> None:
+    def send_batch(self, *, everything: bool = False) -> None:
         """Append the unsent entries as one batch, unless they should accumulate further.
 
         With `everything`, they are always sent.
         """
-        if not self._unsent or (self._batches >= UNACKNOWLEDGED_BATCHES and not everything):
+        if not self._unsent or (
+            self._batches_in_flight >= MAX_BATCHES_IN_FLIGHT and not everything
+        ):
             return
-        if not everything and self._expects_more():
-            if not self._flushing:
-                self._flushing = True
-                self._loop.call_later(BATCH_DELAY_S, self._flush)
+        if not everything and self._should_delay_commit():
+            if not self._flush_scheduled:
+                self._flush_scheduled = True
+                self._loop.call_later(BATCH_DELAY_S, self._on_flush_timer)
             return
         # The peak decays with each batch, so that it follows a falling number of clients.
-        self._peak_waiters, self._joined = self._peak_waiters - self._peak_waiters // 16, 0
+        self._peak_waiters, self._batch_clients = self._peak_waiters - self._peak_waiters // 16, 0
         unsent, self._unsent = self._unsent, []
-        size, self._sent = self.under_way - self._sent, self.under_way
-        self._append_all(unsent, self._unsent_first, size)
+        size, self._sent_bytes = self.under_way - self._sent_bytes, self.under_way
+        self._append_splitting_if_large(unsent, self._unsent_first, size)
 
-    def _append_all(self, unsent: list[Sequence[Any]], first: int, size: int) -> None:
+    def _append_splitting_if_large(
+        self, unsent: list[Sequence[Any]], first: int, size: int
+    ) -> None:
         """Append entries as one batch, or as several if it would be too big."""
         payload = entries.encode(unsent)
         half = len(unsent) // 2
         if len(payload) > BATCH_BYTES_MAX and half:
             sometimes("entries were too big for one batch")
-            self._append_all(unsent[:half], first, size // 2)
-            self._append_all(unsent[half:], first + half, size - size // 2)
+            self._append_splitting_if_large(unsent[:half], first, size // 2)
+            self._append_splitting_if_large(unsent[half:], first + half, size - size // 2)
             return
-        self._append(Batch(self._progress.epoch, first, first + len(unsent) - 1, payload), size)
+        self._append_batch(
+            Batch(self._progress.epoch, first, first + len(unsent) - 1, payload), size
+        )
 
-    def _append(self, batch: Batch, size: int = 0) -> Awaitable[None]:
+    def _append_batch(self, batch: Batch, size: int = 0) -> Awaitable[None]:
         """Append a batch that accounts for `size` bytes of `under_way`."""
         self._progress.extend_checksum(batch)
-        self._batches += 1
+        self._batches_in_flight += 1
         under_way, sent = self.under_way, self._host.lease_ns()
         generation = self._progress.generation
         future = self._log.append(Id(batch.epoch, batch.first - 1), batch)
 
-        def done(future: asyncio.Future[None]) -> None:
+        def on_done(future: asyncio.Future[None]) -> None:
             error = asyncio.CancelledError() if future.cancelled() else future.exception()
             # After a role change the pipeline has been reset, and this result is stale.
             if self._progress.generation == generation:
                 self.under_way -= size
-                self._sent -= size
+                self._sent_bytes -= size
                 self._window.record_commit_latency(size, under_way, self._host.lease_ns() - sent)
-                self._acknowledged(batch, error)
+                self._on_append_result(batch, error)
 
-        future.add_done_callback(done)
+        future.add_done_callback(on_done)
         return future
 
-    def _acknowledged(self, batch: Batch, error: BaseException | None) -> None:
-        self._batches -= 1
+    def _on_append_result(self, batch: Batch, error: BaseException | None) -> None:
+        self._batches_in_flight -= 1
         if error is None:
             self._tracker.commit(batch.last)
             self._committed(batch.last)
-            if self._waiting and 2 * self.under_way <= self._window.size:
-                self._wake()
-            self.send()
-            if not self._batches and not self._unsent:
-                self._check_empty()
+            if self._window_waiters and 2 * self.under_way <= self._window.size:
+                self._wake_window_waiters()
+            self.send_batch()
+            if not self._batches_in_flight and not self._unsent:
+                self._check_nothing_awaits_commit()
             return
         if isinstance(error, Refused):
             sometimes("the log refused an entry of a primary")
@@ -288,9 +304,9 @@ class Appends:
             self._host.log(f"log: appending {batch.id} failed: {type(error).__name__}: {error}")
         self._failed()
 
-    def _check_empty(self) -> None:
+    def _check_nothing_awaits_commit(self) -> None:
         left = self._tracker.waiting or len(self._tracker.dirty)
         if left:
-            raise Broken(
+            raise InvariantViolation(
                 f"{left} changes are waiting for a commit, but no append to the log is in flight"
             )

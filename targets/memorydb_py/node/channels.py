@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from harness.redis.resp import Error, Push
-from targets.engine.datatypes.keys import matches
+from targets.engine.datatypes.keys import matches_glob
 from targets.engine.protocol import Event, Message
 from targets.memorydb_py.log.interface import Directory
 from targets.memorydb_py.node.connection import Connection
@@ -31,7 +31,7 @@ def subscriber_mode_error(name: str) -> Error | None:
     )
 
 
-class Channels:
+class PubSubChannels:
     """The pub/sub subscriptions of a node's clients.
 
     Attributes:
@@ -41,37 +41,39 @@ class Channels:
 
     def __init__(self, elsewhere: Directory | None = None) -> None:
         """Create an empty table. `elsewhere` relays published messages to other shards."""
-        self._elsewhere = elsewhere
+        self._relay = elsewhere
         self.listeners: dict[bytes, Listeners] = {b"": {}, b"p": {}, b"s": {}}
 
-    def add(self, session: Connection, kind: bytes, name: bytes) -> None:
+    def subscribe(self, session: Connection, kind: bytes, name: bytes) -> None:
         self.listeners[kind].setdefault(name, {})[session.number] = session
         session.subscriptions[kind, name] = None
 
-    def remove(self, session: Connection, kind: bytes, name: bytes) -> None:
+    def unsubscribe(self, session: Connection, kind: bytes, name: bytes) -> None:
         listeners = self.listeners[kind].get(name, {})
         listeners.pop(session.number, None)
         if not listeners:
             self.listeners[kind].pop(name, None)
         session.subscriptions.pop((kind, name), None)
 
-    def end_sharded(self, name: bytes) -> None:
+    def close_shard_channel(self, name: bytes) -> None:
         """End the subscriptions to a shard channel whose slot has moved to another shard."""
         for session in list(self.listeners[b"s"].get(name, {}).values()):
-            self.remove(session, b"s", name)
-            left = sum(kind == b"s" for kind, _ in session.subscriptions)
-            session.push(Push([b"sunsubscribe", name, left]))
+            self.unsubscribe(session, b"s", name)
+            remaining = sum(kind == b"s" for kind, _ in session.subscriptions)
+            session.push(Push([b"sunsubscribe", name, remaining]))
 
-    def forget(self, session: Connection) -> None:
+    def unsubscribe_all(self, session: Connection) -> None:
         for kind, name in list(session.subscriptions):
-            self.remove(session, kind, name)
+            self.unsubscribe(session, kind, name)
 
     def count_subscribers(self, sharded: bool, channel: bytes) -> int:
         """Return how many subscriptions match a channel, or a shard channel."""
         if sharded:
             return len(self.listeners[b"s"].get(channel, ()))
-        fitting = (s for p, s in self.listeners[b"p"].items() if matches(channel, p))
-        return len(self.listeners[b""].get(channel, ())) + sum(map(len, fitting))
+        pattern_subscribers = (
+            s for p, s in self.listeners[b"p"].items() if matches_glob(channel, p)
+        )
+        return len(self.listeners[b""].get(channel, ())) + sum(map(len, pattern_subscribers))
 
     def publish(self, messages: Sequence[Message]) -> None:
         """Deliver committed messages to local subscribers, and relay them to other shards.
@@ -80,10 +82,10 @@ class Channels:
         """
         self.deliver(messages)
         others = [(channel, text) for sharded, channel, text in messages if not sharded]
-        if others and self._elsewhere is not None:
-            self._elsewhere.publish(others)
+        if others and self._relay is not None:
+            self._relay.publish(others)
 
-    def hear(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
+    def deliver_relayed(self, messages: Sequence[tuple[bytes, bytes]]) -> None:
         """Deliver (channel, text) messages that were published on another shard."""
         self.deliver([Message(False, channel, text) for channel, text in messages])
 
@@ -95,7 +97,7 @@ class Channels:
             if sharded:
                 continue
             for pattern, listeners in list(self.listeners[b"p"].items()):
-                if matches(channel, pattern):
+                if matches_glob(channel, pattern):
                     for session in list(listeners.values()):
                         session.push(Push([b"pmessage", pattern, channel, text]))
 
@@ -118,7 +120,7 @@ def normalize_event_flags(letters: str) -> str:
     )
 
 
-def messages_of(events: Iterable[Event], letters: str) -> list[Message]:
+def keyspace_notifications(events: Iterable[Event], letters: str) -> list[Message]:
     """Return the pub/sub messages for keyspace events.
 
     `letters` is the value of `notify-keyspace-events`.

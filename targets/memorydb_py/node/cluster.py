@@ -21,13 +21,13 @@ from harness.host import Address
 from harness.redis.resp import Error
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.slots.ownership import NEVER, SLOTS, Range, runs
+from targets.memorydb_py.slots.ownership import NEVER_SEEN, SLOTS, Range, equal_value_runs
 
 NEW_OWNER_TIMEOUT_S = 2.0  # how long clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")
 
 
-class _Span(NamedTuple):
+class _SlotSpan(NamedTuple):
     """A range of slots with the same ownership state.
 
     Attributes:
@@ -40,11 +40,11 @@ class _Span(NamedTuple):
     last_owner: str | None
     unowned_since: float | None
 
-    def is_given_up(self, now: float) -> bool:
+    def is_orphaned(self, now: float) -> bool:
         return self.unowned_since is not None and self.unowned_since < now - NEW_OWNER_TIMEOUT_S
 
 
-class Cluster:
+class ClusterView:
     """The nodes of all shards, from their announcements and initially from the configuration.
 
     Attributes:
@@ -57,17 +57,19 @@ class Cluster:
         """Create the view from the configuration. `own` is the name of this node."""
         self.addresses: dict[str, Address] = dict(context.nodes)
         self.shards: dict[str, NodeInfo] = {}
-        self._own = own
+        self._own_name = own
         self._shard_of = dict.fromkeys(context.nodes, context.shard)
         # The names of the nodes that are connected to the log; None if unknown.
         self._connected: Collection[str] | None = None
         self.unowned = True
         # Disjoint ranges that cover all slots, in slot order.
-        self._spans = [_Span(0, SLOTS - 1, None, asyncio.get_running_loop().time())]
+        self._spans = [_SlotSpan(0, SLOTS - 1, None, asyncio.get_running_loop().time())]
         self._owners: list[str | None] = [None] * SLOTS  # the owning shard of each slot
-        self._moves = [NEVER] * SLOTS  # the migration count of each slot
+        self._migration_counts = [NEVER_SEEN] * SLOTS  # the migration count of each slot
 
-    def hear(self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None) -> None:
+    def record_announcements(
+        self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None
+    ) -> None:
         """Record announcements and, if given, the names of the nodes connected to the log."""
         self._connected = self._connected if connected is None else connected
         for node in nodes:
@@ -76,35 +78,35 @@ class Cluster:
             known = self.shards.get(node.shard)
             if known is not None and (node.epoch, node.n) < (known.epoch, known.n):
                 continue
-            self.shards[node.shard] = node if known is None else _with_primary_of(node, known)
+            self.shards[node.shard] = node if known is None else _with_fallback_primary(node, known)
             if known is None or list(known.slots) != list(node.slots):
-                self._find_owners()
+                self._recompute_slot_owners()
         if nodes:
-            self._drop_empty()
+            self._drop_empty_shards()
 
     def is_connected(self, name: str) -> bool:
         """Return whether a node is connected to the log, as far as is known."""
-        return name == self._own or self._connected is None or name in self._connected
+        return name == self._own_name or self._connected is None or name in self._connected
 
     def is_last_node_of_shard(self, name: str) -> bool:
         """Return whether a node is the last one of a shard that owns slots."""
         shard = self._shard_of[name]
         return self.nodes_of(shard) == [name] and shard in self._owners
 
-    def forget(self, name: str) -> None:
+    def forget_node(self, name: str) -> None:
         """Forget a node that will not come back."""
         del self.addresses[name], self._shard_of[name]
-        self._drop_empty()
+        self._drop_empty_shards()
 
-    def _drop_empty(self) -> None:
+    def _drop_empty_shards(self) -> None:
         """Forget shards that have neither nodes nor slots any more."""
         for shard in [s for s in self.shards if s not in self._shard_of.values()]:
             if all(span.last_owner != shard for span in self._spans):
                 del self.shards[shard]
 
-    def _find_owners(self) -> None:
+    def _recompute_slot_owners(self) -> None:
         """Recompute each slot's owner. The claim with the highest migration count wins."""
-        self._owners, self._moves = [None] * SLOTS, [NEVER] * SLOTS
+        self._owners, self._migration_counts = [None] * SLOTS, [NEVER_SEEN] * SLOTS
         claims = [
             (moves, node.shard, first, last)
             for node in self.shards.values()
@@ -115,7 +117,7 @@ class Cluster:
         # ones.
         for moves, shard, first, last in sorted(claims):
             self._owners[first : last + 1] = [shard] * (last + 1 - first)
-            self._moves[first : last + 1] = [moves] * (last + 1 - first)
+            self._migration_counts[first : last + 1] = [moves] * (last + 1 - first)
             edges |= {first, last + 1}
         before, now = self._spans, asyncio.get_running_loop().time()
         self._spans = []
@@ -125,7 +127,7 @@ class Cluster:
             since = (
                 None if owner else now if old_span.unowned_since is None else old_span.unowned_since
             )
-            span = _Span(first, end - 1, owner or old_span.last_owner, since)
+            span = _SlotSpan(first, end - 1, owner or old_span.last_owner, since)
             # Merge with the previous span if both have the same owner and state.
             if self._spans and self._spans[-1][2:] == span[2:]:
                 span = span._replace(first=self._spans.pop().first)
@@ -135,7 +137,7 @@ class Cluster:
     def orphaned_slots(self) -> list[int]:
         """Return the slots that have had no owner for longer than `NEW_OWNER_TIMEOUT_S`."""
         now = asyncio.get_running_loop().time()
-        spans = [span for span in self._spans if span.is_given_up(now)]
+        spans = [span for span in self._spans if span.is_orphaned(now)]
         return [slot for span in spans for slot in range(span.first, span.last + 1)]
 
     def nodes_of(self, shard: str) -> list[str]:
@@ -146,29 +148,33 @@ class Cluster:
         """Return the name of the shard that a node belongs to."""
         return self._shard_of[node]
 
-    def ranges(self) -> Sequence[tuple[int, int, str]]:
+    def owned_slot_ranges(self) -> Sequence[tuple[int, int, str]]:
         """Return (first, last, shard) for all owned slots.
 
         A slot that is changing owner is listed under its last owner, where clients wait. Most
         client libraries fail on an unassigned slot.
         """
         now, spans = asyncio.get_running_loop().time(), self._spans
-        owners = runs(None if span.is_given_up(now) else span.last_owner for span in spans)
+        owners = equal_value_runs(
+            None if span.is_orphaned(now) else span.last_owner for span in spans
+        )
         return [(spans[a].first, spans[b].last, shard) for a, b, shard in owners if shard]
 
-    def have_moved(self, slots: Sequence[Range]) -> bool:
+    def have_migrated_since(self, slots: Sequence[Range]) -> bool:
         """Return whether every given slot has migrated again.
 
         Each range is (first, last, migration count). A slot has migrated if its owner reports a
         higher count.
         """
-        return all(min(self._moves[first : last + 1]) > moves for first, last, moves in slots)
+        return all(
+            min(self._migration_counts[first : last + 1]) > moves for first, last, moves in slots
+        )
 
     def owner_of(self, slot: int) -> NodeInfo | None:
         """Return the latest announcement of the shard that owns a slot, or None."""
         return self.shards.get(self._owners[slot] or "")
 
-    def moved(self, slot: int) -> Error:
+    def moved_error(self, slot: int) -> Error:
         """Return the MOVED error for a slot of another shard, or CLUSTERDOWN if it has no owner."""
         owner = self.owner_of(slot)
         if owner is None:
@@ -177,7 +183,7 @@ class Cluster:
         return Error(f"MOVED {slot} {host}:{port}")
 
 
-def _with_primary_of(node: NodeInfo, before: NodeInfo) -> NodeInfo:
+def _with_fallback_primary(node: NodeInfo, before: NodeInfo) -> NodeInfo:
     """Return the announcement `node`, with the primary of `before` if it names no primary.
 
     Clients can wait at the previous primary, and most client libraries fail on a slot without a

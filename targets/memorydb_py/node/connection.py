@@ -12,7 +12,7 @@ from targets.servers.session import Server, Session
 
 
 @dataclass
-class Tracking:
+class TrackingState:
     """The CLIENT TRACKING state of a connection.
 
     Attributes:
@@ -35,7 +35,7 @@ class Tracking:
     owed: list[list[bytes] | None] | None = None
 
     @property
-    def caches(self) -> bool:
+    def tracks_current_reads(self) -> bool:
         """Whether the keys that the client is reading must be tracked."""
         # OPTIN tracks only after CLIENT CACHING, and OPTOUT only without it. BCAST tracks no keys.
         return not self.prefixes and self.turned == (self.mode == "optin")
@@ -60,7 +60,7 @@ class Connection(Session):
         super().__init__(server, number, trusted=trusted)
         self.name = b""
         self.user = user
-        self.tracking: Tracking | None = None
+        self.tracking: TrackingState | None = None
         self.active_ns = 0
         self.library: dict[bytes, bytes] = {}
         self.readonly = False
@@ -96,7 +96,7 @@ class Connection(Session):
         host, port, *_ = self.transport.get_extra_info(end) or ("?", 0)
         return f"{host}:{port}"
 
-    def last(self) -> tuple[int, str]:
+    def last_activity(self) -> tuple[int, str]:
         """Return the arrival time and the name of the last command."""
         # GETs that the native fast path serves do not update `active_ns`.
         get_ns = 0 if self.front is None else self.front.last_get_ns()
@@ -112,7 +112,7 @@ class Connection(Session):
         flags += "P" * bool(self.subscriptions) + "x" * (self.queued is not None)
         flags += "t" * (tracking is not None) + "B" * bool(tracking and tracking.prefixes)
         flags += "d" * self.touched + "r" * self.readonly
-        active_ns, command = self.last()
+        active_ns, command = self.last_activity()
         kinds = [kind for kind, _ in self.subscriptions]
         own = self.transport.get_extra_info("socket")
         queued_bytes = sum(len(word) for command in queued for word in command)

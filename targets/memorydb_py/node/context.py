@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from harness.host import Address
 from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, Range
-from targets.memorydb_py.snapshots.objects import ObjectStore
+from targets.memorydb_py.snapshots.object_store import ObjectStore
 
 
 @dataclass(frozen=True)
-class Usage:
+class ResourceUsage:
     """The resource usage of a process: bytes of memory, now and at its peak, and CPU seconds."""
 
     process_id: int = 0
@@ -44,7 +44,7 @@ class NodeContext:
     shard: str = FIRST_SHARD
     slots: Sequence[Range] = EVERY_SLOT
     objects: ObjectStore | None = None
-    usage: Callable[[], Usage] = Usage
+    usage: Callable[[], ResourceUsage] = ResourceUsage
     checks_replies: bool = False
     users: bytes = b""
     has_sockets: bool = False

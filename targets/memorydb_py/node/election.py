@@ -20,12 +20,12 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch, Refused, TransactionLog
-from targets.memorydb_py.node.lease import LONG_LEASE_MARGIN_MS, MS, WORK_MS_MAX
+from targets.memorydb_py.node.lease import LONG_LEASE_MARGIN_MS, MAX_LONG_WORK_MS, NS_PER_MS
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.node.tracker import Progress
+from targets.memorydb_py.node.tracker import LogProgress
 
 # Makes it less likely that several replicas campaign at once.
-JITTER_MS = 60
+MAX_BACKOFF_JITTER_MS = 60
 TAIL_READ_TIMEOUT_S = 1.0  # how long a campaign waits for the log
 
 
@@ -41,11 +41,11 @@ class ElectionWin(NamedTuple):
     asked: int
 
 
-class Election:
+class PrimaryElection:
     """A node's backoff timer and campaigns. `leader` is the last known primary."""
 
     def __init__(
-        self, host: Host, log: TransactionLog, progress: Progress, settings: Settings
+        self, host: Host, log: TransactionLog, progress: LogProgress, settings: Settings
     ) -> None:
         self.leader: str | None = None
         self._host = host
@@ -54,56 +54,59 @@ class Election:
         self._settings = settings
         self._observed = host.lease_ns()
         self._jitter = self._random_jitter()
-        self._waived = False  # whether the backoff may be skipped
-        self._promised_ms = settings.lease_ms  # duration of the last observed lease
+        self._backoff_waived = False  # whether the backoff may be skipped
+        self._observed_lease_ms = settings.lease_ms  # duration of the last observed lease
 
     def _random_jitter(self) -> int:
-        return self._host.rng.randrange(JITTER_MS) * MS
+        return self._host.rng.randrange(MAX_BACKOFF_JITTER_MS) * NS_PER_MS
 
     # --- the backoff
 
-    def begin(self) -> None:
+    def restart_backoff(self) -> None:
         """Restart the backoff for a rebuild, because another node may have just got a lease."""
-        self._observed, self._waived = self._host.lease_ns(), False
+        self._observed, self._backoff_waived = self._host.lease_ns(), False
 
     def assume_longest_lease(self) -> None:
         """Assume the longest lease, because the last renewal may precede the restored snapshot."""
-        self._promised_ms = WORK_MS_MAX + LONG_LEASE_MARGIN_MS
+        self._observed_lease_ms = MAX_LONG_WORK_MS + LONG_LEASE_MARGIN_MS
 
-    def observe(self, entry: entries.Leadership) -> None:
+    def observe_leadership_entry(self, entry: entries.LeadershipEntry) -> None:
         """Restart the backoff on observing a leadership entry."""
-        self._observed, self._waived = self._host.lease_ns(), False
+        self._observed, self._backoff_waived = self._host.lease_ns(), False
         self._jitter = self._random_jitter()
-        self._promised_ms = self._settings.lease_ms
+        self._observed_lease_ms = self._settings.lease_ms
         match entry:
             case entries.Leader(node, _, _, lease_ms, _):
                 self.leader = node
-                self._promised_ms = lease_ms or self._settings.lease_ms
+                self._observed_lease_ms = lease_ms or self._settings.lease_ms
             case entries.Renew(_, renewed_ms):
-                self._promised_ms = renewed_ms or self._settings.lease_ms
+                self._observed_lease_ms = renewed_ms or self._settings.lease_ms
             case entries.Release(successor):
                 self.leader = None
-                self._waived = successor == self._host.name
+                self._backoff_waived = successor == self._host.name
 
     def waive_backoff(self) -> None:
         """Skip the backoff. The caller guarantees that no node holds a lease."""
-        self._waived = True
+        self._backoff_waived = True
 
     @property
-    def knows_leader(self) -> bool:
+    def has_recent_primary(self) -> bool:
         """Whether another node was observed as the primary within the backoff."""
         age = self._host.lease_ns() - self._observed
-        backoff_ns = self._settings.backoff_of(self._promised_ms) * MS
+        backoff_ns = self._settings.backoff_for_lease(self._observed_lease_ms) * NS_PER_MS
         return self.leader not in (None, self._host.name) and age < backoff_ns
 
     # --- campaigning
 
     def may_campaign(self) -> bool:
         """Return whether the last observed lease has ended, allowing for clock drift."""
-        if self._waived:
+        if self._backoff_waived:
             return True
         waited = self._host.lease_ns() - self._observed
-        return waited > self._settings.backoff_of(self._promised_ms) * MS + self._jitter
+        return (
+            waited
+            > self._settings.backoff_for_lease(self._observed_lease_ms) * NS_PER_MS + self._jitter
+        )
 
     async def campaign(self, first_slots: str | None) -> ElectionWin | None:
         """Try to append a leadership entry at the tail, if this node has applied the whole log.
@@ -113,7 +116,7 @@ class Election:
         """
         progress = self._progress
         generation, applied = progress.generation, progress.id
-        self._waived = False
+        self._backoff_waived = False
         try:
             async with asyncio.timeout(TAIL_READ_TIMEOUT_S):
                 tail = await self._log.tail()

@@ -15,23 +15,23 @@ from typing import Protocol
 from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import Engine
-from targets.memorydb_py.node.activity import Activity
-from targets.memorydb_py.node.admission import Admission, Pauses
+from targets.memorydb_py.node.admission import AdmissionControl, ClientPause
 from targets.memorydb_py.node.blocking import Blocking
-from targets.memorydb_py.node.caches import TrackingTable
+from targets.memorydb_py.node.client_tracking import TrackingTable
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
+from targets.memorydb_py.node.key_sizes import estimate_elements
+from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.node.sizes import elements
-from targets.servers.engine_queue import EngineWorkQueue, Steps
+from targets.servers.engine_queue import EngineSteps, EngineWorkQueue
 from targets.servers.statistics import Statistics
 
 EXPIRY_INTERVAL_S = 0.02
-CHECK_EVERY = 5  # expiry cycles between two checks for idle or slow clients
+CYCLES_PER_CLIENT_CHECK = 5  # expiry cycles between two checks for idle or slow clients
 MAX_EXPIRED_KEYS_PER_ENTRY = 64
-EXPIRED_BYTES = 1 << 20  # counts only the key names
-EXPIRED_ELEMENTS = 10_000  # freeing the elements takes time
+MAX_EXPIRED_KEY_BYTES_PER_ENTRY = 1 << 20  # counts only the key names
+MAX_EXPIRED_ELEMENTS_PER_ENTRY = 10_000  # freeing the elements takes time
 CYCLE_BUDGET_NS = 3_500_000  # time that one expiry cycle may spend deleting keys
 
 
@@ -40,18 +40,18 @@ def _retry_later() -> None:
 
 
 class ExpiryNode(Protocol):
-    """The part of a node that `Expiry` uses."""
+    """The part of a node that `ExpiryCron` uses."""
 
     host: Host
     engine: Engine
     settings: Settings
     shard: Shard
-    admission: Admission
+    admission: AdmissionControl
     execution: Execution
     blocking: Blocking
-    activity: Activity
+    activity: CommandMonitoring
     caches: TrackingTable
-    pauses: Pauses
+    pauses: ClientPause
     statistics: Statistics
 
     @property
@@ -60,7 +60,7 @@ class ExpiryNode(Protocol):
     def time_ms(self) -> int: ...
 
 
-class Expiry:
+class ExpiryCron:
     """The node's periodic task, like Redis's serverCron.
 
     Besides expiring keys, it checks the tracking table and disconnects clients that have been idle
@@ -69,41 +69,48 @@ class Expiry:
 
     def __init__(self, node: ExpiryNode, lane: EngineWorkQueue) -> None:
         self._node = node
-        self._lane = lane
+        self._engine_queue = lane
 
     async def run(self) -> None:
         """Run the expiry cycles and the checks of clients until the process exits."""
         node = self._node
         while True:
-            for _ in range(CHECK_EVERY):
+            for _ in range(CYCLES_PER_CLIENT_CHECK):
                 await asyncio.sleep(EXPIRY_INTERVAL_S)
                 node.caches.check()
-                await self._delete_all()
-            node.statistics.tick(asyncio.get_running_loop().time())
+                await self._run_expiry_cycle()
+            node.statistics.sample_command_count(asyncio.get_running_loop().time())
             for session in list(node.sessions.values()):
                 if session.soft_since is not None:
-                    session.check_limit()
+                    session.enforce_output_limit()
             if node.settings.timeout:
-                self._disconnect_idle()
+                self._disconnect_idle_clients()
 
-    def _disconnect_idle(self) -> None:
+    def _disconnect_idle_clients(self) -> None:
         node = self._node
         now_ns = node.host.spent_ns()
         for session in list(node.sessions.values()):
-            listens = session.subscriptions or session.number in node.activity.monitors
+            is_exempt = session.subscriptions or session.number in node.activity.monitors
             if session.blocked or session.unsent_bytes:
                 session.active_ns = now_ns
-            elif not listens and now_ns - session.last()[0] > node.settings.timeout * 10**9:
+            elif (
+                not is_exempt
+                and now_ns - session.last_activity()[0] > node.settings.timeout * 10**9
+            ):
                 session.abort()
 
-    async def _delete_all(self) -> None:
+    async def _run_expiry_cycle(self) -> None:
         """Delete expired keys for up to `CYCLE_BUDGET_NS`, yielding to clients between entries."""
         node, spent, more = self._node, 0, True
-        while more and spent < CYCLE_BUDGET_NS and not self._lane.busy:
-            if node.pauses.timer or not node.admission.check_lease() or node.admission.overloaded():
+        while more and spent < CYCLE_BUDGET_NS and not self._engine_queue.busy:
+            if (
+                node.pauses.timer
+                or not node.admission.check_lease()
+                or node.admission.overload_error()
+            ):
                 return
             began, before = node.host.spent_ns(), node.statistics.expired
-            self._lane.do(self._delete())
+            self._engine_queue.do(self._delete_expired_batch())
             more = node.statistics.expired > before
             ns = node.host.spent_ns() - began
             node.activity.record_latency(b"expire-cycle", ns)
@@ -120,15 +127,19 @@ class Expiry:
         size = work = 0
         for key in node.engine.keys.due(node.time_ms(), MAX_EXPIRED_KEYS_PER_ENTRY):
             size += len(key)
-            work += elements(node.engine, key)
-            if keys and (size > EXPIRED_BYTES or work > EXPIRED_ELEMENTS):
+            work += estimate_elements(node.engine, key)
+            if keys and (
+                size > MAX_EXPIRED_KEY_BYTES_PER_ENTRY or work > MAX_EXPIRED_ELEMENTS_PER_ENTRY
+            ):
                 break
             keys.append(key)
-            if work > EXPIRED_ELEMENTS and not node.shard.lease.outlasts(work, _retry_later):
+            if work > MAX_EXPIRED_ELEMENTS_PER_ENTRY and not node.shard.lease.covers_work_or_extend(
+                work, _retry_later
+            ):
                 return []
         return keys
 
-    def _delete(self) -> Steps:
+    def _delete_expired_batch(self) -> EngineSteps:
         """Trigger lazy expiry with one EXISTS on the due keys, which produces one log entry."""
         node = self._node
         generation = node.shard.progress.generation
@@ -137,7 +148,7 @@ class Expiry:
             return
         node.host.charge(len(keys))
         before = node.statistics.expired
-        outcome = yield node.engine.execute((b"EXISTS", *keys), node.execution.now())
+        outcome = yield node.engine.execute((b"EXISTS", *keys), node.execution.current_context())
         if node.shard.progress.generation != generation:
             return
         if len(keys) == MAX_EXPIRED_KEYS_PER_ENTRY:
@@ -148,5 +159,6 @@ class Expiry:
         node.statistics.expired = before + len(outcome.writes)
         # The EXISTS is internal, so its misses must not cause notifications.
         outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
-        node.execution.settle(None, outcome)
-        yield from node.blocking.serve_all()  # an expired stream unblocks its XREADGROUP clients
+        node.execution.log_outcome(None, outcome)
+        # An expired stream unblocks its XREADGROUP clients.
+        yield from node.blocking.serve_ready_keys()

@@ -18,36 +18,41 @@ from typing import Any, Protocol
 
 from harness.host import Host
 from harness.redis.resp import Command, Error, encode
-from targets.engine.protocol import Context, Engine, PlainStrings
+from targets.engine.protocol import Context, DirectStringAccess, Engine
 from targets.engine.table import CommandSpec
-from targets.memorydb_py.node.activity import Activity
-from targets.memorydb_py.node.admission import Admission
+from targets.memorydb_py.node.admission import AdmissionControl
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
+from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.tracker import Tracker
 from targets.servers.engine_queue import EngineWorkQueue
-from targets.servers.fast_path import AVAILABLE, REQUEST_BYTES, NativeFastPath, Replies
-from targets.servers.session import UNCOUNTED_BYTES, WRITE_BYTES, NativeTransport
+from targets.servers.fast_path import (
+    AVAILABLE,
+    MAX_NATIVE_REQUEST_BYTES,
+    HeldReplies,
+    NativeFastPath,
+)
+from targets.servers.session import LIMIT_EXEMPT_BYTES, WRITE_BATCH_BYTES, NativeTransport
 from targets.servers.statistics import Statistics
 
 GETS_PER_CLOCK_READ = 64  # GETs served between two clock reads
 
 
-class FastReads:
+class FastGetHandler:
     """Serves GETs directly from the engine's dictionary, bypassing command dispatch."""
 
     def __init__(
         self, host: Host, engine: Engine, tracker: Tracker, statistics: Statistics
     ) -> None:
         self._spent_ns = host.spent_ns
-        self._strings = engine.strings() if isinstance(engine, PlainStrings) else None
+        self._strings = engine.strings() if isinstance(engine, DirectStringAccess) else None
         self._tracker = tracker
         self._statistics = statistics
 
-    def answer(self, session: Connection, todo: deque[Command]) -> int:
+    def serve_gets(self, session: Connection, todo: deque[Command]) -> int:
         """Serve the leading GETs in `todo`; return how many were served.
 
         Only absent keys and committed strings without a TTL qualify.
@@ -59,7 +64,7 @@ class FastReads:
         out, dirty = session.out, self._tracker.dirty
         done = misses = size = 0
         began = self._spent_ns()
-        while todo and done < GETS_PER_CLOCK_READ and size < WRITE_BYTES:
+        while todo and done < GETS_PER_CLOCK_READ and size < WRITE_BATCH_BYTES:
             command = todo[0]
             if command[0] != b"GET" or len(command) != 2 or command[1] in dirty:
                 break
@@ -84,7 +89,7 @@ class FastReads:
 
 
 # The last item is whether the command is a SET without options.
-Request = tuple[Connection, Command, CommandSpec[Any], bool]
+FastPathRequest = tuple[Connection, Command, CommandSpec[Any], bool]
 
 
 class FastPathNode(Protocol):
@@ -94,14 +99,14 @@ class FastPathNode(Protocol):
     engine: Engine
     settings: Settings
     shard: Shard
-    admission: Admission
+    admission: AdmissionControl
     execution: Execution
-    activity: Activity
+    activity: CommandMonitoring
     blocking: Blocking
     statistics: Statistics
 
     @property
-    def ordinary(self) -> bool: ...
+    def allows_fast_paths(self) -> bool: ...
 
 
 class NodeFastPath:
@@ -109,56 +114,62 @@ class NodeFastPath:
 
     def __init__(self, node: FastPathNode, lane: EngineWorkQueue) -> None:
         self._node = node
-        self._lane = lane
+        self._engine_queue = lane
         plain = {n: s for n, s in node.engine.commands.items() if s.name in node.admission.plain}
-        self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
-        self._set = plain.get(b"SET") if b"MSET" in node.engine.commands else None
+        self._eligible_commands = plain | {name.lower(): spec for name, spec in plain.items()}
+        self._set_spec = plain.get(b"SET") if b"MSET" in node.engine.commands else None
 
     def may_answer(self) -> bool:
         admission = self._node.admission
-        free = not self._lane.busy and self._node.ordinary
+        free = not self._engine_queue.busy and self._node.allows_fast_paths
         return free and admission.check_lease() and admission.whole
 
-    def take(self, news: Sequence[tuple[Connection, Any]], replies: Replies) -> bool:
-        plain, requests = self._plain, list[Request]()
+    def handle_events(self, news: Sequence[tuple[Connection, Any]], replies: HeldReplies) -> bool:
+        plain, requests = self._eligible_commands, list[FastPathRequest]()
         for session, command in news:
             spec = plain.get(command[0]) if type(command) is tuple else None
             if spec is not None and session.user.allows_all and not session.closing:
-                stores = spec is self._set and len(command) == 3
-                if stores or spec.fits(command):
-                    requests.append((session, command, spec, stores))
+                is_plain_set = spec is self._set_spec and len(command) == 3
+                if is_plain_set or spec.has_valid_arity(command):
+                    requests.append((session, command, spec, is_plain_set))
                     continue
             # Execute the collected requests first, to keep the order of arrival.
-            self._admit(requests, replies)
+            self._admit_and_execute(requests, replies)
             requests = []
             # The normal path may change the node's state, and other clients' sessions.
-            _front(session).hear(command)
-        self._admit(requests, replies)
+            _native_transport(session).deliver_event(command)
+        self._admit_and_execute(requests, replies)
         writes = len(requests) == len(news) and all(request[2].write for request in requests)
         return writes and self._node.shard.appends.has_many_waiters
 
-    def _admit(self, requests: Sequence[Request], replies: Replies) -> None:
+    def _admit_and_execute(self, requests: Sequence[FastPathRequest], replies: HeldReplies) -> None:
         node = self._node
         if not requests:
             return
-        if not self.may_answer() or not node.admission.admits_plain(len(requests), REQUEST_BYTES):
+        if not self.may_answer() or not node.admission.admits_fast_path_batch(
+            len(requests), MAX_NATIVE_REQUEST_BYTES
+        ):
             for session, command, *_ in requests:
-                _front(session).hear(command)
+                _native_transport(session).deliver_event(command)
             return
-        context = copy(node.execution.now())
+        context = copy(node.execution.current_context())
         try:
-            for stores, run in groupby(requests, itemgetter(3)):
-                together = stores and not node.settings.notify_keyspace_events
-                (self._store if together else self._execute)(list(run), context, replies)
+            for is_plain_set, run in groupby(requests, itemgetter(3)):
+                can_merge = is_plain_set and not node.settings.notify_keyspace_events
+                (self._execute_sets_as_mset if can_merge else self._execute_individually)(
+                    list(run), context, replies
+                )
         except Exception as e:
             # A partly executed command may have changed data that is not in the log.
             node.shard.demote()
             for session, *_ in requests:
-                _front(session).fail(e)
+                _native_transport(session).fail(e)
         node.statistics.commands += len(requests)
-        node.shard.appends.join(len(requests), replies.held())
+        node.shard.appends.record_waiting_clients(len(requests), replies.held())
 
-    def _execute(self, requests: Sequence[Request], context: Context, replies: Replies) -> None:
+    def _execute_individually(
+        self, requests: Sequence[FastPathRequest], context: Context, replies: HeldReplies
+    ) -> None:
         node = self._node
         for session, command, spec, _ in requests:
             if session.closing:
@@ -172,51 +183,55 @@ class NodeFastPath:
                 node.statistics.error(reply)
             if not spec.write:
                 node.execution.count_hits(outcome)
-            position = node.execution.settle(session, outcome)
+            position = node.execution.log_outcome(session, outcome)
             if not session.closing:  # an invalidation may have exceeded its output limit
-                _answer(session, encode(reply, session.protocol), position, replies)
+                _hold_or_send_reply(session, encode(reply, session.protocol), position, replies)
             if node.blocking.ready:
-                node.blocking.serve()
+                node.blocking.schedule_ready_keys()
 
-    def _store(self, requests: Sequence[Request], context: Context, replies: Replies) -> None:
+    def _execute_sets_as_mset(
+        self, requests: Sequence[FastPathRequest], context: Context, replies: HeldReplies
+    ) -> None:
         """Execute SETs without options as one MSET, and append them as one entry."""
         node, commands = self._node, [request[1] for request in requests]
         began = node.host.spent_ns()
-        words = chain.from_iterable(map(itemgetter(1, 2), commands))
-        outcome: Any = node.engine.execute((b"MSET", *words), context)
+        keys_and_values = chain.from_iterable(map(itemgetter(1, 2), commands))
+        outcome: Any = node.engine.execute((b"MSET", *keys_and_values), context)
         node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
         # Log the original SETs instead of the MSET. Earlier effects are deletions of expired keys.
         outcome.effects[-1:] = commands
-        position, hold = node.execution.settle(None, outcome), replies.hold
+        position, hold = node.execution.log_outcome(None, outcome), replies.hold
         for session, _, _, _ in requests:
             session.last_command, session.active_ns, session.written = "SET", began, position
             if not session.closing:
                 hold(session.socket, b"+OK\r\n", position)
         if node.blocking.ready:
-            node.blocking.serve()
+            node.blocking.schedule_ready_keys()
 
 
-def _answer(session: Connection, reply: bytes, position: int, replies: Replies) -> None:
+def _hold_or_send_reply(
+    session: Connection, reply: bytes, position: int, replies: HeldReplies
+) -> None:
     """Send a reply once `position` commits.
 
     The native core holds small replies. Large replies go through the session, which counts them
     towards the client's output limit.
     """
-    if len(reply) <= UNCOUNTED_BYTES:
+    if len(reply) <= LIMIT_EXEMPT_BYTES:
         replies.hold(session.socket, reply, position)
     else:
         session.send(reply, position)
         session.update_idle_state()
 
 
-def _front(session: Connection) -> NativeTransport:
+def _native_transport(session: Connection) -> NativeTransport:
     assert session.front is not None
     return session.front
 
 
 def create_native_fast_path(node: FastPathNode, lane: EngineWorkQueue) -> NativeFastPath | None:
     """Create a node's native fast path; None if the platform or engine does not support it."""
-    if not AVAILABLE or not isinstance(node.engine, PlainStrings):
+    if not AVAILABLE or not isinstance(node.engine, DirectStringAccess):
         return None
     values, expiring = node.engine.strings()
     if type(values) is not dict or type(expiring) is not dict:

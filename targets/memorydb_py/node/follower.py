@@ -12,34 +12,38 @@ from typing import Any, Protocol
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.engine.protocol import Engine, Outcome, Restorable
+from targets.engine.protocol import Engine, Outcome, RdbLoadingEngine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import InapplicableEntry, check
+from targets.memorydb_py.entries import InapplicableEntry, check_applied
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
-from targets.memorydb_py.node.election import Election
+from targets.memorydb_py.node.election import PrimaryElection
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.node.tracker import Progress, Tracker
-from targets.memorydb_py.slots.moves import Moves
-from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text
-from targets.memorydb_py.snapshots.objects import ObjectStore
-from targets.memorydb_py.snapshots.recovery import RETRY_S, DeduplicatingLogger, recover
-from targets.memorydb_py.snapshots.snapshot import Snapshot, name_of, restore
-from targets.servers.engine_queue import EngineWorkQueue, Steps
+from targets.memorydb_py.node.tracker import LogProgress, Tracker
+from targets.memorydb_py.slots.migrations import MigrationState
+from targets.memorydb_py.slots.ownership import EVERY_SLOT, parse_slot_ranges
+from targets.memorydb_py.snapshots.object_store import ObjectStore
+from targets.memorydb_py.snapshots.recovery import (
+    RETRY_DELAY_S,
+    DeduplicatingLogger,
+    find_newest_usable_snapshot,
+)
+from targets.memorydb_py.snapshots.snapshot import Snapshot, load_into_engine, snapshot_name
+from targets.servers.engine_queue import EngineSteps, EngineWorkQueue
 
 
 class FollowerListener(Protocol):
     """What a node implements to be notified by its `Follower`."""
 
-    def applied(self, outcome: Outcome) -> None:
+    def on_entry_applied(self, outcome: Outcome) -> None:
         """Handle the outcome of an applied log entry."""
         ...
 
-    def publish(self, outcome: Outcome) -> None:
+    def deliver_entry_messages(self, outcome: Outcome) -> None:
         """Deliver the pub/sub messages and keyspace events of a newly applied entry."""
         ...
 
-    def skipped(self) -> None:
+    def on_messages_skipped(self) -> None:
         """Handle a jump in the log, past entries whose messages subscribers will never receive."""
         ...
 
@@ -47,7 +51,7 @@ class FollowerListener(Protocol):
         """Handle a possible change of the shard's primary or slots."""
         ...
 
-    def demoted(self) -> None:
+    def on_demotion(self) -> None:
         """Prepare for the data to be discarded. The outcome of uncommitted writes is unknown."""
         ...
 
@@ -60,10 +64,10 @@ class Follower:
         host: Host,
         engine: Engine,
         log: TransactionLog,
-        progress: Progress,
+        progress: LogProgress,
         tracker: Tracker,
-        moves: Moves,
-        election: Election,
+        moves: MigrationState,
+        election: PrimaryElection,
         settings: Settings,
         lane: EngineWorkQueue,
         owner: FollowerListener,
@@ -78,28 +82,28 @@ class Follower:
         self._moves = moves
         self._election = election
         self._settings = settings
-        self._lane = lane
-        self._owner = owner
+        self._engine_queue = lane
+        self._listener = owner
         self._objects = objects
-        self._once = DeduplicatingLogger(host)
+        self._logger = DeduplicatingLogger(host)
         # The name of the restored snapshot, until a checksum in the log confirms it.
-        self._restored: str | None = None
-        self._distrusted: dict[str, None] = {}
-        self._catch_up = 0  # the log's tail when the rebuild began; 0 if not known yet
+        self._unconfirmed_snapshot: str | None = None
+        self._rejected_snapshots: dict[str, None] = {}
+        self._catch_up_position = 0  # the log's tail when the rebuild began; 0 if not known yet
         # The last entry whose messages were delivered or skipped; None if not known yet.
-        self._delivered: int | None = None
+        self._messages_delivered_upto: int | None = None
         self._loop = asyncio.get_running_loop()
         self._tasks: list[asyncio.Task[None]] = []
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn_task(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks = [t for t in self._tasks if not t.done()] + [self._loop.create_task(work)]
 
     # --- rebuilding
 
-    def begin(self, after_s: float = 0.0) -> None:
+    def start_rebuild(self, after_s: float = 0.0) -> None:
         """Delete the data, restore the newest snapshot, and follow the log from there."""
         self.ready = False
-        self._start(self._rebuild(after_s))
+        self._spawn_task(self._rebuild(after_s))
 
     async def _rebuild(self, after_s: float) -> None:
         if after_s:
@@ -107,44 +111,50 @@ class Follower:
         progress = self._progress
         progress.generation += 1
         generation = progress.generation
-        self.ready, self._catch_up = False, 0
+        self.ready, self._catch_up_position = False, 0
         # Messages up to the old commit position were already delivered. The replay must not repeat
         # them.
-        if self._delivered is not None:
-            self._delivered = max(self._delivered, self._tracker.committed)
+        if self._messages_delivered_upto is not None:
+            self._messages_delivered_upto = max(
+                self._messages_delivered_upto, self._tracker.committed
+            )
         self._tracker.reset()
-        progress.begin()
+        progress.reset_to()
         self._moves.reset()
-        self._election.begin()
+        self._election.restart_backoff()
         self._log.unfollow()
-        async with self._lane.exclusive():
+        async with self._engine_queue.exclusive():
             cleared = self._engine.clear()
             if cleared is not None:
                 await cleared
-        found = None
+        snapshot = None
         if self._objects is not None:
             version = self._settings.engine_version
-            found = await recover(self._once, self._objects, version, self._distrusted)
-        if progress.generation != generation or not await self._restore_snapshot(found):
+            snapshot = await find_newest_usable_snapshot(
+                self._logger, self._objects, version, self._rejected_snapshots
+            )
+        if progress.generation != generation or not await self._restore_snapshot(snapshot):
             return
-        self._log.follow(progress.n, self._apply, self._on_trimmed)
+        self._log.follow(progress.n, self._enqueue_batch, self._on_trimmed)
         tail = await self._log.tail()
         if progress.generation != generation:
             return
-        if self._restored is not None and progress.n > tail.n:
+        if self._unconfirmed_snapshot is not None and progress.n > tail.n:
             self._reject_snapshot(f"its position is {progress.id}, the log ends at {tail}")
             return
         # Serve reads only after reaching this tail, so that a restart never shows an older state.
-        self._catch_up = tail.n
-        if self._delivered is None:
-            self._delivered = max(tail.n, progress.n)
-            if self._delivered:  # current subscribers may have missed some of these messages
-                self._owner.skipped()
-        self._check_ready(tail_known=True)
+        self._catch_up_position = tail.n
+        if self._messages_delivered_upto is None:
+            self._messages_delivered_upto = max(tail.n, progress.n)
+            if (
+                self._messages_delivered_upto
+            ):  # current subscribers may have missed some of these messages
+                self._listener.on_messages_skipped()
+        self._become_ready_if_caught_up(tail_known=True)
 
     def _on_trimmed(self, upto: int) -> None:
         """Restart from a snapshot, because the next entries were trimmed from the log."""
-        if self._restored is not None:
+        if self._unconfirmed_snapshot is not None:
             self._reject_snapshot(f"the log begins after {upto}")
             return
         lacks = f"log: it begins after {upto}, this node is at {self._progress.id}"
@@ -153,111 +163,123 @@ class Follower:
                 f"{lacks}, so the node must first restore a snapshot; pass --snapshots"
             )
         sometimes("a replica lacked entries that were trimmed")
-        self._once.log(f"{lacks}, and waits until there is a snapshot to start from")
-        self._owner.demoted()
-        self._restart_rebuild(RETRY_S)
+        self._logger.log(f"{lacks}, and waits until there is a snapshot to start from")
+        self._listener.on_demotion()
+        self._restart_rebuild(RETRY_DELAY_S)
 
     def _restart_rebuild(self, after_s: float = 0.0) -> None:
         self._progress.generation += 1
         self._log.unfollow()
-        self.begin(after_s)
+        self.start_rebuild(after_s)
 
     async def _restore_snapshot(self, found: Snapshot | None) -> bool:
         """Restore a snapshot, if there is one; return whether this rebuild should continue."""
-        self._restored = None
+        self._unconfirmed_snapshot = None
         if found is None:
             return True
-        assert isinstance(self._engine, Restorable), "only an engine that loads snapshots gets one"
+        assert isinstance(self._engine, RdbLoadingEngine), (
+            "only an engine that loads snapshots gets one"
+        )
         progress = self._progress
         generation = progress.generation
         sometimes("a replica began with a snapshot")
-        self._restored = name_of(found.id)
-        if self._delivered is not None and self._delivered < found.id.n:
-            self._delivered = found.id.n
-            self._owner.skipped()
+        self._unconfirmed_snapshot = snapshot_name(found.id)
+        if self._messages_delivered_upto is not None and self._messages_delivered_upto < found.id.n:
+            self._messages_delivered_upto = found.id.n
+            self._listener.on_messages_skipped()
         self._election.assume_longest_lease()
         try:
-            await restore(self._engine, found, lambda: progress.generation == generation)
+            await load_into_engine(self._engine, found, lambda: progress.generation == generation)
             self._moves.restore(found.moves)
         except Malformed as e:
             self._reject_snapshot(str(e))
             return False
         if progress.generation != generation:
             return False
-        progress.begin(found.id, found.checksum)
+        progress.reset_to(found.id, found.checksum)
         self._election.leader = found.leader
         self._tracker.reset(found.id.n)
-        self._host.log(f"role: replica, begins with {self._restored}")
+        self._host.log(f"role: replica, begins with {self._unconfirmed_snapshot}")
         return True
 
-    def _check_ready(self, *, tail_known: bool = False) -> None:
+    def _become_ready_if_caught_up(self, *, tail_known: bool = False) -> None:
         progress = self._progress
-        if self.ready or not (tail_known or self._catch_up) or progress.n < self._catch_up:
+        if (
+            self.ready
+            or not (tail_known or self._catch_up_position)
+            or progress.n < self._catch_up_position
+        ):
             return
         # A snapshot is stored only after a later checksum in the log has confirmed it. A correct
         # snapshot is therefore confirmed by the time that the node reaches the tail.
-        if self._restored is not None:
+        if self._unconfirmed_snapshot is not None:
             self._reject_snapshot(f"no checksum in the log up to {progress.id} confirms it")
         else:
             self.ready = True
-            self._once.forget()
+            self._logger.forget_logged_lines()
             # No node can hold a lease on an empty log.
             if progress.id == ZERO:
                 self._election.waive_backoff()
             self._host.log(f"role: replica, has applied the log up to {progress.id}")
-            self._owner.on_topology_change()
+            self._listener.on_topology_change()
 
     # --- applying the log
 
-    def _apply(self, batch: Batch) -> None:
+    def _enqueue_batch(self, batch: Batch) -> None:
         """Apply a committed batch as soon as the engine has finished its earlier work."""
         generation = self._progress.generation
-        self._lane.when_free(lambda: self._lane.do(self._apply_all(batch, generation)))
+        self._engine_queue.when_free(
+            lambda: self._engine_queue.do(self._apply_batch(batch, generation))
+        )
 
-    def _apply_all(self, batch: Batch, generation: int) -> Steps:
+    def _apply_batch(self, batch: Batch, generation: int) -> EngineSteps:
         progress = self._progress
         if progress.generation != generation:
             sometimes("entries arrived after the role had changed")
             return  # the batch belongs to an earlier rebuild or role
         if batch.last <= progress.n:
             return
-        learned = False
+        topology_changed = False
         for n, entry in enumerate(self._decode_batch(batch), batch.first):
-            if isinstance(entry, entries.Moving):
+            if isinstance(entry, entries.MigrationEntry):
                 try:
-                    learned = self._moves.apply(n, entry) or learned
+                    topology_changed = self._moves.apply(n, entry) or topology_changed
                 except InapplicableEntry as e:
-                    self._refuse(batch, e)
+                    self._handle_inapplicable_entry(batch, e)
                     return
                 continue
-            if isinstance(entry, entries.Leadership):
-                if not self._observe(batch, entry):
+            if isinstance(entry, entries.LeadershipEntry):
+                if not self._apply_leadership_entry(batch, entry):
                     return
-                learned = learned or not isinstance(entry, entries.Renew)
+                topology_changed = topology_changed or not isinstance(entry, entries.Renew)
                 continue
             self._host.charge(1)
             outcome = yield self._engine.apply(entry)
             if progress.generation != generation:
                 return
             try:
-                check(outcome)
+                check_applied(outcome)
             except InapplicableEntry as e:
-                self._refuse(batch, e)
+                self._handle_inapplicable_entry(batch, e)
                 return
-            news = outcome.messages or outcome.events
-            if news and self._delivered is not None and n > self._delivered:
-                self._owner.publish(outcome)
-            self._owner.applied(outcome)
-        progress.add(batch)
+            has_messages = outcome.messages or outcome.events
+            if (
+                has_messages
+                and self._messages_delivered_upto is not None
+                and n > self._messages_delivered_upto
+            ):
+                self._listener.deliver_entry_messages(outcome)
+            self._listener.on_entry_applied(outcome)
+        progress.advance_past(batch)
         self._tracker.committed = batch.last
         self._log.applied(batch.last)
-        self._check_ready()
-        if learned and self.ready:
-            self._owner.on_topology_change()
+        self._become_ready_if_caught_up()
+        if topology_changed and self.ready:
+            self._listener.on_topology_change()
 
-    def _refuse(self, batch: Batch, error: InapplicableEntry) -> None:
+    def _handle_inapplicable_entry(self, batch: Batch, error: InapplicableEntry) -> None:
         """Handle an inapplicable entry: reject the unconfirmed snapshot, or else exit."""
-        if self._restored is None:
+        if self._unconfirmed_snapshot is None:
             raise SystemExit(f"log: at {batch.id} {error}") from error
         self._reject_snapshot(f"at {batch.id} {error}")
 
@@ -269,9 +291,9 @@ class Follower:
         except entries.UndecodableBatch as e:
             raise SystemExit(f"log: at {batch.id} {e}") from e
 
-    def _observe(self, batch: Batch, entry: entries.Leadership) -> bool:
+    def _apply_leadership_entry(self, batch: Batch, entry: entries.LeadershipEntry) -> bool:
         """Apply a leadership entry; return whether this node may continue."""
-        self._election.observe(entry)
+        self._election.observe_leadership_entry(entry)
         match entry:
             case entries.Leader(version=version, slots=slots):
                 if version > self._settings.engine_version:
@@ -279,7 +301,7 @@ class Follower:
                     return False
                 owned = self._moves.slots
                 if slots is not None or not owned.known:  # release 0.1 had a single shard
-                    owned.set(EVERY_SLOT if slots is None else from_text(slots))
+                    owned.set(EVERY_SLOT if slots is None else parse_slot_ranges(slots))
             case entries.Renew(wanted):
                 return self._verify_checksum(batch, wanted)
         return True
@@ -296,7 +318,7 @@ class Follower:
         )
         self._log.unfollow()
         self.ready = False
-        self._catch_up = 0
+        self._catch_up_position = 0
 
     def _verify_checksum(self, batch: Batch, wanted: int) -> bool:
         """Return whether this node's running checksum equals the primary's, `wanted`.
@@ -305,10 +327,10 @@ class Follower:
         """
         checksum = self._progress.checksum
         if wanted == checksum:
-            self._restored = None
+            self._unconfirmed_snapshot = None
             return True
         difference = f"{checksum:08x}, the primary's was {wanted:08x}"
-        if self._restored is None:
+        if self._unconfirmed_snapshot is None:
             self._host.log(
                 f"log: the checksum before {batch.id} is {difference}: what this node applied is "
                 "not what was written"
@@ -319,8 +341,8 @@ class Follower:
 
     def _reject_snapshot(self, why: str) -> None:
         """Start another rebuild that avoids the snapshot from which this node started."""
-        assert self._restored is not None
+        assert self._unconfirmed_snapshot is not None
         sometimes("a replica rejected the snapshot that it had begun with")
-        self._host.log(f"snapshots: {self._restored} is wrong: {why}")
-        self._distrusted[self._restored] = None
+        self._host.log(f"snapshots: {self._unconfirmed_snapshot} is wrong: {why}")
+        self._rejected_snapshots[self._unconfirmed_snapshot] = None
         self._restart_rebuild()

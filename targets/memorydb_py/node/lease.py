@@ -17,14 +17,14 @@ from collections.abc import Awaitable, Callable
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.node.settings import Settings
 
-MS = 1_000_000
-LONG_WORK = 10_000  # work on at least this many elements needs a long lease
-WORK_MS = 5000  # the least time that a long lease allows for slow work
+NS_PER_MS = 1_000_000
+LONG_WORK_ELEMENTS = 10_000  # work on at least this many elements needs a long lease
+MIN_LONG_WORK_MS = 5000  # the least time that a long lease allows for slow work
 ELEMENTS_PER_MS = 100  # assumed worst-case speed on a busy machine
-WORK_MS_MAX = 30_000  # the most time allowed; also bounds the outage if the primary hangs
+MAX_LONG_WORK_MS = 30_000  # the most time allowed; also bounds the outage if the primary hangs
 LONG_LEASE_MARGIN_MS = 1000  # margin by which a long lease exceeds the work
 LONG_LEASES_MIN_VERSION = 2  # the first engine version that supports long leases
 LONG_RENEWAL_PERIOD_MS = 300  # how long renewals stay long after slow work is expected
@@ -53,51 +53,51 @@ class Lease:
         self._renew = renew
         self._loop = asyncio.get_running_loop()
         self._requested_ns = 0  # when the last renewal was requested
-        self._latest = 0  # the latest end that any renewal has requested
+        self._latest_requested_end = 0  # the latest end that any renewal has requested
         # The lease ends that the unacknowledged renewals have requested, oldest first.
         self._pending_expiries: deque[int] = deque()
         # Incremented whenever the lease is acquired or given up, to detect stale renewals.
-        self._term = 0
+        self._generation = 0
         self._work_ms = 0  # the duration of work that a long lease must cover
         self._work_until = 0  # until this time, shorter work does not lower `_work_ms`
-        self._waiting: list[Callable[[], None]] = []  # called when a long lease commits
-        self._undecided: list[Callable[[], None]] = []  # called when a late renewal is resolved
+        self._long_lease_waiters: list[Callable[[], None]] = []  # called when a long lease commits
+        self._doubt_waiters: list[Callable[[], None]] = []  # called when a late renewal is resolved
         self._task: asyncio.Task[None] | None = None
 
-    def begin(self, asked: int) -> None:
+    def acquire(self, asked: int) -> None:
         """Start the lease of a new primary, counted from when it sent its leadership entry."""
-        self._term += 1
+        self._generation += 1
         self._requested_ns = asked
         self._work_ms = self._work_until = self.long_until = 0
-        self.until = self._latest = asked + self._settings.lease_ms * MS
+        self.until = self._latest_requested_end = asked + self._settings.lease_ms * NS_PER_MS
 
-    def end(self) -> None:
+    def relinquish(self) -> None:
         """Give up the lease immediately, and wake all commands that wait for a renewal."""
-        self._term += 1
+        self._generation += 1
         self.until = 0
         self._pending_expiries.clear()
-        self._wake()
-        self._decide()
+        self._wake_long_lease_waiters()
+        self._wake_doubt_waiters()
 
     @property
-    def is_over(self) -> bool:
+    def is_past_renewal(self) -> bool:
         """Whether the lease expired so long ago that another node may be the primary."""
-        return self._host.lease_ns() - self.until > self._settings.backoff_ms * MS
+        return self._host.lease_ns() - self.until > self._settings.backoff_ms * NS_PER_MS
 
     @property
     def is_in_doubt(self) -> bool:
         """Whether the lease has expired but can be renewed before another node may campaign."""
         late_ns = self._host.lease_ns() - self.until
         spare_ms = self._settings.backoff_ms - self._settings.lease_ms
-        return self.until > 0 and 0 <= late_ns < spare_ms * MS
+        return self.until > 0 and 0 <= late_ns < spare_ms * NS_PER_MS
 
-    def when_decided(self, then: Callable[[], None]) -> None:
+    def call_when_renewed_or_lost(self, then: Callable[[], None]) -> None:
         """Call `then` once the lease is no longer in doubt, whether renewed or lost."""
         sometimes("a command waited, as the lease had ended and might be renewed")
-        self._undecided.append(then)
+        self._doubt_waiters.append(then)
 
-    def _decide(self) -> None:
-        undecided, self._undecided = self._undecided, []
+    def _wake_doubt_waiters(self) -> None:
+        undecided, self._doubt_waiters = self._doubt_waiters, []
         for then in undecided:
             then()
 
@@ -108,14 +108,14 @@ class Lease:
             long: Whether to request a long lease, because the log has a large backlog.
         """
         now = self._host.lease_ns()
-        if self._undecided and not self.is_in_doubt:
-            self._decide()
+        if self._doubt_waiters and not self.is_in_doubt:
+            self._wake_doubt_waiters()
         if long:
-            self._request_long_leases(now, WORK_MS)
-        if now - self._requested_ns >= self._settings.renew_ms * MS:
-            self._start(now)
+            self._request_long_leases(now, MIN_LONG_WORK_MS)
+        if now - self._requested_ns >= self._settings.renew_ms * NS_PER_MS:
+            self._start_renewal(now)
 
-    def outlasts(self, work: int, then: Callable[[], None]) -> bool:
+    def covers_work_or_extend(self, work: int, then: Callable[[], None]) -> bool:
         """Return whether the lease outlasts processing `work` elements, starting now.
 
         If not, request a long lease, and call `then` when it is committed or the lease has ended.
@@ -123,70 +123,73 @@ class Lease:
         if self._settings.engine_version < LONG_LEASES_MIN_VERSION:
             return True  # replicas of that version would not wait for the end of a long lease
         now = self._host.lease_ns()
-        work_ms = min(max(WORK_MS, work // ELEMENTS_PER_MS), WORK_MS_MAX)
+        work_ms = min(max(MIN_LONG_WORK_MS, work // ELEMENTS_PER_MS), MAX_LONG_WORK_MS)
         self._request_long_leases(now, work_ms)
-        if self.until - now >= work_ms * MS:
+        if self.until - now >= work_ms * NS_PER_MS:
             return True
         sometimes("long work waited for a longer lease")
-        self._waiting.append(then)
-        if len(self._waiting) == 1:
-            self._start(now)
+        self._long_lease_waiters.append(then)
+        if len(self._long_lease_waiters) == 1:
+            self._start_renewal(now)
         return False
 
     def _request_long_leases(self, now: int, work_ms: int) -> None:
         """Make renewals request a long lease for the next `LONG_RENEWAL_PERIOD_MS`."""
-        self.long_until = now + LONG_RENEWAL_PERIOD_MS * MS
-        if work_ms >= self._work_ms or (now >= self._work_until and not self._waiting):
+        self.long_until = now + LONG_RENEWAL_PERIOD_MS * NS_PER_MS
+        if work_ms >= self._work_ms or (now >= self._work_until and not self._long_lease_waiters):
             self._work_ms, self._work_until = work_ms, self.long_until
 
-    def _start(self, now: int) -> None:
+    def _start_renewal(self, now: int) -> None:
         self._requested_ns = now
-        self._task = self._loop.create_task(self._extend(now))
+        self._task = self._loop.create_task(self._send_renewal(now))
 
-    async def _extend(self, asked: int) -> None:
+    async def _send_renewal(self, requested_ns: int) -> None:
         """Append a renewal, which records its duration so that replicas wait long enough.
 
         A renewal can shorten the lease. The primary adopts the shorter end before sending the
         renewal, because a replica that observes it no longer waits for the longer lease.
         """
-        term = self._term
+        generation = self._generation
         if not self.until:  # the lease was given up before this task started
             sometimes("a renewal was due after the lease had ended")
-            self._wake()
+            self._wake_long_lease_waiters()
             return
         # While commands wait for a long lease, a short renewal would cancel the long one in flight.
-        long = asked < self.long_until or len(self._waiting) > 0
+        long = requested_ns < self.long_until or len(self._long_lease_waiters) > 0
         long = long and self._settings.engine_version >= LONG_LEASES_MIN_VERSION
         lease_ms = max(self._settings.lease_ms, self._work_ms + LONG_LEASE_MARGIN_MS if long else 0)
-        end = asked + lease_ms * MS
-        self._latest = max(self._latest, end)
+        end = requested_ns + lease_ms * NS_PER_MS
+        self._latest_requested_end = max(self._latest_requested_end, end)
         self._pending_expiries.append(end)
         self.until = min(self.until, end)
-        done = await self._renew(lease_ms)
-        if self._term != term:
+        committed = await self._renew(lease_ms)
+        if self._generation != generation:
             sometimes("a renewal was answered after the role had changed")
             return
         self._pending_expiries.popleft()
-        if done:
+        if committed:
             # A later renewal in flight may be shorter, and replicas may already have observed it.
             self._prolong(min([end, *self._pending_expiries]))
-        if long or not done:
-            self._wake()
+        if long or not committed:
+            self._wake_long_lease_waiters()
 
     def _prolong(self, end: int) -> None:
         """Set the lease's end, checking that some renewal has requested that much time."""
-        if end > self._latest:
-            raise Broken(
-                f"the lease was extended until {end}, but was requested only until {self._latest}"
+        if end > self._latest_requested_end:
+            raise InvariantViolation(
+                f"the lease was extended until {end}, "
+                f"but was requested only until {self._latest_requested_end}"
             )
-        if self._undecided:
+        if self._doubt_waiters:
             sometimes("a lease was renewed after it had ended")
         self.until = end
 
-    def _wake(self) -> None:
+    def _wake_long_lease_waiters(self) -> None:
         """Wake the commands that wait for a long lease, and keep renewals long until they start."""
-        waiting, self._waiting = self._waiting, []
+        waiting, self._long_lease_waiters = self._long_lease_waiters, []
         if waiting:
-            self.long_until = self._work_until = self._host.lease_ns() + LONG_RENEWAL_PERIOD_MS * MS
+            self.long_until = self._work_until = (
+                self._host.lease_ns() + LONG_RENEWAL_PERIOD_MS * NS_PER_MS
+            )
         for then in waiting:
             then()

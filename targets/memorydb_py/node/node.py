@@ -16,30 +16,35 @@ from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
 from targets.engine.encodings import DEFAULT
-from targets.engine.protocol import Adjustable, Engine, Outcome
+from targets.engine.protocol import ConfigurableEngine, Engine, Outcome
 from targets.engine.table import CommandSpec, find, merged
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.log.interface import Directory, TransactionLog
-from targets.memorydb_py.node.access.guard import Guard
+from targets.memorydb_py.node.access.enforcement import AclEnforcer
 from targets.memorydb_py.node.access.users import Users
-from targets.memorydb_py.node.activity import Activity
-from targets.memorydb_py.node.admission import CLUSTERDOWN, Admission, Pauses, without_restricted
-from targets.memorydb_py.node.atomic import TransactionExecutor
-from targets.memorydb_py.node.blocking import Blocking, Waits
-from targets.memorydb_py.node.caches import TrackingTable
-from targets.memorydb_py.node.channels import Channels, messages_of
-from targets.memorydb_py.node.cluster import Cluster
+from targets.memorydb_py.node.admission import (
+    CLUSTERDOWN,
+    AdmissionControl,
+    ClientPause,
+    without_restricted,
+)
+from targets.memorydb_py.node.blocking import Blocking, WaitingClients
+from targets.memorydb_py.node.channels import PubSubChannels, keyspace_notifications
+from targets.memorydb_py.node.client_tracking import TrackingTable
+from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.execution import Execution
-from targets.memorydb_py.node.expiry import Expiry
-from targets.memorydb_py.node.fast_paths import FastReads, create_native_fast_path
-from targets.memorydb_py.node.moving.mover import Mover
+from targets.memorydb_py.node.expiry import ExpiryCron
+from targets.memorydb_py.node.fast_paths import FastGetHandler, create_native_fast_path
+from targets.memorydb_py.node.monitoring import CommandMonitoring
+from targets.memorydb_py.node.moving.coordinator import MigrationCoordinator
 from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
-from targets.memorydb_py.node.scripts import Scripts
+from targets.memorydb_py.node.scripts import ScriptRunner
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.tracker import Tracker
+from targets.memorydb_py.node.transactions import TransactionExecutor
 from targets.servers.engine_queue import EngineWorkQueue
 from targets.servers.fast_path import NativeFastPath
 from targets.servers.session import SessionScheduler
@@ -53,7 +58,7 @@ UNBLOCKED = Error(
 COMMANDS_PER_CLOCK_READ = 16  # fast commands executed between two clock reads
 MAX_FAST_COMMAND_NS = 100_000  # assumed upper bound on the duration of a fast command
 # The commands that execute immediately between MULTI and EXEC, as in Redis.
-_NOT_QUEUED = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
+_UNQUEUED_COMMANDS = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
 
 # A handler for a command that the node implements itself. It must reply, or block the session.
 Run = Callable[["Node", Connection, Command], None]
@@ -92,82 +97,86 @@ class Node:
         self.committed = 0
         self.parked = 0
         self.since = 0.0  # the loop time at which the node started
-        if isinstance(engine, Adjustable):
+        if isinstance(engine, ConfigurableEngine):
             engine.answer_as(settings.version)
         self.own = without_restricted(commands) if settings.restricted_commands else commands
         self.encodings = DEFAULT
         self.unheeded: dict[str, str] = {}  # CONFIG SET parameters that are accepted but ignored
         self.first_memory = context.usage().memory
         self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, self.own])
-        plain = {name: spec for name, spec in engine.commands.items() if not spec.compound}
+        plain = {n: c for n, c in engine.commands.items() if not c.is_container_or_subcommand}
         self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
-        self._lane = lane = EngineWorkQueue(self._engine_failed)
+        self._engine_queue = lane = EngineWorkQueue(self._exit_on_engine_failure)
         self.front: NativeFastPath | None = None
-        self._accepted = 0
-        self._ending: asyncio.Task[Any] | None = None
-        self._waiters: dict[int, list[Callable[[int], None]]] = {}
+        self._last_client_id = 0
+        self._handover_task: asyncio.Task[Any] | None = None
+        self._commit_waiters: dict[int, list[Callable[[int], None]]] = {}
 
         directory = log if isinstance(log, Directory) else None
         self.statistics = Statistics()
         self.turns = SessionScheduler(host.spent_ns)
-        self.cluster = Cluster(context, host.name)
+        self.cluster = ClusterView(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
         # Rules may name restricted commands, so that one ACL file serves both kinds of node.
         users = Users({**commands, **self.table}, settings.requirepass, context.users)
-        self.guard = Guard(
+        self.guard = AclEnforcer(
             users, self.time_ms, lambda s: s.client_list_line(host.spent_ns()).encode()
         )
-        self.activity = Activity(host, self.statistics)
-        self.caches = TrackingTable(self, self._authority)
-        self.pauses = Pauses(engine, self.table)
-        self.scripts = Scripts(self)
-        self.channels = Channels(directory)
+        self.activity = CommandMonitoring(host, self.statistics)
+        self.caches = TrackingTable(self, self._cache_validity_token)
+        self.pauses = ClientPause(engine, self.table)
+        self.scripts = ScriptRunner(self)
+        self.channels = PubSubChannels(directory)
         self.transactions = Transactions(engine.keys)
         self.blocking = Blocking(self, lane)
-        self.waits = Waits(self, log.report_at)
+        self.waits = WaitingClients(self, log.report_at)
         self.routing = Routing(self)
         self.news = NodeAnnouncer(self, directory)
-        self.mover = Mover(self, logs)
-        self.admission = Admission(self)
+        self.mover = MigrationCoordinator(self, logs)
+        self.admission = AdmissionControl(self)
         self.execution = Execution(self, lane)
         self.atomic = TransactionExecutor(self, lane)
-        self._strings = FastReads(host, engine, tracker, self.statistics)
+        self._fast_gets = FastGetHandler(host, engine, tracker, self.statistics)
         self.apply_settings(settings)
         if directory is not None:
-            directory.hear(self.news.on_announcements, self.channels.hear)
+            directory.hear(self.news.on_announcements, self.channels.deliver_relayed)
 
     async def run(self) -> None:
         """Serve until the process ends."""
         self.since = asyncio.get_running_loop().time()
         if self.context.has_sockets and self.settings.native_front:
-            self.front = create_native_fast_path(self, self._lane)
+            self.front = create_native_fast_path(self, self._engine_queue)
         await self.host.serve(
-            self.front.protocol_factory(self._accept) if self.front else self._accept
+            self.front.protocol_factory(self._create_connection)
+            if self.front
+            else self._create_connection
         )
-        await asyncio.gather(self.shard.run(), Expiry(self, self._lane).run(), self.mover.run())
+        await asyncio.gather(
+            self.shard.run(), ExpiryCron(self, self._engine_queue).run(), self.mover.run()
+        )
 
     def apply_settings(self, settings: Settings) -> None:
         """Apply new settings and the current `encodings`."""
         self.settings = settings
         self.activity.apply_settings(settings)
         letters = settings.notify_keyspace_events
-        if isinstance(self.engine, Adjustable):
+        if isinstance(self.engine, ConfigurableEngine):
             self.engine.adjust(self.encodings, events="K" in letters or "E" in letters)
         # Fast paths bypass keymiss events and per-command timing, so either setting disables them.
-        self._notes_reads = "m" in letters or self.activity.long_ns < MAX_FAST_COMMAND_NS
+        self._must_observe_reads = "m" in letters or self.activity.long_ns < MAX_FAST_COMMAND_NS
 
     @property
-    def ordinary(self) -> bool:
+    def allows_fast_paths(self) -> bool:
         """Whether fast paths are allowed: no monitor, pause or limit needs to see each command."""
-        watched = self.activity.monitors_all or self.pauses.timer or self._notes_reads
+        watched = self.activity.has_full_monitor or self.pauses.timer or self._must_observe_reads
         return not (watched or self.settings.maxmemory)
 
-    def waiting_replies(self) -> int:
+    def count_waiting_replies(self) -> int:
         """Return the number of replies that wait for the log."""
         return self.parked if self.front is None else self.parked + self.front.core.held()
 
-    def _authority(self) -> Hashable:
+    def _cache_validity_token(self) -> Hashable:
         """Return a value that changes whenever another node may start to accept this node's
         writes."""
         shard = self.shard
@@ -184,17 +193,19 @@ class Node:
         return self.admission.serving
 
     @staticmethod
-    def _engine_failed(error: BaseException) -> None:
+    def _exit_on_engine_failure(error: BaseException) -> None:
         """Exit, because it is unknown whether the failed engine executed the command."""
         raise SystemExit(f"engine: {type(error).__name__}: {error}") from error
 
     # --- connections
 
-    def _accept(self) -> Connection:
-        self._accepted += 1
+    def _create_connection(self) -> Connection:
+        self._last_client_id += 1
         self.statistics.connections += 1
         users = self.guard.users
-        session = Connection(self, self._accepted, users.default, trusted=users.allow_anonymous)
+        session = Connection(
+            self, self._last_client_id, users.default, trusted=users.allow_anonymous
+        )
         session.active_ns = self.host.spent_ns()
         return session
 
@@ -204,11 +215,11 @@ class Node:
     def end(self, session: Connection) -> None:
         self.sessions.pop(session.number, None)
         self.transactions.unwatch(session)
-        self.channels.forget(session)
+        self.channels.unsubscribe_all(session)
         self.blocking.remove(session)
-        self.waits.forget(session)
-        self.caches.end(session)
-        self.pauses.forget(session)
+        self.waits.remove_session(session)
+        self.caches.disable_tracking(session)
+        self.pauses.remove_session(session)
         self.activity.stop_monitoring(session)
 
     def over_limit(self, session: Connection, size: int) -> bool:
@@ -225,58 +236,62 @@ class Node:
 
     def handle(self, session: Connection, todo: deque[Command]) -> None:
         session.active_ns = self.host.spent_ns()
-        if self._lane.busy and not self.scripts.busy:
+        if self._engine_queue.busy and not self.scripts.busy:
             if self.scripts.running is not None:
-                self.scripts.hold(session)
+                self.scripts.block_during_script(session)
             else:
                 session.block()
-                self._lane.when_free(session.unblock)
+                self._engine_queue.when_free(session.unblock)
             return
         # Check the lease now, because the request may have waited in a buffer while the lease
         # expired.
         self.admission.check_lease()
         try:
-            self._handle_all(session, todo)
+            self._handle_pipeline(session, todo)
         except Exception:
             # A partly executed command may have changed data that is not in the log.
             self.shard.demote()
             raise
 
-    def _handle_all(self, session: Connection, todo: deque[Command]) -> None:
+    def _handle_pipeline(self, session: Connection, todo: deque[Command]) -> None:
         """Execute a client's pending commands until it blocks or its time slice ends."""
-        admission, done, look = self.admission, 0, COMMANDS_PER_CLOCK_READ
-        usual = session.can_use_fast_path and self.ordinary and not self.scripts.busy
+        admission, done, clock_check_at = self.admission, 0, COMMANDS_PER_CLOCK_READ
+        use_fast_path = (
+            session.can_use_fast_path and self.allows_fast_paths and not self.scripts.busy
+        )
         while True:
-            if usual and admission.serving and admission.whole and todo[0][0] == b"GET":
-                done += self._strings.answer(session, todo)
+            if use_fast_path and admission.serving and admission.whole and todo[0][0] == b"GET":
+                done += self._fast_gets.serve_gets(session, todo)
             if todo:
                 command = todo.popleft()
                 done += 1
                 spec = self._plain.get(command[0])
-                if usual and spec is not None and spec.fits(command):
+                if use_fast_path and spec is not None and spec.has_valid_arity(command):
                     session.last_command = spec.name
                     self.execution.execute(session, command, spec)
                     if spec.name not in admission.brief:
                         # The command may have been slow, so check the time slice now.
-                        look = 0
+                        clock_check_at = 0
                 else:
-                    self._handle_any(session, command)
-                    usual, look = (
-                        session.can_use_fast_path and self.ordinary and not self.scripts.busy,
+                    self._handle_on_slow_path(session, command)
+                    use_fast_path, clock_check_at = (
+                        session.can_use_fast_path
+                        and self.allows_fast_paths
+                        and not self.scripts.busy,
                         0,
                     )
-            if not todo or session.blocked or session.full:
+            if not todo or session.blocked or session.is_output_full:
                 break
-            if done >= look:
+            if done >= clock_check_at:
                 self.host.charge(done)
                 self.statistics.commands += done
-                done, look = 0, COMMANDS_PER_CLOCK_READ
+                done, clock_check_at = 0, COMMANDS_PER_CLOCK_READ
                 if self.turns.over():
                     break
         self.host.charge(done)
         self.statistics.commands += done
 
-    def _handle_any(self, session: Connection, command: Command) -> None:
+    def _handle_on_slow_path(self, session: Connection, command: Command) -> None:
         """Handle a command of any kind: the node's own, an unknown command, or one inside MULTI."""
         tracking = session.tracking if session.queued is None else None
         # CLIENT CACHING applies to the next command or transaction only. A postponed command keeps
@@ -289,19 +304,19 @@ class Node:
 
     def _dispatch(self, session: Connection, command: Command) -> None:
         spec = find(self.table, command)
-        error = self.admission.refusal(session, command, spec)
+        error = self.admission.validation_error(session, command, spec)
         if spec is not None:
             session.last_command = spec.name
             if error is None and self.scripts.busy and "allow_busy" not in spec.flags:
-                error = self.scripts.refusal()
+                error = self.scripts.busy_error()
             if error is not None:
                 self.statistics.by_name[spec.name].rejected += 1
             elif self.pauses.postpone_if_paused(session, command, spec):
                 return
         if session.queued is not None and not (
-            spec is not None and spec.fits(command) and spec.name in _NOT_QUEUED
+            spec is not None and spec.has_valid_arity(command) and spec.name in _UNQUEUED_COMMANDS
         ):
-            self._queue(session, command, spec, error)
+            self._queue_in_transaction(session, command, spec, error)
         elif error is not None and session.queued is not None and session.last_command == "EXEC":
             self.transactions.end(session)
             session.reply(exec_abort_error(error))
@@ -309,19 +324,21 @@ class Node:
             session.reply(error)
         else:
             assert spec is not None
-            self._execute_any(session, command, spec)
+            self._execute_validated(session, command, spec)
 
-    def _execute_any(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> None:
+    def _execute_validated(
+        self, session: Connection, command: Command, spec: CommandSpec[Any]
+    ) -> None:
         if spec.name.encode() in self.own:
-            self.run_own(session, command)
+            self.run_node_command(session, command)
         elif self.scripts.busy:
-            session.reply(self.scripts.answer(spec.name))
+            session.reply(self.scripts.handle_while_busy(spec.name))
         elif spec.name == "PING" and session.in_subscriber_mode:
             session.reply([b"pong", command[1] if len(command) > 1 else b""])
         else:
             self.execution.execute(session, command, spec)
 
-    def run_own(self, session: Connection, command: Command) -> None:
+    def run_node_command(self, session: Connection, command: Command) -> None:
         """Execute a command that the node implements itself, not the engine."""
         spec = find(self.table, command)
         assert spec is not None
@@ -333,7 +350,7 @@ class Node:
             if self.activity.monitors:
                 self.activity.feed_monitors(session.address(), spec, command)
 
-    def _queue(
+    def _queue_in_transaction(
         self,
         session: Connection,
         command: Command,
@@ -343,8 +360,8 @@ class Node:
         """Queue a command after MULTI, or abort the transaction."""
         if error is None and spec is not None:
             error = NOT_ALLOWED if "no_multi" in spec.flags else None
-            error = error or self.admission.redirect(session, command, spec)
-        if error is CLUSTERDOWN and self.admission.waits_for_renewal(session, command):
+            error = error or self.admission.routing_error(session, command, spec)
+        if error is CLUSTERDOWN and self.admission.postpone_if_lease_in_doubt(session, command):
             return
         if error is CLUSTERDOWN:
             sometimes("a transaction lost its primary before EXEC")
@@ -355,13 +372,15 @@ class Node:
     # --- events from the shard
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None:
-        self._waiters.setdefault(position, []).append(then)
+        self._commit_waiters.setdefault(position, []).append(then)
 
-    def commit(self, position: int) -> None:
+    def on_commit(self, position: int) -> None:
         before, self.committed = self.committed, position
         if position < before:
-            raise Broken(f"the number of committed entries decreased from {before} to {position}")
-        waiters = self._waiters
+            raise InvariantViolation(
+                f"the number of committed entries decreased from {before} to {position}"
+            )
+        waiters = self._commit_waiters
         if waiters:
             for each in range(before + 1, position + 1):
                 for then in waiters.pop(each, ()):
@@ -375,43 +394,45 @@ class Node:
             if session.front is not None:
                 session.front.recall()
 
-    def applied(self, outcome: Outcome) -> None:
-        self.execution.touch(outcome.writes)
+    def on_entry_applied(self, outcome: Outcome) -> None:
+        self.execution.signal_modified_keys(outcome.writes)
         if self.caches.clients:
-            self.caches.wrote(None, outcome)
+            self.caches.invalidate_written_keys(None, outcome)
         if self.blocking.ready:
-            self.blocking.serve()
+            self.blocking.schedule_ready_keys()
 
-    def publish(self, outcome: Outcome) -> None:
-        events = messages_of(outcome.events, self.settings.notify_keyspace_events)
+    def deliver_entry_messages(self, outcome: Outcome) -> None:
+        events = keyspace_notifications(outcome.events, self.settings.notify_keyspace_events)
         self.channels.deliver([*outcome.messages, *events])
 
-    def skipped(self) -> None:
+    def on_messages_skipped(self) -> None:
         """Disconnect subscribers: they would miss messages without knowing it."""
         for session in list(self.sessions.values()):
             if session.subscriptions:
                 session.abort()
 
-    def moved(self, positions: Mapping[str, int]) -> None:
-        self.mover.moved(positions)
+    def on_replica_positions(self, positions: Mapping[str, int]) -> None:
+        self.mover.update_follower_positions(positions)
         nodes = self.cluster.nodes_of(self.context.shard)
-        self.waits.moved({name: n for name, n in positions.items() if name in nodes})
+        self.waits.update_replica_positions(
+            {name: n for name, n in positions.items() if name in nodes}
+        )
 
     def on_topology_change(self) -> None:
         self.news.announce_change()
         self.caches.check()
 
-    def demoted(self) -> None:
+    def on_demotion(self) -> None:
         """End the commands that were waiting on this node as the primary.
 
         Clients in WAIT or with uncommitted replies are disconnected, because their outcome is
         unknown. Clients blocked on a key receive an error, because their commands did not execute.
         """
         self.admission.serving = False
-        self.mover.demoted()
+        self.mover.on_demotion()
         self.waits.positions = {}
         self.reclaim_held_replies()
-        self._waiters.clear()
+        self._commit_waiters.clear()
         for session in list(self.sessions.values()):
             # The data will be rebuilt, so every WATCH must fail.
             session.touched = session.touched or bool(session.watched)
@@ -426,24 +447,28 @@ class Node:
 
     # --- planned failover and shutdown
 
-    def hand_over(self, successor: str | None) -> None:
+    def start_planned_failover(self, successor: str | None) -> None:
         """Stop serving and release the lease to `successor`, or to any node if that is None."""
         self.admission.serving = False
         was_primary = self.shard.stop_serving()
-        self.mover.demoted()
+        self.mover.on_demotion()
         self.caches.check()
         if was_primary:
-            self._ending = asyncio.get_running_loop().create_task(self.shard.hand_over(successor))
+            self._handover_task = asyncio.get_running_loop().create_task(
+                self.shard.release_lease(successor)
+            )
 
     def shut_down(self) -> None:
         """Exit gracefully: commit pending writes and hand over to the most up-to-date replica."""
         sometimes("a node shut down gracefully")
-        positions, self._ending = self.waits.positions, None
-        self.hand_over(max(positions, key=lambda name: positions[name], default=None))
+        positions, self._handover_task = self.waits.positions, None
+        self.start_planned_failover(max(positions, key=lambda name: positions[name], default=None))
 
-        async def end(handing_over: asyncio.Task[Any] | None) -> None:
+        async def exit_after_handover(handing_over: asyncio.Task[Any] | None) -> None:
             if handing_over is not None:
                 await handing_over
             raise SystemExit(0)
 
-        self._ending = asyncio.get_running_loop().create_task(end(self._ending))
+        self._handover_task = asyncio.get_running_loop().create_task(
+            exit_after_handover(self._handover_task)
+        )

@@ -25,15 +25,15 @@ from greenlet import getcurrent, greenlet
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import OK, Command, Error, Map
-from targets.engine.lua.functions import statistics
+from targets.engine.lua.functions import function_stats_reply
 from targets.engine.lua.scripts import READ_ONLY
-from targets.engine.protocol import Context, Engine, Outcome, Scripted
+from targets.engine.protocol import Context, Engine, Outcome, ScriptingEngine
 from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, CommandSpec, find
-from targets.memorydb_py.node.access.guard import Guard
-from targets.memorydb_py.node.activity import Activity
-from targets.memorydb_py.node.admission import Admission
-from targets.memorydb_py.node.caches import TrackingTable
+from targets.memorydb_py.node.access.enforcement import AclEnforcer
+from targets.memorydb_py.node.admission import AdmissionControl
+from targets.memorydb_py.node.client_tracking import TrackingTable
 from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import slot_of
@@ -48,7 +48,7 @@ UNKILLABLE = Error(
     "command."
 )
 OTHER_SLOT = Error("ERR Script attempted to access keys that do not hash to the same slot")
-_DENIED = {
+_ACL_DENIAL_MESSAGES = {
     "command": "can't run this command or subcommand",
     "key": "can't access at least one of the keys mentioned in the command arguments",
     "channel": "can't publish to the channel mentioned in the command",
@@ -56,7 +56,7 @@ _DENIED = {
 
 
 class ScriptNode(Protocol):
-    """The part of a node that `Scripts` uses."""
+    """The part of a node that `ScriptRunner` uses."""
 
     host: Host
     engine: Engine
@@ -64,15 +64,15 @@ class ScriptNode(Protocol):
     shard: Shard
     table: Mapping[bytes, CommandSpec[Any]]
     own: Mapping[bytes, CommandSpec[Any]]
-    guard: Guard
-    admission: Admission
-    activity: Activity
+    guard: AclEnforcer
+    admission: AdmissionControl
+    activity: CommandMonitoring
     caches: TrackingTable
     statistics: Statistics
 
 
 class RunningScript:
-    """A running script; implements the engine's `Caller`.
+    """A running script; implements the engine's `ScriptHost`.
 
     Attributes:
         ended: The error with which the script must abort, or None.
@@ -86,14 +86,14 @@ class RunningScript:
         self.command = command
         self.is_function = spec.name in FUNCTIONS
         self.began_ns = node.host.spent_ns()
-        self.pauses = not node.shard.moves.under_way
+        self.pauses = not node.shard.moves.has_open_migrations
         self.wrote = False
         self.ended: Error | None = None
         self.position = 0
         self._node = node
         self._session = session
         self._keys = spec.keys_of(command)
-        self._first = self._keys[0] if self._keys else None
+        self._first_key = self._keys[0] if self._keys else None
 
     def pause(self, *, wrote: bool) -> None:
         self.wrote = wrote
@@ -103,12 +103,14 @@ class RunningScript:
         if self.ended is not None:
             raise self.ended
 
-    def may(self, command: Command) -> bool:
+    def is_allowed(self, command: Command) -> bool:
         spec = find(self._node.table, command)
         if spec is None:
             name = "server" if self._node.settings.version.kind == "valkey" else "redis"
             raise Error(f"ERR Invalid command passed to {name}.acl_check_cmd()")
-        return spec.fits(command) and self._session.user.denial(spec, command) is None
+        return (
+            spec.has_valid_arity(command) and self._session.user.find_denial(spec, command) is None
+        )
 
     def call(
         self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
@@ -117,8 +119,8 @@ class RunningScript:
         spec = find(node.table, command)
         if spec is None:
             return run(command)
-        error = self._refusal(command, spec, one_slot=one_slot)
-        error = error or (None if may_grow else node.admission.out_of_memory(spec))
+        error = self._validation_error(command, spec, one_slot=one_slot)
+        error = error or (None if may_grow else node.admission.oom_error(spec))
         if error is not None:
             node.statistics.by_name[spec.name].rejected += 1
             return error
@@ -136,26 +138,30 @@ class RunningScript:
             # Before Redis 7.2, a read in a script also tracks all the keys that the script
             # declared.
             declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys
-            node.caches.read(session, (*declared, *spec.keys_of(command)))
+            node.caches.record_read(session, (*declared, *spec.keys_of(command)))
         return reply
 
-    def _refusal(self, command: Command, spec: CommandSpec[Any], *, one_slot: bool) -> Error | None:
-        if not spec.fits(command):
+    def _validation_error(
+        self, command: Command, spec: CommandSpec[Any], *, one_slot: bool
+    ) -> Error | None:
+        if not spec.has_valid_arity(command):
             return WRONG_NUMBER_IN_SCRIPT
         if spec.noscript:
             return Error(FORBIDDEN)
         if not self._session.user.allows_all:
-            denial = self._node.guard.denial(self._session, spec, command, b"lua")
+            denial = self._node.guard.check_and_log(self._session, spec, command, b"lua")
             if denial is not None:
-                return Error(f"ERR The user executing the script {_DENIED[denial.reason]}")
+                return Error(
+                    f"ERR The user executing the script {_ACL_DENIAL_MESSAGES[denial.reason]}"
+                )
         for key in spec.keys_of(command) if one_slot else ():
-            self._first = key if self._first is None else self._first
-            if slot_of(key) != slot_of(self._first):
+            self._first_key = key if self._first_key is None else self._first_key
+            if slot_of(key) != slot_of(self._first_key):
                 return OTHER_SLOT
         return None
 
 
-class Scripts:
+class ScriptRunner:
     """Runs scripts in greenlets, and handles other clients while a script is paused.
 
     Attributes:
@@ -175,27 +181,29 @@ class Scripts:
     ) -> Outcome | Awaitable[Outcome]:
         """Execute a script command, with the same contract as `Engine.execute`."""
         # Copy the context, because the shared object changes while the script is paused.
-        own = copy(context)
-        own.caller = running = RunningScript(self._node, session, command, spec)
-        script = greenlet(self._run)
-        outcome: Outcome | Awaitable[Outcome] = script.switch(running, own, context)
+        script_context = copy(context)
+        script_context.caller = running = RunningScript(self._node, session, command, spec)
+        script = greenlet(self._run_in_greenlet)
+        outcome: Outcome | Awaitable[Outcome] = script.switch(running, script_context, context)
         if script.dead:
             return outcome
         sometimes("a script paused")
         self.running = running
-        return self._finish(script, running, self._node.shard.progress.generation)
+        return self._resume_until_done(script, running, self._node.shard.progress.generation)
 
-    def _run(
-        self, running: RunningScript, own: Context, shared: Context
+    def _run_in_greenlet(
+        self, running: RunningScript, script_context: Context, shared: Context
     ) -> Outcome | Awaitable[Outcome]:
-        outcome = self._node.engine.execute(running.command, own)
-        shared.room = own.room  # the remaining size budget of an enclosing transaction
+        outcome = self._node.engine.execute(running.command, script_context)
+        shared.room = script_context.room  # the remaining size budget of an enclosing transaction
         if isinstance(outcome, Outcome) and running.position > self._node.shard.tracker.committed:
             # Make the reply wait for all uncommitted entries, which include `running.position`.
             outcome.whole = True
         return outcome
 
-    async def _finish(self, script: greenlet, running: RunningScript, generation: int) -> Outcome:
+    async def _resume_until_done(
+        self, script: greenlet, running: RunningScript, generation: int
+    ) -> Outcome:
         host, loop = self._node.host, asyncio.get_running_loop()
         try:
             while True:
@@ -204,20 +212,20 @@ class Scripts:
                 # Resume by a timer, as `SessionScheduler` does, so that other work runs first.
                 loop.call_later(0, turn.set_result, None)
                 await turn
-                self._watch(running, generation)
+                self._enforce_time_limits(running, generation)
                 outcome: Outcome = script.switch()
                 if script.dead:
                     return outcome
         finally:
             self.running, self.busy = None, False
-            self._wake()
+            self._unblock_waiting_clients()
 
-    def _watch(self, running: RunningScript, generation: int) -> None:
+    def _enforce_time_limits(self, running: RunningScript, generation: int) -> None:
         node = self._node
         ms = self.duration_ms()
         if not self.busy and ms >= node.settings.busy_reply_threshold:
             self.busy = True
-            self._wake()
+            self._unblock_waiting_clients()
         if ms >= node.settings.script_limit_ms and running.ended is None:
             running.ended = TOO_LONG
             if running.wrote:
@@ -232,17 +240,17 @@ class Scripts:
 
     # --- other clients
 
-    def hold(self, session: Connection) -> None:
+    def block_during_script(self, session: Connection) -> None:
         """Block a client until the script ends or exceeds the BUSY threshold."""
         session.block()
         self._waiting.append(session)
 
-    def _wake(self) -> None:
+    def _unblock_waiting_clients(self) -> None:
         waiting, self._waiting = self._waiting, []
         for session in waiting:
             session.unblock()
 
-    def refusal(self) -> Error:
+    def busy_error(self) -> Error:
         """Return the BUSY error that other clients receive while a long script runs."""
         assert self.running is not None
         kind = "FUNCTION" if self.running.is_function else "SCRIPT"
@@ -251,17 +259,17 @@ class Scripts:
             "SHUTDOWN NOSAVE."
         )
 
-    def answer(self, name: str) -> Any:
+    def handle_while_busy(self, name: str) -> Any:
         """Execute SCRIPT KILL, FUNCTION KILL or FUNCTION STATS while the engine is busy."""
         running, engine = self.running, self._node.engine
         assert running is not None
-        assert isinstance(engine, Scripted)
+        assert isinstance(engine, ScriptingEngine)
         if name.startswith("FUNCTION") != running.is_function:
-            return self.refusal()
+            return self.busy_error()
         if name == "FUNCTION|STATS":
             fields = running.command[1], list(running.command), self.duration_ms()
             named = Map(zip((b"name", b"command", b"duration_ms"), fields, strict=True))
-            return statistics(*engine.scripts()[1:], named)
+            return function_stats_reply(*engine.scripts()[1:], named)
         if running.wrote:
             return UNKILLABLE
         running.ended = KILLED

@@ -9,11 +9,16 @@ from dataclasses import dataclass, fields
 from targets.engine.version import REFERENCE, Version
 from targets.memorydb_py.node.channels import normalize_event_flags
 from targets.servers.options import option
-from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits, size_of
+from targets.servers.output_limits import (
+    DEFAULT_OUTPUT_LIMITS,
+    OutputLimit,
+    parse_byte_size,
+    parse_output_limits,
+)
 
 ENGINE_VERSION = 4  # Increase this when effects change in a way that older nodes cannot apply.
 VERSIONS = {"redis-7.0": REFERENCE, "valkey-8.0": Version("valkey", (8, 0))}
-MARGIN_MS = 20  # safety margin between the end of a lease and the earliest campaign
+BACKOFF_MARGIN_MS = 20  # safety margin between the end of a lease and the earliest campaign
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,7 +46,7 @@ class Settings:
     )
     requirepass: str = option("", "the password that clients must send")
     client_output_buffer_limit: str = option(
-        DEFAULT, "output buffer sizes at which a client is disconnected, as in Redis"
+        DEFAULT_OUTPUT_LIMITS, "output buffer sizes at which a client is disconnected, as in Redis"
     )
     engine_version: int = option(
         ENGINE_VERSION,
@@ -87,18 +92,20 @@ class Settings:
         """The version of Redis or Valkey that `answers_as` names."""
         return VERSIONS[self.answers_as]
 
-    def backoff_of(self, lease_ms: int) -> int:
+    def backoff_for_lease(self, lease_ms: int) -> int:
         """Return how many ms a replica must wait after observing a lease of `lease_ms`."""
         if lease_ms <= self.lease_ms:
             return self.backoff_ms
         # Assume that the primary's clock is slow and the replica's clock is fast.
         drift = self.drift_percent / 100
-        return max(self.backoff_ms, math.ceil((lease_ms / (1 - drift) + MARGIN_MS) * (1 + drift)))
+        return max(
+            self.backoff_ms, math.ceil((lease_ms / (1 - drift) + BACKOFF_MARGIN_MS) * (1 + drift))
+        )
 
     @property
     def output_limits(self) -> Mapping[str, OutputLimit]:
         """How many bytes of replies a client may leave unread, by its class."""
-        return output_limits(self.client_output_buffer_limit)
+        return parse_output_limits(self.client_output_buffer_limit)
 
     @property
     def renew_ms(self) -> int:
@@ -115,7 +122,9 @@ class Settings:
                 raise ValueError(
                     f"{name}: unknown option for a memorydb node; choose from: {', '.join(known)}"
                 )
-            given[known[name].name] = text if name in _TEXTS else _number(name, text)
+            given[known[name].name] = (
+                text if name in _STRING_OPTIONS else _parse_integer_option(name, text)
+            )
         settings = cls(**given)  # type: ignore[arg-type]
         settings.check()
         return settings
@@ -126,7 +135,7 @@ class Settings:
         The backoff measured by a fast clock must exceed the lease measured by a slow clock.
         """
         try:
-            output_limits(self.client_output_buffer_limit)
+            parse_output_limits(self.client_output_buffer_limit)
         except ValueError as e:
             raise ValueError(f"client-output-buffer-limit: {e}") from e
         try:
@@ -136,7 +145,7 @@ class Settings:
         if self.answers_as not in VERSIONS:
             raise ValueError(f"answers-as={self.answers_as}: expected {' or '.join(VERSIONS)}")
         drift = self.drift_percent / 100
-        longest = self.lease_ms / (1 - drift) + MARGIN_MS
+        longest = self.lease_ms / (1 - drift) + BACKOFF_MARGIN_MS
         low = math.ceil(longest * (1 + drift))
         if self.backoff_ms < low:
             raise ValueError(
@@ -146,8 +155,13 @@ class Settings:
             )
 
 
-_TEXTS = ("requirepass", "client-output-buffer-limit", "answers-as", "notify-keyspace-events")
-_BOUNDS = {
+_STRING_OPTIONS = (
+    "requirepass",
+    "client-output-buffer-limit",
+    "answers-as",
+    "notify-keyspace-events",
+)
+_OPTION_BOUNDS = {
     "drift-percent": (0, 50), "lease-ms": (50, 60_000), "max-record-bytes": (1, 512 << 20),
     "busy-reply-threshold": (0, 2**40), "slowlog-log-slower-than": (-1, 2**40),
     "slowlog-max-len": (0, 2**40), "latency-monitor-threshold": (0, 2**40),
@@ -156,13 +170,13 @@ _BOUNDS = {
 }  # fmt: skip
 
 
-def _number(name: str, text: str) -> int:
+def _parse_integer_option(name: str, text: str) -> int:
     if name == "maxmemory":
         try:
-            return size_of(text.lower())
+            return parse_byte_size(text.lower())
         except ValueError as e:
             raise ValueError(f"maxmemory: {e}") from e
-    low, high = _BOUNDS.get(name, (1, 2**40))
+    low, high = _OPTION_BOUNDS.get(name, (1, 2**40))
     if not text.removeprefix("-").isdecimal() or len(text) > 20 or not low <= int(text) <= high:
         raise ValueError(f"{name}={text}: expected a whole number between {low} and {high}")
     return int(text)

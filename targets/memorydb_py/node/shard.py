@@ -17,18 +17,18 @@ from harness.points import sometimes
 from targets.engine.protocol import Engine
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import TransactionLog
-from targets.memorydb_py.node.appends import Appends
-from targets.memorydb_py.node.election import Election
+from targets.memorydb_py.node.appends import AppendPipeline
+from targets.memorydb_py.node.election import PrimaryElection
 from targets.memorydb_py.node.follower import Follower, FollowerListener
 from targets.memorydb_py.node.lease import Lease
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.node.tracker import Progress, Tracker
-from targets.memorydb_py.slots.moves import Moves
-from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, to_text
-from targets.memorydb_py.snapshots.objects import ObjectStore
+from targets.memorydb_py.node.tracker import LogProgress, Tracker
+from targets.memorydb_py.slots.migrations import MigrationState
+from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, format_slot_ranges
+from targets.memorydb_py.snapshots.object_store import ObjectStore
 from targets.servers.engine_queue import EngineWorkQueue
 
-WATCH_S = 0.02
+ROLE_CHECK_INTERVAL_S = 0.02
 LEADERSHIP_TRANSFER_TIMEOUT_S = 5.0
 # With more bytes in flight, renewals are slow to commit, so the primary requests a long lease.
 LONG_LEASE_BACKLOG_BYTES = 8 << 20
@@ -36,14 +36,14 @@ LONG_LEASE_BACKLOG_BYTES = 8 << 20
 Role = Literal["replica", "primary", "releasing"]
 
 
-class Owner(FollowerListener, Protocol):
+class ShardListener(FollowerListener, Protocol):
     """What a node implements to be notified by its `Shard`."""
 
-    def commit(self, position: int) -> None:
+    def on_commit(self, position: int) -> None:
         """Send the replies that waited for entries up to `position`, which are now committed."""
         ...
 
-    def moved(self, positions: Mapping[str, int]) -> None:
+    def on_replica_positions(self, positions: Mapping[str, int]) -> None:
         """Handle new applied positions of the replicas."""
         ...
 
@@ -63,7 +63,7 @@ class Shard:
         log: TransactionLog,
         tracker: Tracker,
         settings: Settings,
-        owner: Owner,
+        owner: ShardListener,
         lane: EngineWorkQueue,
         objects: ObjectStore | None = None,
         slots: Sequence[Range] = EVERY_SLOT,
@@ -77,15 +77,16 @@ class Shard:
         self.role: Role = "replica"
         self.log = log
         self.tracker = tracker
-        self.progress = Progress()
-        self.moves = Moves(engine)
+        self.progress = LogProgress()
+        self.moves = MigrationState(engine)
         self._first_slots = slots
         self._host = host
-        self._owner = owner
-        self.election = Election(host, log, self.progress, settings)
-        self.lease = Lease(host, settings, self._renew)
-        self.appends = Appends(host, log, self.progress, tracker, settings.renew_ms, owner.commit,
-                               self.demote)  # fmt: skip
+        self._listener = owner
+        self.election = PrimaryElection(host, log, self.progress, settings)
+        self.lease = Lease(host, settings, self._append_renewal)
+        self.appends = AppendPipeline(
+            host, log, self.progress, tracker, settings.renew_ms, owner.on_commit, self.demote
+        )
         self.follower = Follower(host, engine, log, self.progress, tracker, self.moves,
                                  self.election, settings, lane, owner, objects)  # fmt: skip
 
@@ -100,18 +101,18 @@ class Shard:
 
     async def run(self) -> None:
         """Follow the log, campaign, and renew the lease, until the process ends."""
-        self.follower.begin()
+        self.follower.start_rebuild()
         while True:
-            await asyncio.sleep(WATCH_S)
+            await asyncio.sleep(ROLE_CHECK_INTERVAL_S)
             if self.role == "primary":
-                self._keep_lease()
+                self._renew_lease_or_demote()
             elif self.role == "replica" and self.follower.ready and self.election.may_campaign():
-                await self._campaign()
+                await self._try_to_become_primary()
 
     # --- promotion
 
-    async def _campaign(self) -> None:
-        slots = None if self.slots.known else to_text(self._first_slots)
+    async def _try_to_become_primary(self) -> None:
+        slots = None if self.slots.known else format_slot_ranges(self._first_slots)
         won = await self.election.campaign(slots)
         if won is None:
             return
@@ -122,31 +123,33 @@ class Shard:
             sometimes("a replica took over from an earlier primary")
         # The follower may already have applied this node's own leadership entry.
         if progress.n < entry.last:
-            progress.add(entry)
+            progress.advance_past(entry)
         progress.generation += 1
         self.tracker.reset(entry.last)
         self.role, self.election.leader = "primary", self._host.name
         if not self.slots.known:
             self.slots.set(self._first_slots)
-        self.appends.begin()
-        self.lease.begin(won.asked)
-        self._owner.commit(entry.last)
-        self.log.positions(self._owner.moved)
+        self.appends.reset()
+        self.lease.acquire(won.asked)
+        self._listener.on_commit(entry.last)
+        self.log.positions(self._listener.on_replica_positions)
         self._host.log(f"role: primary from {entry.id}")
-        self._owner.on_topology_change()
-        self._keep_lease()
+        self._listener.on_topology_change()
+        self._renew_lease_or_demote()
 
-    def _keep_lease(self) -> None:
-        if self.lease.is_over:
+    def _renew_lease_or_demote(self) -> None:
+        if self.lease.is_past_renewal:
             sometimes("a lease ended and could not be renewed")
             self._host.log("role: the lease ended long ago and can't be renewed")
             self.demote()
         else:
             self.lease.renew_if_due(long=self.appends.under_way > LONG_LEASE_BACKLOG_BYTES)
 
-    async def _renew(self, lease_ms: int) -> bool:
+    async def _append_renewal(self, lease_ms: int) -> bool:
         """Append a renewal of the lease; return whether it was committed."""
-        return await self.appends.control(lambda checksum: entries.Renew(checksum, lease_ms))
+        return await self.appends.append_leadership_entry(
+            lambda checksum: entries.Renew(checksum, lease_ms)
+        )
 
     # --- demotion
 
@@ -159,20 +162,20 @@ class Shard:
         self.progress.generation += 1
         self.role = "replica"
         self.log.positions(None)
-        self._owner.demoted()
+        self._listener.on_demotion()
         self.election.leader = None
-        self.follower.begin()
-        self.lease.end()
-        self.appends.begin()
+        self.follower.start_rebuild()
+        self.lease.relinquish()
+        self.appends.reset()
 
     def stop_serving(self) -> bool:
         """Stop serving before a planned failover; return whether this node was the primary."""
         if was_primary := self.role == "primary":
             self.role = "releasing"
-            self.lease.end()
+            self.lease.relinquish()
         return was_primary
 
-    async def hand_over(self, successor: str | None) -> bool:
+    async def release_lease(self, successor: str | None) -> bool:
         """Append a `Release` entry and step down; return whether it is known to be committed.
 
         Call `stop_serving` first, because the successor may campaign as soon as it sees the entry.
@@ -181,7 +184,9 @@ class Shard:
         self._host.log(f"role: hands over to {successor or 'any node'}")
         try:
             async with asyncio.timeout(LEADERSHIP_TRANSFER_TIMEOUT_S):
-                done = await self.appends.control(lambda _: entries.Release(successor))
+                done = await self.appends.append_leadership_entry(
+                    lambda _: entries.Release(successor)
+                )
         except TimeoutError:
             sometimes("the log did not answer when a primary handed over")
             self._host.log("role: the log did not answer: the lease may not have been released")

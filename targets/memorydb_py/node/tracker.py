@@ -22,11 +22,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Iterable
 
-from targets.memorydb_py.entries import checksum
+from targets.memorydb_py.entries import running_checksum
 from targets.memorydb_py.log.interface import ZERO, Batch, Id
 
 
-class Progress:
+class LogProgress:
     """How far a node's data has advanced in the log.
 
     Attributes:
@@ -45,16 +45,16 @@ class Progress:
     def id(self) -> Id:
         return Id(self.epoch, self.n)
 
-    def begin(self, at: Id = ZERO, checksum: int = 0) -> None:
+    def reset_to(self, at: Id = ZERO, checksum: int = 0) -> None:
         """Reset to the position of a snapshot, or to the start of the log."""
         self.epoch, self.n = at
         self.checksum = checksum
 
     def extend_checksum(self, batch: Batch) -> None:
         """Add a batch to the checksum without changing the position."""
-        self.checksum = checksum(batch, self.checksum)
+        self.checksum = running_checksum(batch, self.checksum)
 
-    def add(self, batch: Batch) -> None:
+    def advance_past(self, batch: Batch) -> None:
         """Advance past a batch whose effects have been applied."""
         self.extend_checksum(batch)
         self.epoch, self.n = batch.id
@@ -81,14 +81,14 @@ class Tracker:
         self.dirty.clear()
         self._pending.clear()
 
-    def wrote(self, position: int, keys: Collection[bytes]) -> None:
+    def record_write(self, position: int, keys: Collection[bytes]) -> None:
         """Mark the keys that the entry at `position` changes or deletes as dirty."""
         for key in keys:
             self.dirty[key] = position
         self._pending.append((position, keys))
         self.waiting += 1
 
-    def position(self, keys: Iterable[bytes]) -> int:
+    def wait_position(self, keys: Iterable[bytes]) -> int:
         """Return the position that a reply revealing these keys must wait for."""
         dirty = self.dirty
         if not dirty:
@@ -96,15 +96,15 @@ class Tracker:
         return max((dirty.get(key, 0) for key in keys), default=0)
 
     @property
-    def last(self) -> int:
+    def last_uncommitted_position(self) -> int:
         """The position that a reply revealing the whole keyspace must wait for."""
         return self._pending[-1][0] if self._pending else 0
 
-    def commit(self, position: int) -> None:
-        """Mark the entries up to `position` as committed, and clean the keys that they changed."""
-        self.committed = position
+    def commit(self, n: int) -> None:
+        """Mark the entries up to `n` as committed, and clean the keys that they changed."""
+        self.committed = n
         pending, dirty = self._pending, self.dirty
-        while pending and pending[0][0] <= position:
+        while pending and pending[0][0] <= n:
             at, keys = pending.popleft()
             for key in keys:
                 # A key that a later entry has changed again stays dirty.

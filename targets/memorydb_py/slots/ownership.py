@@ -24,18 +24,18 @@ def crosses_slots(keys: Sequence[bytes]) -> bool:
 
 T = TypeVar("T")
 Range = tuple[int, int, int]  # first slot, last slot, number of migrations
-NEVER = -1  # the migration count of a slot that the shard has never seen
+NEVER_SEEN = -1  # the migration count of a slot that the shard has never seen
 EVERY_SLOT: Sequence[Range] = ((0, SLOTS - 1, 0),)
 
 
-def to_text(ranges: Iterable[Range]) -> str:
+def format_slot_ranges(ranges: Iterable[Range]) -> str:
     """Format slot ranges as `0-5460 7000-7000/2`, where `/2` is a nonzero migration count."""
     return " ".join(
         f"{first}-{last}/{moves}" if moves else f"{first}-{last}" for first, last, moves in ranges
     )
 
 
-def from_text(text: str) -> list[Range]:
+def parse_slot_ranges(text: str) -> list[Range]:
     """Parse the output of `format_slot_ranges`. Raises ValueError."""
     ranges = []
     for word in text.split():
@@ -49,7 +49,7 @@ def from_text(text: str) -> list[Range]:
     return ranges
 
 
-def runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
+def equal_value_runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
     """Yield (first index, last index, value) for each run of equal values."""
     first = 0
     for value, slots in itertools.groupby(values):
@@ -73,49 +73,51 @@ class Ownership:
         self.ranges: Sequence[Range] = ()
         self.past: Sequence[Range] = ()
         self._owned = [False] * SLOTS
-        self._moves = [NEVER] * SLOTS
+        self._migration_counts = [NEVER_SEEN] * SLOTS
         # Slots whose state may differ from the previous slot's. Recomputing the ranges visits only
         # these boundaries instead of all 16384 slots.
-        self._edges = {0, SLOTS}
+        self._boundaries = {0, SLOTS}
 
     def set(self, ranges: Iterable[Range] | None, past: Iterable[Range] = ()) -> None:
         """Replace the owned and the formerly owned slots. None marks the ownership as unknown."""
         self.known = ranges is not None
-        self._owned, self._moves = [False] * SLOTS, [NEVER] * SLOTS
-        self._edges = {0, SLOTS}
+        self._owned, self._migration_counts = [False] * SLOTS, [NEVER_SEEN] * SLOTS
+        self._boundaries = {0, SLOTS}
         for first, last, moves in past:
-            self._fill(self._moves, first, last, moves)
+            self._fill_range(self._migration_counts, first, last, moves)
         self.add(ranges or ())
 
     def add(self, ranges: Iterable[Range]) -> None:
         """Mark slots as owned by this shard."""
         ranges = list(ranges)
         for first, last, _ in ranges:
-            self._fill(self._owned, first, last, True)
+            self._fill_range(self._owned, first, last, True)
         self.record_migration_counts(ranges)
 
     def remove(self, ranges: Iterable[Range]) -> None:
         """Mark slots as no longer owned by this shard."""
         for first, last, _ in ranges:
-            self._fill(self._owned, first, last, False)
-        self._changed()
+            self._fill_range(self._owned, first, last, False)
+        self._recompute_ranges()
 
     def record_migration_counts(self, ranges: Iterable[Range]) -> None:
         """Record how many times the slots in each range have migrated."""
         for first, last, moves in ranges:
-            self._fill(self._moves, first, last, moves)
-        self._changed()
+            self._fill_range(self._migration_counts, first, last, moves)
+        self._recompute_ranges()
 
-    def _fill(self, slots: list[T], first: int, last: int, value: T) -> None:
+    def _fill_range(self, slots: list[T], first: int, last: int, value: T) -> None:
         slots[first : last + 1] = [value] * (last + 1 - first)
-        self._edges |= {first, last + 1}
+        self._boundaries |= {first, last + 1}
 
-    def _changed(self) -> None:
-        edges = sorted(self._edges)
+    def _recompute_ranges(self) -> None:
+        edges = sorted(self._boundaries)
         self.whole = all(self._owned[slot] for slot in edges[:-1])
         found: dict[bool, list[Range]] = {True: [], False: []}
-        for a, b, (owned, moves) in runs((self._owned[s], self._moves[s]) for s in edges[:-1]):
-            if moves != NEVER:
+        for a, b, (owned, moves) in equal_value_runs(
+            (self._owned[s], self._migration_counts[s]) for s in edges[:-1]
+        ):
+            if moves != NEVER_SEEN:
                 found[owned].append((edges[a], edges[b + 1] - 1, moves))
         self.ranges, self.past = tuple(found[True]), tuple(found[False])
 
@@ -124,9 +126,11 @@ class Ownership:
 
     def has_newer_migration(self, ranges: Iterable[Range]) -> bool:
         """Return whether any of these slots has a higher migration count than given."""
-        return any(max(self._moves[first : last + 1]) > moves for first, last, moves in ranges)
+        return any(
+            max(self._migration_counts[first : last + 1]) > moves for first, last, moves in ranges
+        )
 
-    def within(self, ranges: Iterable[tuple[int, int]]) -> list[Range]:
+    def owned_ranges_within(self, ranges: Iterable[tuple[int, int]]) -> list[Range]:
         """Return the owned parts of (first, last) ranges, with their migration counts."""
         return [
             (max(first, a), min(last, b), moves)

@@ -15,10 +15,15 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.engine.serialization.rdb import Malformed
 from targets.engine.serialization.rdb_file import is_damaged
-from targets.memorydb_py.snapshots.objects import ObjectStore
-from targets.memorydb_py.snapshots.snapshot import NewerSnapshotFormat, Snapshot, positions, read
+from targets.memorydb_py.snapshots.object_store import ObjectStore
+from targets.memorydb_py.snapshots.snapshot import (
+    NewerSnapshotFormat,
+    Snapshot,
+    parse_snapshot,
+    snapshots_newest_first,
+)
 
-RETRY_S = 0.5
+RETRY_DELAY_S = 0.5
 
 
 class LineLogger(Protocol):
@@ -30,19 +35,19 @@ class DeduplicatingLogger:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._said: dict[str, None] = {}
+        self._logged_lines: dict[str, None] = {}
 
     def log(self, text: str) -> None:
-        if text not in self._said:
-            self._said[text] = None
+        if text not in self._logged_lines:
+            self._logged_lines[text] = None
             self._host.log(text)
 
-    def forget(self) -> None:
+    def forget_logged_lines(self) -> None:
         """Allow all lines to be logged again."""
-        self._said.clear()
+        self._logged_lines.clear()
 
 
-async def recover(
+async def find_newest_usable_snapshot(
     host: LineLogger, objects: ObjectStore, version: int, distrusted: Container[str] = ()
 ) -> Snapshot | None:
     """Return the newest usable snapshot, or None if the caller must start empty.
@@ -54,7 +59,7 @@ async def recover(
         version: The caller's engine version. Snapshots of later versions are unusable.
         distrusted: The names of snapshots to skip.
     """
-    newer: str | None = None
+    newer_format_message: str | None = None
     while True:
         try:
             names = await objects.names()
@@ -62,24 +67,24 @@ async def recover(
         except OSError as e:
             sometimes("a copy could not begin, as the object store was away")
             host.log(f"snapshots: the object store is not available: {e}")
-            await asyncio.sleep(RETRY_S)
-    for n, name in positions(names):
+            await asyncio.sleep(RETRY_DELAY_S)
+    for n, name in snapshots_newest_first(names):
         if name in distrusted:
             continue
         try:
-            found = read(await objects.get(name))
-            validate_snapshot(found, n, version)
+            snapshot = parse_snapshot(await objects.get(name))
+            validate_snapshot(snapshot, n, version)
         except NewerSnapshotFormat as e:
-            newer = newer or f"snapshots: {name} can't be used: {e}"
+            newer_format_message = newer_format_message or f"snapshots: {name} can't be used: {e}"
         except (Malformed, OSError) as e:
             sometimes("a copy passed over a snapshot that was of no use")
             host.log(f"snapshots: {name} can't be used: {e}")
         else:
-            if newer is not None:
-                host.log(newer)
-            return found
-    if newer is not None:
-        raise SystemExit(newer)
+            if newer_format_message is not None:
+                host.log(newer_format_message)
+            return snapshot
+    if newer_format_message is not None:
+        raise SystemExit(newer_format_message)
     return None
 
 
@@ -99,12 +104,12 @@ async def usable_snapshots(
     Deletes corrupt snapshots. Raises OSError.
     """
     found = []
-    for n, name in positions(await objects.names()):
+    for n, name in snapshots_newest_first(await objects.names()):
         if name in distrusted:
             continue
         file = await objects.get(name)
         try:
-            validate_snapshot(read(file), n, version)
+            validate_snapshot(parse_snapshot(file), n, version)
         except Malformed as e:
             host.log(f"snapshots: {name} can't be used: {e}")
             # Keep an intact snapshot that only this release or engine version cannot use.

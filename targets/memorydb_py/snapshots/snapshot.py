@@ -16,18 +16,18 @@ import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from targets.engine.protocol import Restorable
+from targets.engine.protocol import RdbLoadingEngine
 from targets.engine.serialization import rdb_file
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.log.interface import Id
-from targets.memorydb_py.slots.moves import OF_EVERY_SLOT
+from targets.memorydb_py.slots.migrations import ENCODED_ALL_SLOTS_OWNED
 
 POSITION, LOG_CHECKSUM, DATA_CHECKSUM, LEADER, VERSION, MOVES, FORMAT = (
     b"memorydb-position", b"memorydb-log-checksum", b"memorydb-data-checksum", b"memorydb-leader",
     b"memorydb-version", b"memorydb-moves", b"memorydb-format",
 )  # fmt: skip
 NEWEST_FORMAT = 3
-KEYS_AT_ONCE = 2000
+KEYS_PER_RESTORE_STEP = 2000
 
 
 class NewerSnapshotFormat(Malformed):
@@ -55,24 +55,26 @@ class Snapshot:
     file: bytes
 
 
-def name_of(at: Id) -> str:
+def snapshot_name(at: Id) -> str:
     """Return the object name of the snapshot at a log position. Names sort by position."""
     return f"snapshot-{at.n:016d}-{at.epoch:016d}.rdb"
 
 
-def position_of(name: str) -> int:
+def position_from_name(name: str) -> int:
     """Return the log position in a snapshot's name, or -1 if it is not a snapshot's name."""
     parts = name.removesuffix(".rdb").split("-")
-    known = len(parts) == 3 and parts[0] == "snapshot" and parts[1].isdecimal()
-    return int(parts[1]) if known else -1
+    is_snapshot = len(parts) == 3 and parts[0] == "snapshot" and parts[1].isdecimal()
+    return int(parts[1]) if is_snapshot else -1
 
 
-def positions(names: Sequence[str]) -> list[tuple[int, str]]:
+def snapshots_newest_first(names: Sequence[str]) -> list[tuple[int, str]]:
     """Return (log position, name) of every snapshot among the object names, newest first."""
-    return sorted(((position_of(n), n) for n in names if position_of(n) >= 0), reverse=True)
+    return sorted(
+        ((position_from_name(n), n) for n in names if position_from_name(n) >= 0), reverse=True
+    )
 
 
-def assemble(
+def build_snapshot(
     body: bytes,
     id: Id,
     checksum: int,
@@ -81,7 +83,7 @@ def assemble(
     moves: bytes,
 ) -> Snapshot:
     """Build a snapshot from `body`, an RDB file without its header and checksum."""
-    file = rdb_file.assemble(body, {
+    file = rdb_file.assemble_file(body, {
         b"redis-ver": b"7.0.15",
         FORMAT: b"3" if rdb_file.has_functions(body) else b"2",
         VERSION: b"%d" % version,
@@ -96,18 +98,18 @@ def assemble(
     )
 
 
-def read(file: bytes) -> Snapshot:
+def parse_snapshot(file: bytes) -> Snapshot:
     """Parse a snapshot file.
 
     Raises `Malformed` if it is corrupt, and `NewerSnapshotFormat` if its format is too new.
     """
     loader = rdb_file.Loader(file)
     fields = loader.auxiliary
-    its = fields.get(FORMAT, b"1").decode(errors="replace")
-    if its not in ("1", "2", "3"):
+    format_number = fields.get(FORMAT, b"1").decode(errors="replace")
+    if format_number not in ("1", "2", "3"):
         raise NewerSnapshotFormat(
-            f"its format is {its}, this release reads up to {NEWEST_FORMAT}; use the release that "
-            "wrote the snapshot, or a later one"
+            f"its format is {format_number}, this release reads up to {NEWEST_FORMAT}; "
+            "use the release that wrote the snapshot, or a later one"
         )
     try:
         epoch, _, n = fields[POSITION].partition(b".")
@@ -115,7 +117,7 @@ def read(file: bytes) -> Snapshot:
         checksum, version = int(fields[LOG_CHECKSUM], 16), int(fields[VERSION])
         data_checksum = fields[DATA_CHECKSUM].decode()
         leader = fields[LEADER].decode() or None
-        moves = fields.get(MOVES, OF_EVERY_SLOT)
+        moves = fields.get(MOVES, ENCODED_ALL_SLOTS_OWNED)
     except (KeyError, ValueError) as e:
         raise Malformed(f"not a snapshot of a shard: {e}") from e
     if hashlib.sha256(loader.body).hexdigest() != data_checksum:
@@ -125,14 +127,14 @@ def read(file: bytes) -> Snapshot:
     )
 
 
-async def restore(
-    engine: Restorable, snapshot: Snapshot, go_on: Callable[[], bool] = lambda: True
+async def load_into_engine(
+    engine: RdbLoadingEngine, snapshot: Snapshot, go_on: Callable[[], bool] = lambda: True
 ) -> None:
     """Load a snapshot into an empty engine in steps, stopping early if `go_on` returns false.
 
     Other tasks run between steps. Raises `Malformed`.
     """
-    for _ in engine.load(snapshot.file, KEYS_AT_ONCE):
+    for _ in engine.load(snapshot.file, KEYS_PER_RESTORE_STEP):
         await asyncio.sleep(0)
         if not go_on():
             return

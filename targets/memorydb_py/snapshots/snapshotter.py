@@ -18,30 +18,34 @@ from typing import Protocol, runtime_checkable
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.engine.protocol import Engine, PlainEngine
+from targets.engine.protocol import Engine, SynchronousEngine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
-from targets.memorydb_py.entries import InapplicableEntry, check, checksum
+from targets.memorydb_py.entries import InapplicableEntry, check_applied, running_checksum
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
-from targets.memorydb_py.slots.moves import Moves
-from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text
-from targets.memorydb_py.snapshots.objects import ObjectStore, ShardObjectStore
-from targets.memorydb_py.snapshots.recovery import DeduplicatingLogger, recover, usable_snapshots
+from targets.memorydb_py.slots.migrations import MigrationState
+from targets.memorydb_py.slots.ownership import EVERY_SLOT, parse_slot_ranges
+from targets.memorydb_py.snapshots.object_store import ObjectStore, ShardObjectStore
+from targets.memorydb_py.snapshots.recovery import (
+    DeduplicatingLogger,
+    find_newest_usable_snapshot,
+    usable_snapshots,
+)
 from targets.memorydb_py.snapshots.snapshot import (
     Snapshot,
-    assemble,
-    name_of,
-    positions,
-    read,
-    restore,
+    build_snapshot,
+    load_into_engine,
+    parse_snapshot,
+    snapshot_name,
+    snapshots_newest_first,
 )
 
-KEPT = 2
-LOOK_S = 0.2
+RETAINED_SNAPSHOTS = 2
+POLL_INTERVAL_S = 0.2
 
 
 @runtime_checkable
-class StorableEngine(PlainEngine, Engine, Protocol):
+class StorableEngine(SynchronousEngine, Engine, Protocol):
     """An engine whose data can be saved and restored."""
 
 
@@ -88,96 +92,98 @@ class Snapshotter:
         self._objects = objects
         self._every = settings.every
         self._version = settings.version
-        self._engine = engine
-        self._once = DeduplicatingLogger(host)  # for errors that repeat on every attempt
-        self._outages = DeduplicatingLogger(host)
+        self._new_engine = engine
+        self._error_logger = DeduplicatingLogger(host)  # for errors that repeat on every attempt
+        self._outage_logger = DeduplicatingLogger(host)
         self._distrusted: dict[str, None] = {}  # names of snapshots that the log has contradicted
-        self._needless = 0  # snapshots before this position are still to be deleted
+        self._delete_before = 0  # snapshots before this position are still to be deleted
 
     async def run(self) -> None:
         """Take snapshots until the process ends."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             try:
-                stored = positions(await self._objects.names())
-                await self._delete_needless(stored)
+                stored = snapshots_newest_first(await self._objects.names())
+                await self._delete_obsolete_snapshots(stored)
                 tail = (await self._log.tail()).n
                 trusted = (n for n, name in stored if name not in self._distrusted)
                 if tail - max((n for n in trusted if n <= tail), default=0) >= self._every:
-                    needed_after = await self.take()
+                    needed_after = await self.take_snapshot()
                     if needed_after is not None:
-                        await self.trim(needed_after)
-                self._outages.forget()
+                        await self.trim_log(needed_after)
+                self._outage_logger.forget_logged_lines()
             except OSError as e:
                 sometimes("a snapshot was due while the object store was away")
-                self._outages.log(f"snapshots: the object store is not available: {e}")
-                await asyncio.sleep(LOOK_S)
+                self._outage_logger.log(f"snapshots: the object store is not available: {e}")
+                await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def take(self) -> int | None:
+    async def take_snapshot(self) -> int | None:
         """Take, verify and store a snapshot at the log's current tail.
 
         Return the position after which slot migrations still need the log, or None on failure.
         """
         tail = await self._log.tail()
-        start = await recover(self._host, self._objects, self._version, self._distrusted)
-        copy = self._copy()
-        await copy.begin(start)
-        await copy.follow(self._log, upto=tail.n)
-        if copy.wrong is not None:
+        start = await find_newest_usable_snapshot(
+            self._host, self._objects, self._version, self._distrusted
+        )
+        replica = self._new_shadow_replica()
+        await replica.start_from_snapshot(start)
+        await replica.replay_log(self._log, upto=tail.n)
+        if replica.wrong is not None:
             sometimes("no snapshot was taken, as the copy was wrong")
-            self._once.log(f"snapshots: none up to {tail}: {copy.wrong}")
-            if start is not None and copy.contradicted:
+            self._error_logger.log(f"snapshots: none up to {tail}: {replica.wrong}")
+            if start is not None and replica.contradicted:
                 # Skip the bad snapshot from now on, so that the next attempt starts from an older
                 # one.
-                self._distrusted[name_of(start.id)] = None
+                self._distrusted[snapshot_name(start.id)] = None
             return None
-        made = assemble(
-            copy.engine.rdb(), copy.id, copy.checksum, copy.leader, self._version,
-            copy.moves.encode(),
+        snapshot = build_snapshot(
+            replica.engine.rdb(), replica.id, replica.checksum, replica.leader, self._version,
+            replica.moves.encode(),
         )  # fmt: skip
-        name = name_of(made.id)
-        wrong = await self._verify(made.file)
-        if wrong is not None:
-            self._host.log(f"snapshots: {name} is not stored: {wrong}")
+        name = snapshot_name(snapshot.id)
+        error = await self._verify_snapshot(snapshot.file)
+        if error is not None:
+            self._host.log(f"snapshots: {name} is not stored: {error}")
             return None
-        await self._objects.put(name, made.file)
-        size = f"{len(copy.engine.keys)} keys, {len(made.file)} bytes"
+        await self._objects.put(name, snapshot.file)
+        size = f"{len(replica.engine.keys)} keys, {len(snapshot.file)} bytes"
         self._host.log(f"snapshots: {name}, {size}")
-        return copy.moves.needed_after
+        return replica.moves.trim_limit
 
-    async def trim(self, needed_after: int) -> None:
+    async def trim_log(self, needed_after: int) -> None:
         """Trim the log up to the second-newest usable snapshot, and delete older snapshots.
 
         The newest snapshot may yet turn out to be corrupt. Entries after `needed_after` are
         retained for slot migrations.
         """
-        good = await usable_snapshots(self._host, self._objects, self._version, self._distrusted)
-        if len(good) < KEPT:
+        usable = await usable_snapshots(self._host, self._objects, self._version, self._distrusted)
+        if len(usable) < RETAINED_SNAPSHOTS:
             return
-        self._needless = good[KEPT - 1][0]
-        self._log.trim(min(self._needless, needed_after))
-        await self._delete_needless(positions(await self._objects.names()))
+        self._delete_before = usable[RETAINED_SNAPSHOTS - 1][0]
+        self._log.trim(min(self._delete_before, needed_after))
+        await self._delete_obsolete_snapshots(snapshots_newest_first(await self._objects.names()))
 
-    async def _delete_needless(self, stored: Sequence[tuple[int, str]]) -> None:
+    async def _delete_obsolete_snapshots(self, stored: Sequence[tuple[int, str]]) -> None:
         """Delete obsolete snapshots. After a failure, the next poll retries."""
         for n, name in stored:
-            if n < self._needless:
+            if n < self._delete_before:
                 await self._objects.delete(name)
-        self._needless = 0
+        self._delete_before = 0
 
-    async def _verify(self, file: bytes) -> str | None:
+    async def _verify_snapshot(self, file: bytes) -> str | None:
         """Restore a snapshot and replay to the next checksum; return the error, or None."""
         try:
-            restored = read(file)
+            restored = parse_snapshot(file)
         except Malformed as e:
             return str(e)
-        copy = self._copy()
-        await copy.begin(restored)
-        await copy.follow(self._log, upto=None)
-        return copy.wrong
+        replica = self._new_shadow_replica()
+        await replica.start_from_snapshot(restored)
+        await replica.replay_log(self._log, upto=None)
+        return replica.wrong
 
-    def _copy(self) -> ShadowReplica:
-        engine = self._engine()
+    def _new_shadow_replica(self) -> ShadowReplica:
+        engine = self._new_engine()
         if not isinstance(engine, StorableEngine):
             raise SystemExit(
                 "snapshots: this storage engine does not support snapshots; run the shard "
@@ -199,31 +205,31 @@ class ShadowReplica:
         self.id = ZERO
         self.checksum = 0
         self.leader: str | None = None
-        self.moves = Moves(self.engine)
+        self.moves = MigrationState(self.engine)
         self.moves.slots.set(EVERY_SLOT)
         self.wrong: str | None = None
         self.contradicted = False
         # Whether the state has matched a checksum in the log. Until then, a replay error is blamed
         # on the initial snapshot.
-        self._confirmed = True
+        self._checksum_confirmed = True
         self._host = host
         self._version = version
         self._upto: int | None = None
         self._done = asyncio.Event()
 
-    async def begin(self, start: Snapshot | None) -> None:
+    async def start_from_snapshot(self, start: Snapshot | None) -> None:
         """Restore a snapshot, or start empty if it is None."""
         if start is None:
             return
         self.id, self.checksum, self.leader = start.id, start.checksum, start.leader
-        self._confirmed = False
+        self._checksum_confirmed = False
         try:
-            await restore(self.engine, start)
+            await load_into_engine(self.engine, start)
             self.moves.restore(start.moves)
         except Malformed as e:
             self.wrong, self.contradicted = str(e), True
 
-    async def follow(self, log: TransactionLog, upto: int | None) -> None:
+    async def replay_log(self, log: TransactionLog, upto: int | None) -> None:
         """Apply the log up to position `upto`, or up to its next checksum if `upto` is None."""
         self._upto = upto
         if self.wrong is None and (upto is None or self.id.n < upto):
@@ -232,9 +238,9 @@ class ShadowReplica:
             log.unfollow()
 
     def _on_trimmed(self, upto: int) -> None:
-        self._stop(f"the log begins after {upto}")
+        self._stop_with_error(f"the log begins after {upto}")
 
-    def _stop(self, why: str) -> None:
+    def _stop_with_error(self, why: str) -> None:
         self.wrong = why
         self._done.set()
 
@@ -243,28 +249,28 @@ class ShadowReplica:
             return
         try:
             for n, entry in enumerate(entries.decode(batch.payload), batch.first):
-                if isinstance(entry, entries.Moving):
+                if isinstance(entry, entries.MigrationEntry):
                     self.moves.apply(n, entry)
-                elif isinstance(entry, entries.Leadership):
-                    wrong = self._observe(entry)
-                    if wrong is not None:
-                        self._stop(f"{wrong}, at {batch.id}")
+                elif isinstance(entry, entries.LeadershipEntry):
+                    error = self._apply_leadership_entry(entry)
+                    if error is not None:
+                        self._stop_with_error(f"{error}, at {batch.id}")
                         return
                 else:
                     self._host.charge(1)
-                    check(self.engine.apply(entry))
+                    check_applied(self.engine.apply(entry))
         except InapplicableEntry as e:
-            self.contradicted = not self._confirmed
-            self._stop(f"{e}, at {batch.id}")
+            self.contradicted = not self._checksum_confirmed
+            self._stop_with_error(f"{e}, at {batch.id}")
             return
         except entries.UndecodableBatch as e:
             raise SystemExit(f"log: at {batch.id} {e}") from e
-        self.checksum = checksum(batch, self.checksum)
+        self.checksum = running_checksum(batch, self.checksum)
         self.id = batch.id
         if self._upto is not None and batch.last >= self._upto:
             self._done.set()
 
-    def _observe(self, entry: entries.Leadership) -> str | None:
+    def _apply_leadership_entry(self, entry: entries.LeadershipEntry) -> str | None:
         """Apply a leadership entry; return why replay cannot continue, or None."""
         match entry:
             case entries.Leader(node, _, version, _, slots):
@@ -272,14 +278,14 @@ class ShadowReplica:
                     return f"entries of engine version {version}"
                 self.leader = node
                 if slots is not None:
-                    self.moves.slots.set(from_text(slots))
+                    self.moves.slots.set(parse_slot_ranges(slots))
             case entries.Release():
                 self.leader = None
-            case entries.Renew(wanted, _):
-                if wanted != self.checksum:
-                    self.contradicted = not self._confirmed
-                    return f"the log's checksum is {wanted:08x}, not {self.checksum:08x}"
-                self._confirmed = True
+            case entries.Renew(expected, _):
+                if expected != self.checksum:
+                    self.contradicted = not self._checksum_confirmed
+                    return f"the log's checksum is {expected:08x}, not {self.checksum:08x}"
+                self._checksum_confirmed = True
                 if self._upto is None:
                     self._done.set()
         return None

@@ -13,7 +13,7 @@ from harness.errors import EnvironmentFailed
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, parse_info_fields
 from targets.replicated.cluster.view import ClusterView, with_reassigned_nodes
-from targets.replicated.discovery import members
+from targets.replicated.discovery import parse_cluster_nodes
 from targets.replicated.replication_state import KnownTopology
 
 READY_TIMEOUT_S = 30.0
@@ -21,7 +21,7 @@ JOIN_TIMEOUT_S = 5.0
 MEET_INTERVAL_S = 0.3
 
 
-class Membership:
+class ClusterMembership:
     """Sends the CLUSTER commands that change the members, and updates the known topology.
 
     Attributes:
@@ -50,7 +50,7 @@ class Membership:
         self._removed_ids: dict[str, None] = {}
         self._shards_created = len(known.current.shards)
 
-    async def create(self) -> None:
+    async def create_cluster(self) -> None:
         """Form a cluster of nodes that have just started."""
         ask, first = self._control.ask, self._env.nodes[0]
         for epoch, node in enumerate(self._env.nodes, 1):
@@ -61,33 +61,38 @@ class Membership:
             slots = [slot for low, high in shard.slots for slot in range(low, high + 1)]
             await ask(shard.nodes[0], "CLUSTER", "ADDSLOTS", *slots)
         await self._control.wait(
-            first, self._has_met_all, "has not discovered all other cluster nodes", READY_TIMEOUT_S
+            first,
+            self._meet_missing_nodes,
+            "has not discovered all other cluster nodes",
+            READY_TIMEOUT_S,
         )
         ids = {node: id for id, node in self._view.ids.items()}
         for shard in self._known.current.shards:
             for node in shard.nodes[1:]:
-                await self._replicate(node, ids[shard.nodes[0]])
+                await self._make_replica(node, ids[shard.nodes[0]])
 
-    async def _has_met_all(self, first: str) -> bool:
+    async def _meet_missing_nodes(self, first: str) -> bool:
         """Send MEET for each node that `first` does not know; return whether it knew them all.
 
         A handshake that exceeds the node timeout is dropped, so MEET must be repeated.
         """
         reply = str(await self._control.ask(first, "CLUSTER", "NODES"))
-        known = {member.id for member in members(reply) if "handshake" not in member.flags}
+        known = {
+            member.id for member in parse_cluster_nodes(reply) if "handshake" not in member.flags
+        }
         missing = [node for id, node in self._view.ids.items() if id not in known]
         for node in missing:
-            await self._meet(first, node)
+            await self._send_meet(first, node)
         if missing:
             await asyncio.sleep(MEET_INTERVAL_S)
         return not missing
 
-    async def _replicate(self, node: str, primary_id: str) -> None:
+    async def _make_replica(self, node: str, primary_id: str) -> None:
         """Make a node a replica, as soon as gossip about its primary has reached it."""
-        follows = partial(self._follows, primary_id)
+        follows = partial(self._try_replicate, primary_id)
         await self._control.wait(node, follows, "has not discovered its primary", READY_TIMEOUT_S)
 
-    async def _follows(self, primary_id: str, node: str) -> bool:
+    async def _try_replicate(self, primary_id: str, node: str) -> bool:
         """Send CLUSTER REPLICATE to a node; return whether it succeeded."""
         try:
             await self._control.ask(node, "CLUSTER", "REPLICATE", primary_id)
@@ -95,7 +100,7 @@ class Membership:
             return False
         return True
 
-    async def _meet(self, one: str, other: str) -> None:
+    async def _send_meet(self, one: str, other: str) -> None:
         await self._control.ask(one, "CLUSTER", "MEET", *self._gossip_address(other))
 
     async def leave(self, node: str) -> None:
@@ -108,18 +113,20 @@ class Membership:
         for other in () if shard is None else self._known.current.primaries:
             if other != node and await self._control.is_responsive(other):
                 reply = str(await self._control.ask(other, "CLUSTER", "NODES"))
-                if any(m.slots and self._view.ids.get(m.id) == node for m in members(reply)):
+                if any(
+                    m.slots and self._view.ids.get(m.id) == node for m in parse_cluster_nodes(reply)
+                ):
                     raise EnvironmentFailed(
                         f"cannot remove {node} from the cluster: it has become a primary and owns "
                         "slots"
                     )
         if shard is not None:
             self.former_shards.setdefault(node, shard.name)
-            left = (
+            remaining = (
                 replace(s, nodes=[n for n in s.nodes if n != node])
                 for s in self._known.current.shards
             )
-            self._known.current = Topology(tuple(each for each in left if each.nodes))
+            self._known.current = Topology(tuple(each for each in remaining if each.nodes))
         for id in [id for id, known in self._view.ids.items() if known == node]:
             del self._view.ids[id]
             self._removed_ids[id] = None
@@ -129,15 +136,15 @@ class Membership:
     async def forget_removed(self) -> None:
         """Send CLUSTER FORGET for the removed nodes to every node that replies."""
 
-        async def forget(node: str) -> None:
+        async def forget_on_node(node: str) -> None:
             with contextlib.suppress(EnvironmentFailed):
                 reply = str(await self._control.ask(node, "CLUSTER", "NODES"))
-                for member in members(reply):
+                for member in parse_cluster_nodes(reply):
                     if member.id in self._removed_ids:
                         await self._control.ask(node, "CLUSTER", "FORGET", member.id)
 
         if self._removed_ids:
-            await asyncio.gather(*map(forget, self._view.ids.values()))
+            await asyncio.gather(*map(forget_on_node, self._view.ids.values()))
 
     async def join(self, node: str, shard: str | None) -> str:
         """Add a running, empty node to `shard` (None: a new shard); return the shard's name."""
@@ -146,12 +153,14 @@ class Membership:
             ready = self.sees_whole_cluster
         else:
             primary = self._view.primary_of_shard(shard)
-            ready = partial(self._follows, str(await self._control.ask(primary, "CLUSTER", "MYID")))
+            ready = partial(
+                self._try_replicate, str(await self._control.ask(primary, "CLUSTER", "MYID"))
+            )
 
         async def has_joined(node: str) -> bool:
             if await ready(node):
                 return True
-            await self._introduce(node)
+            await self._send_meet_to_primaries(node)
             return False
 
         await self._control.wait(node, has_joined, "has not joined the cluster", JOIN_TIMEOUT_S)
@@ -167,11 +176,11 @@ class Membership:
         self._view.invalidate(node)
         return shard
 
-    async def _introduce(self, node: str) -> None:
+    async def _send_meet_to_primaries(self, node: str) -> None:
         """Send MEET for a node to every primary, because some may be partitioned."""
         for primary in self._known.current.primaries:
             with contextlib.suppress(EnvironmentFailed):
-                await self._meet(primary, node)
+                await self._send_meet(primary, node)
         await asyncio.sleep(MEET_INTERVAL_S)
 
     async def move_replica(self, node: str, shard: str) -> None:
@@ -199,7 +208,7 @@ class Membership:
                     continue
                 # A primary accepts CLUSTER REPLICATE only if it has no keys.
                 await self._control.ask(node, "FLUSHALL")
-                await self._replicate(node, primary.id)
+                await self._make_replica(node, primary.id)
 
     async def sees_whole_cluster(self, node: str) -> bool:
         try:

@@ -17,18 +17,18 @@ from harness.errors import EnvironmentFailed
 from harness.history.events import SlotsRepaired
 from harness.topology import SLOTS, Topology
 from targets.control import ControlPath
-from targets.replicated.cluster.moves import Moves
-from targets.replicated.discovery import Member
+from targets.replicated.cluster.slot_migration import SlotMigrator
+from targets.replicated.discovery import ClusterMember
 
 POLL_INTERVAL_S = 0.5
 REPAIR_GRACE_NS = 5 * 10**9  # time that the cluster gets to find an owner by itself
 ALL_SLOT_NUMBERS = frozenset(range(SLOTS))
-Missing = dict[str | None, dict[int, int]]
+MissingSince = dict[str | None, dict[int, int]]
 # each node's parsed CLUSTER NODES; empty if it did not reply
-Views = Mapping[str, Sequence[Member]]
+ViewsByNode = Mapping[str, Sequence[ClusterMember]]
 
 
-class SlotRepairs:
+class SlotRepairer:
     """Monitors slot ownership and repairs it. `repairs` records each repair.
 
     A node that knows no owner for some slots refuses all commands, and may never learn of one.
@@ -38,10 +38,10 @@ class SlotRepairs:
         self,
         env: Environment,
         control: ControlPath,
-        moves: Moves,
-        views: Callable[[], Awaitable[Views]],
+        moves: SlotMigrator,
+        views: Callable[[], Awaitable[ViewsByNode]],
         topology: Callable[[], Topology],
-        told: dict[str, Member],
+        told: dict[str, ClusterMember],
     ) -> None:
         """Create the repairer.
 
@@ -53,54 +53,60 @@ class SlotRepairs:
         self.repairs: list[SlotsRepaired] = []
         self._env = env
         self._control = control
-        self._moves = moves
-        self._views = views
+        self._migrator = moves
+        self._query_views = views
         self._topology = topology
         # When each slot was first seen without its owner. The key is the node that does not know
         # the owner, or None if the slot has no owner at all.
-        self._missing: Missing = {}
+        self._missing_since: MissingSince = {}
         self._self_reports = told
         self._all_replied = False  # whether all nodes replied to the last poll
         # Pairs of a slot and a node that may hold keys of that slot without owning it.
-        self._strays: list[tuple[int, str]] = []
+        self._stray_keys: list[tuple[int, str]] = []
 
-    async def watch(self) -> None:
+    async def run_repair_loop(self) -> None:
         """Poll and repair until cancelled."""
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
             with contextlib.suppress(EnvironmentFailed):  # the next poll retries
-                await self._poll_and_repair(await self._views())
+                await self._poll_and_repair(await self._query_views())
 
-    async def _poll_and_repair(self, views: Views) -> None:
+    async def _poll_and_repair(self, views: ViewsByNode) -> None:
         self._self_reports.update(
             {node: _myself_entry(view) for node, view in views.items() if view}
         )
-        last = {node: self._self_reports[node] for node in views if node in self._self_reports}
-        primaries = {n: last[n] for n, view in views.items() if view and _is_primary(last[n])}
-        before, self._missing = self._missing, {}
+        last_reports = {
+            node: self._self_reports[node] for node in views if node in self._self_reports
+        }
+        primaries = {
+            n: last_reports[n] for n, view in views.items() if view and _is_primary(last_reports[n])
+        }
+        before, self._missing_since = self._missing_since, {}
         # A down node's last report still counts, because it will return or be replaced.
-        lost = self._slots_due_for_repair(before, None, ALL_SLOT_NUMBERS - _slots(last.values()))
-        owners = _owners(last.values())
-        unknown = {}
+        unowned = self._slots_due_for_repair(
+            before, None, ALL_SLOT_NUMBERS - _slots_owned_by(last_reports.values())
+        )
+        owners = _owners_by_slot(last_reports.values())
+        misattributed_by_node = {}
         for node in primaries:
-            serving = {member.id for member in views[node] if member.serves}
-            seen_owners = {slot: m.id for slot, m in _owners(views[node]).items()}
+            serving = {member.id for member in views[node] if member.is_reachable_primary}
+            seen_owners = {slot: m.id for slot, m in _owners_by_slot(views[node]).items()}
             wrong = (n for n, m in owners.items() if m.id in serving and seen_owners.get(n) != m.id)
-            unknown[node] = self._slots_due_for_repair(before, node, frozenset(wrong))
-        answered, self._all_replied = self._all_replied, all(views.values())
-        for node, due in unknown.items():
+            misattributed_by_node[node] = self._slots_due_for_repair(before, node, frozenset(wrong))
+        all_replied_before, self._all_replied = self._all_replied, all(views.values())
+        for node, due in misattributed_by_node.items():
             if due:
                 await self._correct_node_view(node, due, {slot: owners[slot].id for slot in due})
         # Assign slots only if all nodes replied to the last two polls, because an unreachable node
         # might own them.
-        if lost and answered and self._all_replied:
-            await self._assign_unowned_slots(lost, {node: m.id for node, m in primaries.items()})
-        while self._strays:
-            await self._move_stray_keys(*self._strays[-1], primaries)
-            self._strays.pop()
+        if unowned and all_replied_before and self._all_replied:
+            await self._assign_unowned_slots(unowned, {node: m.id for node, m in primaries.items()})
+        while self._stray_keys:
+            await self._move_stray_keys(*self._stray_keys[-1], primaries)
+            self._stray_keys.pop()
 
     def _slots_due_for_repair(
-        self, before: Missing, who: str | None, slots: frozenset[int]
+        self, before: MissingSince, who: str | None, slots: frozenset[int]
     ) -> list[int]:
         """Record the slots that lack an owner; return those that have outlasted the grace period.
 
@@ -109,11 +115,13 @@ class SlotRepairs:
             who: The node whose view lacks the owners, or None if the slots have no owner at all.
         """
         now, known = self._env.now(), before.get(who, {})
-        self._missing[who] = {slot: known.get(slot, now) for slot in sorted(slots)}
-        return [s for s, since in self._missing[who].items() if now - since >= REPAIR_GRACE_NS]
+        self._missing_since[who] = {slot: known.get(slot, now) for slot in sorted(slots)}
+        return [
+            s for s, since in self._missing_since[who].items() if now - since >= REPAIR_GRACE_NS
+        ]
 
     def _record_repair(self, who: str | None, slots: Sequence[int], node: str) -> None:
-        since = min(self._missing[who][slot] for slot in slots)
+        since = min(self._missing_since[who][slot] for slot in slots)
         until = self._env.now()
         self.repairs.append(
             SlotsRepaired(
@@ -133,25 +141,31 @@ class SlotRepairs:
         }
         slots_by_owner: dict[str, list[int]] = {}
         for slot in slots:
-            last = next((s.primary for s in self._topology().shards if s.serves(slot)), None)
-            owner = max(ids, key=lambda node: (counts[node][slot], node == last))
+            last_owner = next((s.primary for s in self._topology().shards if s.serves(slot)), None)
+            owner = max(ids, key=lambda node: (counts[node][slot], node == last_owner))
             slots_by_owner.setdefault(owner, []).append(slot)
-            self._strays += [(slot, node) for node in ids if node != owner and counts[node][slot]]
+            self._stray_keys += [
+                (slot, node) for node in ids if node != owner and counts[node][slot]
+            ]
         for owner, owned_slots in slots_by_owner.items():
             self._record_repair(
                 None, owned_slots, owner
             )  # record first, because the repair may fail halfway
-            await self._moves.assign(owner, owned_slots, ids[owner])
+            await self._migrator.assign_slots(owner, owned_slots, ids[owner])
             # The highest epoch makes the other nodes accept the new owner.
             await self._control.ask(owner, "CLUSTER", "BUMPEPOCH")
 
-    async def _move_stray_keys(self, slot: int, node: str, primaries: Mapping[str, Member]) -> None:
+    async def _move_stray_keys(
+        self, slot: int, node: str, primaries: Mapping[str, ClusterMember]
+    ) -> None:
         """Move a slot's stray keys from a node to the owner. Raises `EnvironmentFailed`."""
-        owner = next((n for n, member in primaries.items() if slot in _slots([member])), None)
+        owner = next(
+            (n for n, member in primaries.items() if slot in _slots_owned_by([member])), None
+        )
         if owner is None:
             raise EnvironmentFailed(f"no reachable primary owns slot {slot}")
         if owner != node:
-            await self._moves.move_stray_keys(slot, node, (owner, primaries[owner].id))
+            await self._migrator.move_stray_keys(slot, node, (owner, primaries[owner].id))
 
     async def _correct_node_view(
         self, node: str, slots: Sequence[int], owners: Mapping[int, str]
@@ -162,25 +176,25 @@ class SlotRepairs:
         """
         self._record_repair(node, slots, node)
         for owner in dict.fromkeys(owners.values()):
-            await self._moves.assign(node, [n for n in slots if owners[n] == owner], owner)
+            await self._migrator.assign_slots(node, [n for n in slots if owners[n] == owner], owner)
 
 
-def _is_primary(member: Member) -> bool:
+def _is_primary(member: ClusterMember) -> bool:
     return member.id == member.primary
 
 
-def _myself_entry(view: Sequence[Member]) -> Member:
+def _myself_entry(view: Sequence[ClusterMember]) -> ClusterMember:
     return next(member for member in view if "myself" in member.flags)
 
 
-def _slots(members: Iterable[Member]) -> frozenset[int]:
+def _slots_owned_by(members: Iterable[ClusterMember]) -> frozenset[int]:
     """Return the slots that any of the members owns."""
     return frozenset(n for member in members for a, b in member.slots for n in range(a, b + 1))
 
 
-def _owners(members: Iterable[Member]) -> dict[int, Member]:
+def _owners_by_slot(members: Iterable[ClusterMember]) -> dict[int, ClusterMember]:
     """Return the owner of each slot. If several nodes claim a slot, the newest epoch wins."""
-    found: dict[int, Member] = {}
+    owners: dict[int, ClusterMember] = {}
     for claimant in sorted(members, key=lambda member: member.epoch):
-        found.update(dict.fromkeys(_slots([claimant]), claimant))
-    return found
+        owners.update(dict.fromkeys(_slots_owned_by([claimant]), claimant))
+    return owners

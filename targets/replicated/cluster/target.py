@@ -19,7 +19,7 @@ from typing import Any
 from msgspec import structs
 
 from harness.db import TargetOptions
-from harness.environments.nodes import link_on
+from harness.environments.nodes import link_end_names
 from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Environment, HasNamedPorts
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole, SlotsRepaired
@@ -29,12 +29,17 @@ from harness.inputs.suggestions import Suggestion
 from harness.redis.client import Credentials, RedisConnection
 from harness.topology import Shard, Topology, split_slots
 from targets.control import POLL_S, parse_info_fields, suppress_unless_refused
-from targets.replicated.cluster.membership import READY_TIMEOUT_S, Membership
-from targets.replicated.cluster.moves import KINDS, Moves
-from targets.replicated.cluster.repair import SlotRepairs
+from targets.replicated.client_discovery import ClusterDiscovery, QueryCoalescer
+from targets.replicated.cluster.membership import READY_TIMEOUT_S, ClusterMembership
+from targets.replicated.cluster.repair import SlotRepairer
+from targets.replicated.cluster.slot_migration import MIGRATION_METHODS, SlotMigrator
 from targets.replicated.cluster.view import ClusterView, initial_topology
-from targets.replicated.discovery import UNREACHABLE_FLAGS, Member, cluster_nodes, members
-from targets.replicated.guides import ClusterGuide, QueryCoalescer
+from targets.replicated.discovery import (
+    UNREACHABLE_FLAGS,
+    ClusterMember,
+    discover_cluster_nodes,
+    parse_cluster_nodes,
+)
 from targets.replicated.promises import CLUSTER_HUNTING
 from targets.replicated.vanilla import Vanilla
 
@@ -44,9 +49,9 @@ CLUSTER_TARGET_OPTIONS: Mapping[str, str] = {
     "moves": "slot migration method: classic (SETSLOT and MIGRATE), atomic (Valkey 9.0, Redis "
     "8.4), or abandoned (a classic migration that stops halfway) [classic]",
 }
-BUS = "bus"  # the named port of the cluster bus
+BUS_PORT_NAME = "bus"  # the named port of the cluster bus
 NODE_TIMEOUT_OPTION = "cluster-node-timeout"
-SHORT_TIMEOUTS = {
+CLUSTER_DEFAULT_SETTINGS = {
     NODE_TIMEOUT_OPTION: "1500",
     "cluster-allow-replica-migration": "no",  # nodes stay with their shard, also without slots
 }
@@ -58,7 +63,7 @@ class Cluster(Vanilla):
     (`--nodes`; one address is enough). Clients route by slot, and follow MOVED and ASK."""
 
     name = "cluster"
-    ports = ("client", BUS)
+    ports = ("client", BUS_PORT_NAME)
     announce = True
     elects = True
     hunting = CLUSTER_HUNTING
@@ -66,52 +71,58 @@ class Cluster(Vanilla):
     settings = {**CLUSTER_TARGET_OPTIONS, **Vanilla.settings}
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
-        given = dict(options.options)
-        shards, kind = given.pop("shards", "3"), given.pop("moves", "classic")
-        starts = isinstance(env, CanStart)
-        if starts and (not shards.isdecimal() or not 1 <= int(shards) <= len(env.nodes)):
+        directives = dict(options.options)
+        shards, migration_method = directives.pop("shards", "3"), directives.pop("moves", "classic")
+        starts_nodes = isinstance(env, CanStart)
+        if starts_nodes and (not shards.isdecimal() or not 1 <= int(shards) <= len(env.nodes)):
             raise UsageError(
                 f"--option shards={shards}: expected a number from 1 to {len(env.nodes)} (the "
                 "number of nodes)"
             )
-        if kind not in KINDS:
-            raise UsageError(f"--option moves={kind}: choose from: {', '.join(KINDS)}")
-        if not given.get(NODE_TIMEOUT_OPTION, "1").isdecimal():
+        if migration_method not in MIGRATION_METHODS:
             raise UsageError(
-                f"--option {NODE_TIMEOUT_OPTION}={given[NODE_TIMEOUT_OPTION]}: expected a "
+                f"--option moves={migration_method}: choose from: {', '.join(MIGRATION_METHODS)}"
+            )
+        if not directives.get(NODE_TIMEOUT_OPTION, "1").isdecimal():
+            raise UsageError(
+                f"--option {NODE_TIMEOUT_OPTION}={directives[NODE_TIMEOUT_OPTION]}: expected a "
                 "whole number of milliseconds"
             )
-        if starts:
-            self._named_ports = _with_bus(self.name, env)
-        self._shard_count = int(shards) if starts else 1
-        super().__init__(env, replace(options, options=given))
-        self._questions: dict[str, QueryCoalescer] = {}  # clients' discovery queries, by host
+        if starts_nodes:
+            self._named_ports = _require_cluster_bus_support(self.name, env)
+        self._shard_count = int(shards) if starts_nodes else 1
+        super().__init__(env, replace(options, options=directives))
+        self._query_coalescers: dict[
+            str, QueryCoalescer
+        ] = {}  # clients' discovery queries, by host
         self._view = ClusterView(env, self.options.credentials, self._known)
-        self._members = Membership(env, self.control, self._known, self._view, self._gossip_address)
-        self._moves = Moves(
+        self._membership = ClusterMembership(
+            env, self.control, self._known, self._view, self._gossip_address
+        )
+        self._migrator = SlotMigrator(
             self.control,
             self._view.primary_of_shard,
-            self._announced,
+            self._announced_address,
             self.options.credentials,
-            kind,
+            migration_method,
         )
-        self._repairs = SlotRepairs(
+        self._repairer = SlotRepairer(
             env,
             self.control,
-            self._moves,
+            self._migrator,
             self._view.members_by_node,
             lambda: self._known.current,
             self._view.reports,
         )
         self._repair_task: asyncio.Task[None] | None = None
-        if starts and self.version.startswith(("Redis 5", "Redis 6")):
+        if starts_nodes and self.version.startswith(("Redis 5", "Redis 6")):
             raise UsageError(
                 f"target {self.name} requires Redis 7.0 or later, but found {self.version}"
             )
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
-        return cluster_nodes(given, credentials)
+        return discover_cluster_nodes(given, credentials)
 
     def shards(self) -> Sequence[Shard]:
         return tuple(
@@ -133,7 +144,7 @@ class Cluster(Vanilla):
         """
         if self.starter is None:
             return 0
-        return self._timeout_ms * 3 // 2 + 1500
+        return self._node_timeout_ms * 3 // 2 + 1500
 
     @property
     def sooner(self) -> str:
@@ -141,24 +152,28 @@ class Cluster(Vanilla):
             return ""
         return Suggestion(
             "A failover starts only after the primary has been unresponsive for "
-            f"{self._timeout_ms} ms. For faster failovers, halve this timeout, at the risk of "
+            f"{self._node_timeout_ms} ms. For faster failovers, halve this timeout, at the risk of "
             f"replacing a primary that is only slow: {{options}}",
-            {NODE_TIMEOUT_OPTION: self._timeout_ms // 2},
+            {NODE_TIMEOUT_OPTION: self._node_timeout_ms // 2},
         )
 
     @property
-    def _timeout_ms(self) -> int:
-        return int(self._given.get(NODE_TIMEOUT_OPTION, [SHORT_TIMEOUTS[NODE_TIMEOUT_OPTION]])[0])
+    def _node_timeout_ms(self) -> int:
+        return int(
+            self._user_directives.get(
+                NODE_TIMEOUT_OPTION, [CLUSTER_DEFAULT_SETTINGS[NODE_TIMEOUT_OPTION]]
+            )[0]
+        )
 
     # --- starting and restarting
 
-    def _settings(self, node: str) -> dict[str, list[str]]:
-        host, port = self._announced(node)
-        _, bus = self._named_ports.control_address(node, BUS)
-        _, announced_bus = self._named_ports.address(node, seen_from=node, port=BUS)
+    def _config_directives(self, node: str) -> dict[str, list[str]]:
+        host, port = self._announced_address(node)
+        _, bus = self._named_ports.control_address(node, BUS_PORT_NAME)
+        _, announced_bus = self._named_ports.address(node, seen_from=node, port=BUS_PORT_NAME)
         settings = {
-            **{name: [value] for name, value in SHORT_TIMEOUTS.items()},
-            **super()._settings(node),
+            **{name: [value] for name, value in CLUSTER_DEFAULT_SETTINGS.items()},
+            **super()._config_directives(node),
             "cluster-enabled": ["yes"],
             "cluster-config-file": ["nodes.conf"],
             "cluster-announce-ip": [host],
@@ -173,7 +188,7 @@ class Cluster(Vanilla):
 
     async def start(self) -> None:
         if self.starter is None:
-            await self._attach()
+            await self._attach_to_cluster()
         else:
             for node in self.env.nodes:
                 await self.starter.start(self.spec(node))
@@ -181,26 +196,28 @@ class Cluster(Vanilla):
                 await self.control.wait(
                     node, self.control.is_responsive, "is not ready", READY_TIMEOUT_S
                 )
-            await self._members.create()
+            await self._membership.create_cluster()
         await self.settle(READY_TIMEOUT_S)
         if self.starter is not None:
-            self._repair_task = asyncio.get_running_loop().create_task(self._repairs.watch())
+            self._repair_task = asyncio.get_running_loop().create_task(
+                self._repairer.run_repair_loop()
+            )
         info = parse_info_fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
-        self._note_version(info)
-        await self._note_settings()
+        self._record_version(info)
+        await self._record_initial_state()
 
-    async def _attach(self) -> None:
+    async def _attach_to_cluster(self) -> None:
         """Discover the shards of a cluster that is already running."""
         reply = str(await self.control.ask(self.env.nodes[0], "CLUSTER", "NODES"))
         # The queried node may not know its own address.
         own_host, _ = self.env.control_address(self.env.nodes[0])
-        found: dict[str, Member] = {}
-        for member in members(reply, by_name=self.options.credentials.tls):
+        members_by_node: dict[str, ClusterMember] = {}
+        for member in parse_cluster_nodes(reply, by_name=self.options.credentials.tls):
             node = self._node_at((member.address[0] or own_host, member.address[1]))
             if node is not None:
                 self._view.ids[member.id] = node
-                found[node] = member
-        self._known.current = initial_topology(found)
+                members_by_node[node] = member
+        self._known.current = initial_topology(members_by_node)
 
     async def restart(self, node: str) -> None:
         assert self.starter is not None
@@ -210,7 +227,7 @@ class Cluster(Vanilla):
     # --- membership
 
     async def leave(self, node: str) -> None:
-        await self._members.leave(node)
+        await self._membership.leave(node)
 
     async def join(self, node: str, shard: str | None) -> str:
         """Start a node with an empty data directory, and add it to the cluster."""
@@ -219,21 +236,21 @@ class Cluster(Vanilla):
         if await self.env.state(node) == "dead":
             await self.env.wipe(node)
             await self.restart(node)
-        return await self._members.join(node, shard)
+        return await self._membership.join(node, shard)
 
     async def move_replica(self, node: str, shard: str) -> None:
-        await self._members.move_replica(node, shard)
+        await self._membership.move_replica(node, shard)
 
     def _gossip_address(self, node: str) -> tuple[str, int, int]:
-        host, bus = self._named_ports.address(node, seen_from=node, port=BUS)
-        return host, self._announced(node)[1], bus
+        host, bus = self._named_ports.address(node, seen_from=node, port=BUS_PORT_NAME)
+        return host, self._announced_address(node)[1], bus
 
     # --- recovery
 
     async def settle(self, timeout_s: float) -> None:
         """Wait until every node sees the complete cluster and all replicas are connected."""
-        await self._members.forget_removed()
-        for node, home in self._members.former_shards.items():
+        await self._membership.forget_removed()
+        for node, home in self._membership.former_shards.items():
             if (
                 self._known.current.of_node(node) is None
             ):  # faults prevented the node from rejoining
@@ -241,12 +258,12 @@ class Cluster(Vanilla):
         for node in self.env.nodes:
             await self.control.wait(
                 node,
-                self._members.sees_whole_cluster,
+                self._membership.sees_whole_cluster,
                 "still reports that the cluster is down or incomplete",
                 timeout_s,
             )
         if self._attached is None:
-            await self._members.demote_empty_primaries()
+            await self._membership.demote_empty_primaries()
             await super().settle(timeout_s)
             return
         await self._view.polling.now()
@@ -265,7 +282,9 @@ class Cluster(Vanilla):
 
     async def roles(self) -> list[NodeRole]:
         node_roles = await super().roles()
-        reports = await asyncio.gather(*(self._view.report_of(each.node) for each in node_roles))
+        reports = await asyncio.gather(
+            *(self._view.query_self_report(each.node) for each in node_roles)
+        )
         return [
             each if member is None else structs.replace(each, epoch=member.epoch)
             for each, member in zip(node_roles, reports, strict=True)
@@ -273,23 +292,23 @@ class Cluster(Vanilla):
 
     async def doubts(self) -> list[str]:
         """Report the nodes that joined an attached cluster late and so were not checked."""
-        found: dict[str, None] = {}
+        reasons: dict[str, None] = {}
         for node in self.env.nodes if self.starter is None else ():
             for member in await self._view.members_seen_by(node):
                 if member.id not in self._view.ids and not UNREACHABLE_FLAGS & set(member.flags):
-                    found.setdefault(
+                    reasons.setdefault(
                         f"node {format_server_address(member.address)} joined the cluster "
                         "after the run started, "
                         "and was not checked"
                     )
-        return list(found)
+        return list(reasons)
 
     async def close(self) -> None:
         if self._repair_task is not None:
             self._repair_task.cancel()
             with contextlib.suppress(asyncio.CancelledError):  # any other error is a bug
                 await self._repair_task
-        await self._moves.close()
+        await self._migrator.close()
         await self._view.close()
         await super().close()
 
@@ -300,14 +319,14 @@ class Cluster(Vanilla):
 
     @property
     def repairs(self) -> Sequence[SlotsRepaired]:
-        return self._repairs.repairs
+        return self._repairer.repairs
 
-    def guide(self, client_host: str) -> ClusterGuide:
+    def guide(self, client_host: str) -> ClusterDiscovery:
         def open_to(node: str) -> RedisConnection:
             return self.open_to(node, client_host)
 
-        queries = self._questions.setdefault(client_host, QueryCoalescer())
-        return ClusterGuide(self.env.nodes, open_to, self._view.ids, self._node_at, queries)
+        queries = self._query_coalescers.setdefault(client_host, QueryCoalescer())
+        return ClusterDiscovery(self.env.nodes, open_to, self._view.ids, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         return {"readonly": readonly}
@@ -318,7 +337,12 @@ class Cluster(Vanilla):
         return super().links(topology) | {(a, b) for a in nodes for b in nodes if a != b}
 
     def bus_links(self) -> set[tuple[str, str]]:
-        return {link_on((a, b), BUS) for a in self.env.nodes for b in self.env.nodes if a != b}
+        return {
+            link_end_names((a, b), BUS_PORT_NAME)
+            for a in self.env.nodes
+            for b in self.env.nodes
+            if a != b
+        }
 
     # --- failovers and slot migration
 
@@ -326,19 +350,19 @@ class Cluster(Vanilla):
         """Run CLUSTER FAILOVER on a replica, with FORCE if its primary does not reply."""
         old = self.primary_of(node)
         alive = old is not None and await self.control.is_primary(old, timeout_s=0.3) is not None
-        return await self._fail_over(node, *([] if alive else ["FORCE"]))
+        return await self._run_cluster_failover(node, *([] if alive else ["FORCE"]))
 
     async def hand_over(self, node: str) -> dict[str, Any]:
-        return await self._fail_over(node)
+        return await self._run_cluster_failover(node)
 
     async def take_over(self, node: str) -> dict[str, Any]:
         """Promote a replica with CLUSTER FAILOVER TAKEOVER, which skips the election."""
-        return await self._fail_over(node, "TAKEOVER")
+        return await self._run_cluster_failover(node, "TAKEOVER")
 
-    async def _fail_over(self, node: str, *how: str) -> dict[str, Any]:
+    async def _run_cluster_failover(self, node: str, *options: str) -> dict[str, Any]:
         old = self.primary_of(node)
         with suppress_unless_refused():
-            await self.control.ask(node, "CLUSTER", "FAILOVER", *how)
+            await self.control.ask(node, "CLUSTER", "FAILOVER", *options)
         deadline = self.env.now() + int(FAILOVER_TIMEOUT_S * 1e9)
         while self.primary_of(node) != node:
             if self.env.now() > deadline:
@@ -347,7 +371,7 @@ class Cluster(Vanilla):
                 )
             await asyncio.sleep(POLL_S)
             await self._view.polling.now()
-        return {"old": old, "new": node, "how": " ".join(("CLUSTER FAILOVER", *how))}
+        return {"old": old, "new": node, "how": " ".join(("CLUSTER FAILOVER", *options))}
 
     async def repoint(self, nodes: Collection[str]) -> list[str]:
         """Do nothing: the nodes learn the new primary by gossip."""
@@ -361,32 +385,32 @@ class Cluster(Vanilla):
         owner = next((s.name for s in self._known.current.shards if s.serves(first)), shard)
         if owner == shard:
             raise EnvironmentFailed(f"slot {first} already belongs to shard {shard}")
-        await self._moves.begin(first, last, owner, shard)
+        await self._migrator.start_migration(first, last, owner, shard)
 
     async def moves_under_way(self) -> list[str]:
-        return await self._moves.under_way(self._known.current.primaries)
+        return await self._migrator.describe_in_progress(self._known.current.primaries)
 
     def unfinished_moves(self) -> list[str]:
-        return self._moves.unfinished()
+        return self._migrator.describe_unfinished()
 
     async def owners(self, node: str) -> list[tuple[int, int, str]]:
         reply = await self.control.ask(node, "CLUSTER", "SLOTS")
-        found: list[tuple[int, int, str]] = []
+        ranges: list[tuple[int, int, str]] = []
         for first, last, primary, *_ in sorted(reply):
             shard = self._known.current.of_node(self._view.ids.get(str(primary[2]), ""))
             name = "?" if shard is None else shard.name
-            if found and found[-1][2] == name and found[-1][1] == int(first) - 1:
-                found[-1] = (found[-1][0], int(last), name)
+            if ranges and ranges[-1][2] == name and ranges[-1][1] == int(first) - 1:
+                ranges[-1] = (ranges[-1][0], int(last), name)
             else:
-                found.append((int(first), int(last), name))
-        return found
+                ranges.append((int(first), int(last), name))
+        return ranges
 
     async def keys_in(self, node: str, slots: Sequence[int]) -> int:
         counts = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
         return sum(map(int, counts))
 
 
-def _with_bus(target: str, env: Environment) -> HasNamedPorts:
+def _require_cluster_bus_support(target: str, env: Environment) -> HasNamedPorts:
     """Return the environment if it can start a cluster. Raises `UsageError`."""
     if not (isinstance(env, CanAnnounce) and isinstance(env, HasNamedPorts)):
         raise UsageError(f"target {target}: --env {env.name} cannot start a cluster")

@@ -15,7 +15,7 @@ from harness.errors import EnvironmentFailed
 from harness.inputs.credentials import Credentials
 from harness.topology import SLOTS, Shard, Topology
 from targets.control import ControlPath, PolledValue
-from targets.replicated.discovery import Member, members
+from targets.replicated.discovery import ClusterMember, parse_cluster_nodes
 from targets.replicated.replication_state import KnownTopology
 
 POLL_INTERVAL_NS = 200_000_000
@@ -32,7 +32,7 @@ class ClusterView:
 
     def __init__(self, env: Environment, credentials: Credentials, known: KnownTopology) -> None:
         self.ids: dict[str, str] = {}
-        self.reports: dict[str, Member] = {}
+        self.reports: dict[str, ClusterMember] = {}
         self.polling = PolledValue(env, self._query_reports, POLL_INTERVAL_NS)
         self._env = env
         self._known = known
@@ -55,52 +55,52 @@ class ClusterView:
         self.reports.pop(node, None)
         self.polling.invalidate()
 
-    async def members_seen_by(self, node: str) -> list[Member]:
+    async def members_seen_by(self, node: str) -> list[ClusterMember]:
         """Return a node's parsed CLUSTER NODES, or an empty list if it does not reply."""
         try:
             reply = await self._control.ask(node, "CLUSTER", "NODES", timeout_s=0.5)
         except EnvironmentFailed:
             return []
-        return list(members(str(reply)))
+        return list(parse_cluster_nodes(str(reply)))
 
-    async def members_by_node(self) -> dict[str, list[Member]]:
+    async def members_by_node(self) -> dict[str, list[ClusterMember]]:
         nodes = [node for shard in self._known.current.shards for node in shard.nodes]
         views = await asyncio.gather(*map(self.members_seen_by, nodes))
         return dict(zip(nodes, views, strict=True))
 
-    async def report_of(self, node: str) -> Member | None:
+    async def query_self_report(self, node: str) -> ClusterMember | None:
         """Return what a node reports about itself, or None if it does not reply."""
         return next((m for m in await self.members_seen_by(node) if "myself" in m.flags), None)
 
     async def _query_reports(self) -> Callable[[], None]:
         nodes = tuple(self._env.nodes)  # nodes may join or leave during the query
-        replies = await asyncio.gather(*map(self.report_of, nodes))
+        replies = await asyncio.gather(*map(self.query_self_report, nodes))
 
-        def apply() -> None:
+        def store_reports() -> None:
             self.reports |= {n: m for n, m in zip(nodes, replies, strict=True) if m is not None}
-            self._known.current = apply_reports(self._known.current, self.reports)
+            self._known.current = topology_from_reports(self._known.current, self.reports)
 
-        return apply
+        return store_reports
 
     async def close(self) -> None:
         await self.polling.close()
         await self._control.close()
 
 
-def initial_topology(members: Mapping[str, Member]) -> Topology:
+def initial_topology(members: Mapping[str, ClusterMember]) -> Topology:
     """Group the nodes of one CLUSTER NODES reply into shards, numbered in the order of their slots.
 
     Shards without slots come last. Until gossip arrives, a new replica looks like a primary without
     slots, and its supposed shard would otherwise take the name s1 and then disappear.
     """
 
-    def rank(node: str) -> tuple[bool, bool, Sequence[tuple[int, int]]]:
+    def sort_key(node: str) -> tuple[bool, bool, Sequence[tuple[int, int]]]:
         member = members[node]
         return member.id != member.primary, not member.slots, member.slots
 
     # node names by the id of their primary; the primary comes first
     shards: dict[str, list[str]] = {}
-    for node in sorted(members, key=rank):
+    for node in sorted(members, key=sort_key):
         shards.setdefault(members[node].primary, []).append(node)
     return Topology(
         tuple(
@@ -110,7 +110,7 @@ def initial_topology(members: Mapping[str, Member]) -> Topology:
     )
 
 
-def apply_reports(before: Topology, members: Mapping[str, Member]) -> Topology:
+def topology_from_reports(before: Topology, members: Mapping[str, ClusterMember]) -> Topology:
     """Return the topology according to each node's last report about itself.
 
     A replica belongs to the shard of the primary that it follows, because Redis can migrate
@@ -134,14 +134,14 @@ def apply_reports(before: Topology, members: Mapping[str, Member]) -> Topology:
         primaries[home_shard.name] = node
         for first, last in members[node].slots:
             owners[first : last + 1] = [home_shard.name] * (last + 1 - first)
-    ranges = _ranges(owners)
+    ranges = _slot_ranges_by_owner(owners)
     now = tuple(
         replace(s, primary=primaries[s.name], slots=ranges.get(s.name, ())) for s in before.shards
     )
     return before if now == before.shards else Topology(now)
 
 
-def _group_replicas_by_primary(before: Topology, members: Mapping[str, Member]) -> Topology:
+def _group_replicas_by_primary(before: Topology, members: Mapping[str, ClusterMember]) -> Topology:
     """Return the topology with each replica in the shard of its primary."""
     by_id = {member.id: node for node, member in members.items()}
     homes = {node: shard.name for shard in before.shards for node in shard.nodes}
@@ -169,7 +169,7 @@ def with_reassigned_nodes(before: Topology, moved: Mapping[str, str]) -> Topolog
     return Topology(tuple(shards))
 
 
-def _ranges(owners: Sequence[str | None]) -> dict[str, tuple[tuple[int, int], ...]]:
+def _slot_ranges_by_owner(owners: Sequence[str | None]) -> dict[str, tuple[tuple[int, int], ...]]:
     """Return the ranges of slots of each owner."""
     ranges: dict[str, tuple[tuple[int, int], ...]] = {}
     first = 0

@@ -9,7 +9,7 @@ from harness.redis.resp import OK, Command, Error, Simple
 from targets.engine.parsing import integer
 from targets.engine.table import Table
 from targets.replicated.redis_model.node import Node, Run
-from targets.replicated.redis_model.replication import Link, ReplicaSession
+from targets.replicated.redis_model.replication import PrimaryLink, ReplicaSession
 from targets.servers.transactions import NO_MULTI
 
 COMMANDS: Final[Table[Run]] = Table()
@@ -19,12 +19,12 @@ COMMANDS: Final[Table[Run]] = Table()
 
 
 @COMMANDS.command("MULTI", 1)
-def _multi(node: Node, session: ReplicaSession, command: Command) -> None:
+def _multi_command(node: Node, session: ReplicaSession, command: Command) -> None:
     session.reply(node.transactions.multi(session), node.position())
 
 
 @COMMANDS.command("EXEC", 1)
-def _exec(node: Node, session: ReplicaSession, command: Command) -> None:
+def _exec_command(node: Node, session: ReplicaSession, command: Command) -> None:
     if session.queued is None:
         session.reply(NO_MULTI, node.position())
     else:
@@ -32,18 +32,18 @@ def _exec(node: Node, session: ReplicaSession, command: Command) -> None:
 
 
 @COMMANDS.command("DISCARD", 1)
-def _discard(node: Node, session: ReplicaSession, command: Command) -> None:
+def _discard_command(node: Node, session: ReplicaSession, command: Command) -> None:
     session.reply(node.transactions.discard(session), node.position())
 
 
 @COMMANDS.command("WATCH", -2)
-def _watch(node: Node, session: ReplicaSession, command: Command) -> None:
+def _watch_command(node: Node, session: ReplicaSession, command: Command) -> None:
     node.transactions.watch(session, command[1:], node.time_ms())
     session.reply(OK, node.position())
 
 
 @COMMANDS.command("UNWATCH", 1)
-def _unwatch(node: Node, session: ReplicaSession, command: Command) -> None:
+def _unwatch_command(node: Node, session: ReplicaSession, command: Command) -> None:
     node.transactions.unwatch(session)
     session.reply(OK, node.position())
 
@@ -52,7 +52,7 @@ def _unwatch(node: Node, session: ReplicaSession, command: Command) -> None:
 
 
 @COMMANDS.command("WAIT", 3)
-def _wait(node: Node, session: ReplicaSession, command: Command) -> None:
+def _wait_command(node: Node, session: ReplicaSession, command: Command) -> None:
     if node.link is not None:
         session.reply(
             Error(
@@ -74,7 +74,7 @@ def _wait(node: Node, session: ReplicaSession, command: Command) -> None:
     if session.diverted is not None:  # inside EXEC, WAIT returns without blocking
         session.reply(node.primary.count_replicas_at(session.written))
         return
-    reached = node.primary.wait(session, wanted, timeout_ms)
+    reached = node.primary.start_wait(session, wanted, timeout_ms)
     if reached is None:
         session.block()
     else:
@@ -82,11 +82,11 @@ def _wait(node: Node, session: ReplicaSession, command: Command) -> None:
 
 
 @COMMANDS.command("ROLE", 1)
-def _role(node: Node, session: ReplicaSession, command: Command) -> None:
+def _role_command(node: Node, session: ReplicaSession, command: Command) -> None:
     if node.link is None:
         feeds = [
             [f.address[0].encode(), b"%d" % f.address[1], b"%d" % f.acknowledged]
-            for f in node.primary.feeds.values()
+            for f in node.primary.replicas.values()
         ]
         session.reply([b"master", node.stream.offset, feeds], node.position())
         return
@@ -98,11 +98,13 @@ def _role(node: Node, session: ReplicaSession, command: Command) -> None:
 
 
 @COMMANDS.command("REPLICAOF", 3)
-def _replicaof(node: Node, session: ReplicaSession, command: Command) -> None:
-    session.reply(_follow(node, command[1].decode("utf-8", "replace"), command[2]), node.position())
+def _replicaof_command(node: Node, session: ReplicaSession, command: Command) -> None:
+    session.reply(
+        _change_primary(node, command[1].decode("utf-8", "replace"), command[2]), node.position()
+    )
 
 
-def _follow(node: Node, host: str, port: bytes) -> Simple | Error:
+def _change_primary(node: Node, host: str, port: bytes) -> Simple | Error:
     """Start replicating from an address, or become a primary for `NO ONE`; return the reply."""
     if (host.upper(), port.upper()) == ("NO", b"ONE"):
         if node.link is not None:
@@ -110,8 +112,8 @@ def _follow(node: Node, host: str, port: bytes) -> Simple | Error:
                 sometimes("a replica was promoted without a link to its primary")
             node.link.close()
             node.link = None
-            node.stream.fork()
-            node.primary.drop()
+            node.stream.switch_replication_id()
+            node.primary.disconnect_replicas_and_waiters()
             node.host.log(f"role: primary from {node.stream.offset}")
         return OK
     if not port.isdigit() or not 0 < int(port) < 65536:
@@ -122,22 +124,22 @@ def _follow(node: Node, host: str, port: bytes) -> Simple | Error:
             return Simple(b"OK Already connected to specified master")
         node.link.close()
     node.flush()
-    node.link = Link(node, address)
-    node.primary.drop()
+    node.link = PrimaryLink(node, address)
+    node.primary.disconnect_replicas_and_waiters()
     node.host.log(f"role: replica of {host} from {node.stream.offset}")
     return OK
 
 
 @COMMANDS.command("REPLCONF", -1, "no_multi")
-def _replconf(node: Node, session: ReplicaSession, command: Command) -> None:
-    words = [w.lower() for w in command[1:]]
+def _replconf_command(node: Node, session: ReplicaSession, command: Command) -> None:
+    arguments = [w.lower() for w in command[1:]]
     try:
-        if words[:1] == [b"ack"] and len(words) == 2:
+        if arguments[:1] == [b"ack"] and len(arguments) == 2:
             # As in Redis, REPLCONF ACK has no reply.
-            node.primary.acknowledged(session, integer(words[1]))
+            node.primary.record_ack(session, integer(arguments[1]))
             return
-        if words[:1] == [b"listening-port"] and len(words) == 2:
-            session.listening_port = integer(words[1])
+        if arguments[:1] == [b"listening-port"] and len(arguments) == 2:
+            session.listening_port = integer(arguments[1])
     except Error as e:
         session.reply(e, node.position())
         return
@@ -145,7 +147,7 @@ def _replconf(node: Node, session: ReplicaSession, command: Command) -> None:
 
 
 @COMMANDS.command("PSYNC", 3, "no_multi")
-def _psync(node: Node, session: ReplicaSession, command: Command) -> None:
+def _psync_command(node: Node, session: ReplicaSession, command: Command) -> None:
     # Flush first, or the new replica would receive the pending entries twice.
     node.flush()
     if node.link is not None and node.link.state != "connected":
@@ -156,30 +158,30 @@ def _psync(node: Node, session: ReplicaSession, command: Command) -> None:
     except Error as e:
         session.reply(e, node.position())
         return
-    first = node.primary.attach(session, command[1].decode("ascii", "replace"), offset)
-    session.send(first, node.position())
+    sync_reply = node.primary.add_replica(session, command[1].decode("ascii", "replace"), offset)
+    session.send(sync_reply, node.position())
 
 
 # --- server information
 
 
 @COMMANDS.command("INFO", -1)
-def _info(node: Node, session: ReplicaSession, command: Command) -> None:
+def _info_command(node: Node, session: ReplicaSession, command: Command) -> None:
     replication_info = node.replication()
     lines = ["# Server", "redis_version:7.0.0", "redis_mode:standalone", "# Replication",
-             f"role:{replication_info['role']}", f"connected_slaves:{len(node.primary.feeds)}",
+             f"role:{replication_info['role']}", f"connected_slaves:{len(node.primary.replicas)}",
              f"master_replid:{replication_info['master_replid']}",
              f"master_repl_offset:{replication_info['master_repl_offset']}"]  # fmt: skip
     session.reply("\r\n".join([*lines, ""]).encode(), node.position())
 
 
 @COMMANDS.command("CLIENT", -2)
-def _client(node: Node, session: ReplicaSession, command: Command) -> None:
+def _client_command(node: Node, session: ReplicaSession, command: Command) -> None:
     if command[1].upper() in (b"SETINFO", b"SETNAME"):
         session.reply(OK, node.position())
     elif command[1].upper() == b"ID":
         session.reply(session.number, node.position())
     else:
-        word = command[1].decode("utf-8", "replace")
-        error = Error(f"ERR unknown subcommand '{word}'. Try CLIENT HELP.")
+        subcommand = command[1].decode("utf-8", "replace")
+        error = Error(f"ERR unknown subcommand '{subcommand}'. Try CLIENT HELP.")
         session.reply(error, node.position())

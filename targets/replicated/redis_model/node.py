@@ -14,9 +14,14 @@ from harness.points import sometimes
 from harness.redis.resp import NIL_ARRAY, Command, Error, RequestParser, pack
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.table import CommandSpec, find, merged, unknown, wrong_number
+from targets.engine.table import CommandSpec, arity_error, find, merged, unknown_command_error
 from targets.replicated.redis_model.persistence import AppendOnlyFile
-from targets.replicated.redis_model.replication import Link, Primary, ReplicaSession, Stream
+from targets.replicated.redis_model.replication import (
+    PrimaryLink,
+    ReplicaManager,
+    ReplicaSession,
+    ReplicationStream,
+)
 from targets.replicated.redis_model.settings import Settings
 from targets.servers.session import SessionScheduler
 from targets.servers.statistics import Statistics
@@ -31,7 +36,7 @@ from targets.servers.transactions import (
 
 READONLY = Error("READONLY You can't write against a read only replica.")
 NOREPLICAS = Error("NOREPLICAS Not enough good replicas to write.")
-_NESTED = {"MULTI": NESTED_MULTI, "WATCH": NESTED_WATCH}
+_NESTING_ERRORS = {"MULTI": NESTED_MULTI, "WATCH": NESTED_WATCH}
 
 # The handler of a command that the node executes itself. It replies or blocks the session.
 Run = Callable[["Node", ReplicaSession, Command], None]
@@ -50,31 +55,31 @@ class Node:
         """Create a node. `commands` are those that the node handles itself, outside the engine."""
         self.host = host
         self.engine = PythonEngine()
-        self.stream = Stream(lambda: f"{host.rng.getrandbits(160):040x}")
-        self.link: Link | None = None
+        self.stream = ReplicationStream(lambda: f"{host.rng.getrandbits(160):040x}")
+        self.link: PrimaryLink | None = None
         self.sessions: dict[int, ReplicaSession] = {}
-        self.primary = Primary(self)
+        self.primary = ReplicaManager(self)
         self.transactions = Transactions(self.engine.keys)
         self.statistics = Statistics()
         self.turns = SessionScheduler(host.spent_ns)
         self.port = 0
         self.committed = 0
         self.parked = 0
-        self._own = commands
+        self._own_commands = commands
         self._table: Mapping[bytes, CommandSpec[Any]] = merged([self.engine.commands, commands])
         self._settings = settings
         self._file: AppendOnlyFile | None = None
         if settings.appendonly:
-            self._file = AppendOnlyFile(host, settings.appendfsync, self._synced)
-        self._circumstances = Context(0, host.rng)
-        self._replies_wait = settings.appendonly and settings.appendfsync == "always"
+            self._file = AppendOnlyFile(host, settings.appendfsync, self._on_file_synced)
+        self._engine_context = Context(0, host.rng)
+        self._replies_wait_for_fsync = settings.appendonly and settings.appendfsync == "always"
         # propagated, but not yet sent to replicas
         self._unsent = bytearray()
         # propagated, but not yet appended to the file
         self._unlogged = bytearray()
-        self._accepted = 0
+        self._accepted_count = 0
         self._waiters: list[tuple[int, int, Callable[[int], None]]] = []  # a heap, by position
-        self._numbers = count()
+        self._waiter_ids = count()
 
     async def run(self, primary: str | None) -> None:
         """Load the append-only file, then serve until the process ends.
@@ -85,20 +90,20 @@ class Node:
         if self._file is not None:
             for command in await self._file.open():
                 self._apply(command)
-        server = await self.host.serve(self._accept)
+        server = await self.host.serve(self._create_session)
         self.port = server.sockets[0].getsockname()[1]  # type: ignore[attr-defined]
         if primary is None:
             self.host.log("role: primary")
         else:
-            self.link = Link(self, self.host.address(primary))
+            self.link = PrimaryLink(self, self.host.address(primary))
         work = [self.primary.heartbeat_loop(self._settings.repl_ping_replica_period)]
         if self._file is not None:
-            work.append(self._file.every_second())
+            work.append(self._file.periodic_sync_loop())
         await asyncio.gather(*work)
 
-    def _accept(self) -> ReplicaSession:
-        self._accepted += 1
-        return ReplicaSession(self, self._accepted)
+    def _create_session(self) -> ReplicaSession:
+        self._accepted_count += 1
+        return ReplicaSession(self, self._accepted_count)
 
     def begin(self, session: ReplicaSession) -> None:
         self.sessions[session.number] = session
@@ -106,8 +111,8 @@ class Node:
     def end(self, session: ReplicaSession) -> None:
         self.sessions.pop(session.number, None)
         self.transactions.unwatch(session)
-        self.primary.feeds.pop(session.number, None)
-        self.primary.forget(session)
+        self.primary.replicas.pop(session.number, None)
+        self.primary.cancel_wait(session)
 
     def over_limit(self, session: ReplicaSession, size: int) -> bool:
         return False
@@ -120,25 +125,25 @@ class Node:
 
     def position(self) -> int:
         """Return the position that a reply revealing the current data must wait for."""
-        if self._file is None or not self._replies_wait:
+        if self._file is None or not self._replies_wait_for_fsync:
             return 0
         return self._file.appended + len(self._unlogged)
 
     def replication(self) -> dict[str, str]:
         """Return the fields of INFO REPLICATION."""
-        before, until = self.stream.before
+        previous_id, until = self.stream.previous_id_and_offset
         return {
             "role": "master" if self.link is None else "slave",
             "master_replid": self.stream.id,
             "master_repl_offset": str(self.stream.offset),
-            "master_replid2": before,
+            "master_replid2": previous_id,
             "second_repl_offset": str(until),
         }
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None:
-        heapq.heappush(self._waiters, (position, next(self._numbers), then))
+        heapq.heappush(self._waiters, (position, next(self._waiter_ids), then))
 
-    def _synced(self, position: int) -> None:
+    def _on_file_synced(self, position: int) -> None:
         self.committed = position
         while self._waiters and self._waiters[0][0] <= position:
             heapq.heappop(self._waiters)[2](position)
@@ -164,7 +169,7 @@ class Node:
         if self._file is not None:
             self._file.append(lasting)
         position = self.position()
-        for feed in list(self.primary.feeds.values()):
+        for feed in list(self.primary.replicas.values()):
             feed.session.send(data, position)
 
     def snapshot(self) -> bytes:
@@ -202,7 +207,7 @@ class Node:
             changed.update(dict.fromkeys(self._apply(command)))
         if self._file is not None:
             self._file.rewrite(payload)
-        self.primary.drop()
+        self.primary.disconnect_replicas_and_waiters()
         self.stream.restart(stream_id, offset)
         self.transactions.touch(changed)
 
@@ -210,17 +215,17 @@ class Node:
 
     def handle(self, session: ReplicaSession, todo: deque[Command]) -> None:
         while todo and not session.blocked:
-            self._handle(session, todo.popleft())
+            self._handle_command(session, todo.popleft())
         self.flush()
 
-    def _handle(self, session: ReplicaSession, command: Command) -> None:
+    def _handle_command(self, session: ReplicaSession, command: Command) -> None:
         self.host.charge(1)
         spec = find(self._table, command)
-        error = self._refuse(command, spec)
+        error = self._rejection_error(command, spec)
         if session.queued is not None:
             if error is None and spec is not None:
                 no_multi = NOT_ALLOWED if "no_multi" in spec.flags else None
-                error = no_multi or _NESTED.get(spec.name)
+                error = no_multi or _NESTING_ERRORS.get(spec.name)
             if error is not None and command[0].upper() == b"EXEC":
                 self.transactions.end(session)
                 session.reply(exec_abort_error(error), self.position())
@@ -232,7 +237,7 @@ class Node:
         if error is not None or spec is None:
             session.reply(error, self.position())
             return
-        own = self._own.get(spec.name.encode())
+        own = self._own_commands.get(spec.name.encode())
         if own is not None:
             own.run(self, session, command)
         else:
@@ -240,11 +245,11 @@ class Node:
             session.reply(replies[0], self.position())
         session.written = self.stream.offset
 
-    def _refuse(self, command: Command, spec: CommandSpec[Any] | None) -> Error | None:
+    def _rejection_error(self, command: Command, spec: CommandSpec[Any] | None) -> Error | None:
         if spec is None:
-            return unknown(self._table, command)
-        if not spec.fits(command):
-            return wrong_number(spec.name)
+            return unknown_command_error(self._table, command)
+        if not spec.has_valid_arity(command):
+            return arity_error(spec.name)
         return self.denied() if spec.write else None
 
     def denied(self) -> Error | None:
@@ -266,13 +271,13 @@ class Node:
 
     def execute(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         """Execute commands, propagate their effects as one transaction, and return the replies."""
-        context = self._circumstances
+        context = self._engine_context
         context.time_ms = self.time_ms()
         replies: list[Any] = []
         effects: list[Command] = []
         for command in commands:
             spec = find(self._table, command)
-            own = None if spec is None else self._own.get(spec.name.encode())
+            own = None if spec is None else self._own_commands.get(spec.name.encode())
             if own is not None:  # in a transaction
                 replies.append(session.capture_reply(own.run, self, command))
                 continue
@@ -290,7 +295,7 @@ class Node:
 
     def exec(self, session: ReplicaSession) -> None:
         """Execute the session's transaction."""
-        commands, _, aborted, touched = self.transactions.take(session, self.time_ms())
+        commands, _, aborted, touched = self.transactions.take_for_exec(session, self.time_ms())
         deny = self.denied()
         if aborted:
             session.reply(ABORTED, self.position())
@@ -298,12 +303,12 @@ class Node:
             sometimes("WATCH ended a transaction")
             session.reply(NIL_ARRAY, self.position())
         # The node may have been demoted, or have lost replicas, since the writes were queued.
-        elif deny is not None and any(self._writes(command) for command in commands):
+        elif deny is not None and any(self._is_write_command(command) for command in commands):
             session.reply(exec_abort_error(deny), self.position())
         else:
             replies = self.execute(session, commands)
             session.reply(replies, self.position())
 
-    def _writes(self, command: Command) -> bool:
+    def _is_write_command(self, command: Command) -> bool:
         spec = find(self._table, command)
         return spec is not None and spec.write

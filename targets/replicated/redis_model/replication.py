@@ -31,7 +31,7 @@ from targets.servers.session import Server, Session
 BACKLOG_BYTES = 16 * 1024 * 1024
 CONNECT_TIMEOUT_S = 60.0
 STREAM_TIMEOUT_S = 60.0
-RETRY_S = 1.0
+RECONNECT_DELAY_S = 1.0
 GETACK = (b"REPLCONF", b"GETACK", b"*")
 UNBLOCKED = Error(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
@@ -46,13 +46,13 @@ class ReplicaSession(Session):
         self.listening_port = 0
 
 
-class Owner(Protocol):
+class ReplicationNode(Protocol):
     """The part of a node that replication uses."""
 
     host: Host
-    stream: Stream
-    link: Link | None
-    primary: Primary
+    stream: ReplicationStream
+    link: PrimaryLink | None
+    primary: ReplicaManager
     port: int
 
     def apply(self, entries: Sequence[Command]) -> None:
@@ -76,16 +76,19 @@ class Owner(Protocol):
         ...
 
 
-class Stream:
+class ReplicationStream:
     """A node's replication stream: its id and offset, and a backlog of its last bytes."""
 
     def __init__(self, new_id: Callable[[], str]) -> None:
         self._new_id = new_id
         self.id = new_id()
         self.offset = 0
-        self.before = ("", -1)  # the previous id, and the offset up to which it is valid
+        self.previous_id_and_offset = (
+            "",
+            -1,
+        )  # the previous id, and the offset up to which it is valid
         self._backlog_buffer = bytearray()
-        self._first = 1  # offset of the first byte in the backlog
+        self._backlog_start = 1  # offset of the first byte in the backlog
 
     def add(self, data: bytes) -> None:
         self.offset += len(data)
@@ -94,27 +97,27 @@ class Stream:
         if len(self._backlog_buffer) > 2 * BACKLOG_BYTES:
             drop = len(self._backlog_buffer) - BACKLOG_BYTES
             del self._backlog_buffer[:drop]
-            self._first += drop
+            self._backlog_start += drop
 
     def since(self, stream_id: str, offset: int) -> bytes | None:
         """Return the stream from `offset` on; None if a full resynchronization is needed."""
-        name, until = self.before
-        if stream_id != self.id and (stream_id != name or offset > until):
+        previous_id, until = self.previous_id_and_offset
+        if stream_id != self.id and (stream_id != previous_id or offset > until):
             return None
-        if not self._first <= offset <= self.offset + 1:
+        if not self._backlog_start <= offset <= self.offset + 1:
             return None
-        return bytes(self._backlog_buffer[offset - self._first :])
+        return bytes(self._backlog_buffer[offset - self._backlog_start :])
 
-    def fork(self, new_id: str | None = None) -> None:
+    def switch_replication_id(self, new_id: str | None = None) -> None:
         """Switch to a new replication id. The old id stays valid up to the current offset."""
-        self.before = (self.id, self.offset + 1)
+        self.previous_id_and_offset = (self.id, self.offset + 1)
         self.id = new_id or self._new_id()
 
     def restart(self, stream_id: str, offset: int) -> None:
         """Replace the stream by another one, at an offset, with an empty backlog."""
-        self.id, self.offset, self.before = stream_id, offset, ("", -1)
+        self.id, self.offset, self.previous_id_and_offset = stream_id, offset, ("", -1)
         self._backlog_buffer.clear()
-        self._first = offset + 1
+        self._backlog_start = offset + 1
 
 
 class ReplicaState:
@@ -124,30 +127,30 @@ class ReplicaState:
         self.session = session
         self.address = address
         self.acknowledged = 0
-        self.heard = now  # by the event loop's clock
+        self.last_ack_time = now  # by the event loop's clock
 
 
-class Link:
+class PrimaryLink:
     """A replica's connection to its primary, reopened whenever it is lost, until `close`."""
 
-    def __init__(self, node: Owner, address: Address) -> None:
+    def __init__(self, node: ReplicationNode, address: Address) -> None:
         self.address = address
         self.state = "connect"
         self._node = node
         self._writer: asyncio.StreamWriter | None = None
-        self._task = asyncio.get_running_loop().create_task(self._follow())
+        self._task = asyncio.get_running_loop().create_task(self._reconnect_loop())
 
     def close(self) -> None:
         self._task.cancel()
         self._disconnect()
 
-    def acknowledge(self) -> None:
+    def send_ack(self) -> None:
         """Send this node's offset to the primary."""
         if self._writer is not None and self.state == "connected":
             offset = b"%d" % self._node.stream.offset
             self._writer.write(pack((b"REPLCONF", b"ACK", offset)))
 
-    async def _follow(self) -> None:
+    async def _reconnect_loop(self) -> None:
         while True:
             try:
                 await self._sync_and_stream()
@@ -157,7 +160,7 @@ class Link:
                 self._node.host.log(traceback.format_exc())
                 raise SystemExit(1) from None
             self._disconnect()
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(RECONNECT_DELAY_S)
 
     def _disconnect(self) -> None:
         self.state = "connect"
@@ -172,34 +175,35 @@ class Link:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             reader, self._writer = await asyncio.open_connection(*self.address)
             self._writer.write(pack((b"PING",)))
-            await self._status(reader)
+            await self._read_status_line(reader)
             self._writer.write(pack((b"REPLCONF", b"listening-port", b"%d" % node.port)))
-            await self._status(reader)
+            await self._read_status_line(reader)
         self.state = "sync"
         stream = node.stream
         self._writer.write(pack((b"PSYNC", stream.id.encode(), b"%d" % (stream.offset + 1))))
         async with asyncio.timeout(STREAM_TIMEOUT_S):
-            verdict, *rest = (await self._status(reader)).split()
-            if verdict == "FULLRESYNC":
+            sync_kind, *rest = (await self._read_status_line(reader)).split()
+            if sync_kind == "FULLRESYNC":
                 size = int((await reader.readline())[1:])
                 node.replace(await reader.readexactly(size), rest[0], int(rest[1]))
             elif rest and rest[0] != stream.id:
                 sometimes("a replica continued with a primary that was promoted")
-                stream.fork(rest[0])
-                node.primary.drop()  # this node's own replicas must reconnect to learn the new id
-        node.host.log(f"role: replica of {self.address[0]}, {verdict} at {stream.offset}")
+                stream.switch_replication_id(rest[0])
+                # This node's own replicas must reconnect to learn the new id.
+                node.primary.disconnect_replicas_and_waiters()
+        node.host.log(f"role: replica of {self.address[0]}, {sync_kind} at {stream.offset}")
         self.state = "connected"
-        self.acknowledge()
-        await self._stream(reader)
+        self.send_ack()
+        await self._apply_stream(reader)
 
     @staticmethod
-    async def _status(reader: asyncio.StreamReader) -> str:
+    async def _read_status_line(reader: asyncio.StreamReader) -> str:
         line = (await reader.readline()).decode()
         if line[:1] != "+":
             raise ConnectionError(f"the primary replied {line.strip() or 'nothing'}")
         return line[1:].strip()
 
-    async def _stream(self, reader: asyncio.StreamReader) -> None:
+    async def _apply_stream(self, reader: asyncio.StreamReader) -> None:
         parser, units = RequestParser(), TransactionGrouper()
         while True:
             async with asyncio.timeout(STREAM_TIMEOUT_S):
@@ -207,11 +211,11 @@ class Link:
             if not data:
                 raise ConnectionError("the primary closed the connection")
             for command in parser.feed(data):
-                unit = units.take(command)
+                unit = units.add_command(command)
                 if unit is not None:
                     self._node.apply(unit)
                 if command == GETACK:
-                    self.acknowledge()
+                    self.send_ack()
             self._node.flush()
             if parser.error is not None:
                 raise ValueError(f"the primary's stream: {parser.error}")
@@ -229,30 +233,30 @@ class PendingWait:
         self.timer = timer
 
 
-class Primary:
+class ReplicaManager:
     """The replicas of a node, and the clients in WAIT."""
 
-    def __init__(self, node: Owner) -> None:
+    def __init__(self, node: ReplicationNode) -> None:
         self._node = node
-        self.feeds: dict[int, ReplicaState] = {}
+        self.replicas: dict[int, ReplicaState] = {}
         self.waiting: dict[int, PendingWait] = {}
 
     def count_replicas_at(self, offset: int) -> int:
         """Return how many replicas have acknowledged an offset."""
-        return sum(feed.acknowledged >= offset for feed in self.feeds.values())
+        return sum(replica.acknowledged >= offset for replica in self.replicas.values())
 
     def count_healthy_replicas(self, max_lag_s: float, now: float) -> int:
         """Return how many replicas have sent an acknowledgement in the last `max_lag_s` seconds."""
-        return sum(now - feed.heard <= max_lag_s for feed in self.feeds.values())
+        return sum(now - replica.last_ack_time <= max_lag_s for replica in self.replicas.values())
 
-    def attach(self, session: ReplicaSession, stream_id: str, offset: int) -> bytes:
+    def add_replica(self, session: ReplicaSession, stream_id: str, offset: int) -> bytes:
         """Add a replica after its PSYNC; return what to send first, before the stream."""
         node = self._node
         now = asyncio.get_running_loop().time()
         host = session.transport.get_extra_info("peername")[0]
-        feed = ReplicaState(session, (host, session.listening_port), now)
+        replica = ReplicaState(session, (host, session.listening_port), now)
         backlog = node.stream.since(stream_id, offset)
-        self.feeds[session.number] = feed
+        self.replicas[session.number] = replica
         if backlog is not None:
             sometimes("a replica continued where it was")
             node.host.log(f"partial resynchronization of {host} from {offset}")
@@ -264,19 +268,19 @@ class Primary:
         head = f"+FULLRESYNC {node.stream.id} {node.stream.offset}\r\n${len(payload)}\r\n"
         return head.encode() + payload
 
-    def acknowledged(self, session: ReplicaSession, offset: int) -> None:
-        feed = self.feeds.get(session.number)
-        if feed is None:
+    def record_ack(self, session: ReplicaSession, offset: int) -> None:
+        replica = self.replicas.get(session.number)
+        if replica is None:
             return
-        feed.acknowledged = max(feed.acknowledged, offset)
-        feed.heard = asyncio.get_running_loop().time()
+        replica.acknowledged = max(replica.acknowledged, offset)
+        replica.last_ack_time = asyncio.get_running_loop().time()
         for number in list(self.waiting):
             # replying to one client may end another client's WAIT
             waiting = self.waiting.get(number)
             if waiting is not None:
-                self._check(waiting)
+                self._finish_wait_if_satisfied(waiting)
 
-    def wait(self, session: ReplicaSession, wanted: int, timeout_ms: int) -> int | None:
+    def start_wait(self, session: ReplicaSession, wanted: int, timeout_ms: int) -> int | None:
         """Return the replica count if it satisfies WAIT; otherwise wait and return None."""
         reached = self.count_replicas_at(session.written)
         if reached >= wanted:
@@ -284,40 +288,40 @@ class Primary:
         timer = None
         if timeout_ms:
             loop = asyncio.get_running_loop()
-            timer = loop.call_later(timeout_ms / 1000, self._time_out, session.number)
+            timer = loop.call_later(timeout_ms / 1000, self._time_out_wait, session.number)
         self.waiting[session.number] = PendingWait(session, wanted, session.written, timer)
         # Request acknowledgements now, instead of waiting for the replicas' next heartbeat.
         self._node.propagate([GETACK], lasting=False)
         return None
 
-    def _check(self, waiting: PendingWait) -> None:
+    def _finish_wait_if_satisfied(self, waiting: PendingWait) -> None:
         reached = self.count_replicas_at(waiting.offset)
         if reached >= waiting.wanted:
-            self._end(waiting, reached)
+            self._finish_wait(waiting, reached)
 
-    def _time_out(self, number: int) -> None:
+    def _time_out_wait(self, number: int) -> None:
         sometimes("WAIT ended with fewer replicas than it wanted")
         waiting = self.waiting[number]
-        self._end(waiting, self.count_replicas_at(waiting.offset))
+        self._finish_wait(waiting, self.count_replicas_at(waiting.offset))
 
-    def _end(self, waiting: PendingWait, reply: Any) -> None:
-        self.forget(waiting.session)
+    def _finish_wait(self, waiting: PendingWait, reply: Any) -> None:
+        self.cancel_wait(waiting.session)
         waiting.session.reply(reply)
         waiting.session.unblock()
 
-    def forget(self, session: ReplicaSession) -> None:
+    def cancel_wait(self, session: ReplicaSession) -> None:
         """End a session's WAIT, if it is in one, without a reply."""
         waiting = self.waiting.pop(session.number, None)
         if waiting is not None and waiting.timer is not None:
             waiting.timer.cancel()
 
-    def drop(self) -> None:
+    def disconnect_replicas_and_waiters(self) -> None:
         """Disconnect the replicas and the clients in WAIT, after a change of role or stream."""
-        for feed in list(self.feeds.values()):
-            feed.session.transport.close()
-        self.feeds.clear()
+        for replica in list(self.replicas.values()):
+            replica.session.transport.close()
+        self.replicas.clear()
         for waiting in list(self.waiting.values()):
-            self.forget(waiting.session)
+            self.cancel_wait(waiting.session)
             sometimes("WAIT was ended by a change of roles")
             waiting.session.reply(UNBLOCKED)
             waiting.session.close()
@@ -331,14 +335,14 @@ class Primary:
             await asyncio.sleep(ping_s)
             node = self._node
             if node.link is not None:
-                node.link.acknowledge()
+                node.link.send_ack()
                 continue
             now = asyncio.get_running_loop().time()
-            for number, feed in list(self.feeds.items()):
-                if now - feed.heard > STREAM_TIMEOUT_S:
+            for number, replica in list(self.replicas.items()):
+                if now - replica.last_ack_time > STREAM_TIMEOUT_S:
                     with contextlib.suppress(KeyError):
-                        del self.feeds[number]
-                    feed.session.transport.close()
-            if self.feeds:
+                        del self.replicas[number]
+                    replica.session.transport.close()
+            if self.replicas:
                 node.propagate([(b"PING",)], lasting=False)
                 node.flush()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from targets.replicated.redis_model.persistence import Policy
+from targets.replicated.redis_model.persistence import FsyncPolicy
 from targets.servers.options import option
 
 
@@ -16,7 +16,7 @@ class Settings:
     """The options of the Redis model. Each has the same meaning as in Redis."""
 
     appendonly: bool = option(False, "whether writes are saved to an append-only file")
-    appendfsync: Policy = option(
+    appendfsync: FsyncPolicy = option(
         "everysec", "fsync policy of the append-only file: always, everysec or no"
     )
     min_replicas_to_write: int = option(
@@ -34,42 +34,42 @@ class Settings:
     def parse(cls, options: Mapping[str, str]) -> Settings:
         """Parse options by name. Raises ValueError with the name of the invalid option."""
         parsers: dict[str, Callable[[str], Any]] = {
-            "appendonly": _yes_no,
-            "appendfsync": _policy,
-            "min-replicas-to-write": lambda text: int(_within(text, 0, 1000)),
-            "min-replicas-max-lag": lambda text: _within(text, 0, 1e6),
-            "repl-ping-replica-period": lambda text: _within(text, 0.01, 10),
+            "appendonly": _parse_yes_no,
+            "appendfsync": _parse_fsync_policy,
+            "min-replicas-to-write": lambda text: int(_parse_number_in_range(text, 0, 1000)),
+            "min-replicas-max-lag": lambda text: _parse_number_in_range(text, 0, 1e6),
+            "repl-ping-replica-period": lambda text: _parse_number_in_range(text, 0.01, 10),
         }
-        given = {}
+        values = {}
         for name, text in options.items():
             if name not in parsers:
                 raise ValueError(
                     f"{name}: unknown option for redis-model; choose from: {', '.join(parsers)}"
                 )
             try:
-                given[name.replace("-", "_")] = parsers[name](text)
+                values[name.replace("-", "_")] = parsers[name](text)
             except ValueError as e:
                 raise ValueError(f"{name}={text}: {e}") from e
-        return cls(**given)
+        return cls(**values)
 
 
-def _yes_no(text: str) -> bool:
+def _parse_yes_no(text: str) -> bool:
     if text not in ("yes", "no"):
         raise ValueError("expected yes or no")
     return text == "yes"
 
 
-def _within(text: str, least: float, most: float) -> float:
+def _parse_number_in_range(text: str, minimum: float, maximum: float) -> float:
     try:
         value = float(text)
     except ValueError:
         value = math.nan
-    if not least <= value <= most:
-        raise ValueError(f"expected a number between {least:g} and {most:g}")
+    if not minimum <= value <= maximum:
+        raise ValueError(f"expected a number between {minimum:g} and {maximum:g}")
     return value
 
 
-def _policy(text: str) -> str:
+def _parse_fsync_policy(text: str) -> str:
     if text not in ("always", "everysec", "no"):
         raise ValueError("expected always, everysec or no")
     return text

@@ -14,7 +14,7 @@ from harness.hunting import Hunting, HuntScenario, Weakness
 from harness.inputs.search_path import python_command
 from harness.inputs.suggestions import Suggestion
 from targets.bugs import ActiveBug
-from targets.replicated.operator import SYNCED, OperatorFailover
+from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 from targets.replicated.promises import promise_under
 from targets.replicated.redis_model.bugs import BUGS
 from targets.replicated.redis_model.commands import COMMANDS
@@ -23,10 +23,10 @@ from targets.replicated.redis_model.settings import Settings
 from targets.servers.options import describe_options
 
 # Defaults that suit short runs. Real Redis servers get the same two settings.
-SHORT_RUNS = {"repl-ping-replica-period": "1", "min-replicas-max-lag": "2"}
+SHORT_RUN_SETTINGS = {"repl-ping-replica-period": "1", "min-replicas-max-lag": "2"}
 
 # The properties that asynchronous replication violates when the primary changes.
-LOST_IN_FAILOVERS = frozenset(
+CHECKS_VIOLATED_BY_FAILOVER = frozenset(
     {"linearizable", "set", "ttl", "queue", "fencing", "exclusive", "counter"}
 )
 # The properties that hold even if writes are lost.
@@ -71,10 +71,10 @@ class RedisModel(OperatorFailover):
             "counter",
         ),
         trials=(
-            HuntScenario(nemesis="partition,failover", broken=LOST_IN_FAILOVERS),
+            HuntScenario(nemesis="partition,failover", broken=CHECKS_VIOLATED_BY_FAILOVER),
             HuntScenario(nemesis="slow-disk,power-all"),
             HuntScenario(nemesis="partition-one,reset"),
-            HuntScenario(nemesis="failover,reset", broken=LOST_IN_FAILOVERS),
+            HuntScenario(nemesis="failover,reset", broken=CHECKS_VIOLATED_BY_FAILOVER),
             HuntScenario(nemesis="slow-disk,power"),
         ),
         options={"appendonly": "yes", "appendfsync": "always"},
@@ -109,14 +109,14 @@ class RedisModel(OperatorFailover):
         for flag, value in (("binary", options.binary), ("password", options.credentials.password)):
             if value:
                 raise UsageError(f"--{flag} is not supported by target redis-model")
-        self._planted = ActiveBug(BUGS, options.bug, simulated=env.simulated)
+        self._active_bug = ActiveBug(BUGS, options.bug, simulated=env.simulated)
         self._python = sys.executable
-        self._simulated: dict[str, Node] = {}
+        self._simulated_nodes: dict[str, Node] = {}
         if isinstance(self.starter, Remote):
             self._python = self.starter.program("python", None)
-        self._given = {**SHORT_RUNS, **options.options}
+        self._options_text = {**SHORT_RUN_SETTINGS, **options.options}
         try:
-            self._settings = Settings.parse(self._given)
+            self._settings = Settings.parse(self._options_text)
         except ValueError as e:
             raise UsageError(f"--option {e}") from e
 
@@ -134,12 +134,15 @@ class RedisModel(OperatorFailover):
     def remedies(self, faults: Collection[str]) -> list[str]:
         """Return advice on reducing data loss, including on power failure."""
         config = self._settings
-        lazy = (
+        loses_unsynced_writes = (
             config.appendonly
             and config.appendfsync != "always"
             and {"power", "power-all"} & {*faults}
         )
-        return [*([SYNCED] if lazy else []), *super().remedies(faults)]
+        return [
+            *([FSYNC_ALWAYS_ADVICE] if loses_unsynced_writes else []),
+            *super().remedies(faults),
+        ]
 
     def spec(self, node: str) -> ProcessSpec:
         primary = self.primary_of(node)
@@ -147,26 +150,26 @@ class RedisModel(OperatorFailover):
             primary = None
         settings = self._settings
 
-        async def main(host: Host) -> None:
-            self._simulated[node] = Node(host, settings, COMMANDS)
-            await self._simulated[node].run(primary)
+        async def run_simulated_node(host: Host) -> None:
+            self._simulated_nodes[node] = Node(host, settings, COMMANDS)
+            await self._simulated_nodes[node].run(primary)
 
         host, port = self.env.control_address(node)
         argv = python_command("targets.replicated.redis_model", "--name", node, python=self._python)
-        argv += ["--listen", f"{host}:{port}", *self._planted.argv]
+        argv += ["--listen", f"{host}:{port}", *self._active_bug.argv]
         if primary is not None:
             host, port = self.env.address(primary, seen_from=node)
             argv += ["--peer", f"{primary}={host}:{port}", "--replicaof", primary]
-        if isinstance(self.starter, Remote) and (dials := self.starter.dials_from(node)):
-            argv += ["--dial-from", "{}-{}".format(*dials)]
-        for name, value in self._given.items():
+        if isinstance(self.starter, Remote) and (source_ports := self.starter.dials_from(node)):
+            argv += ["--dial-from", "{}-{}".format(*source_ports)]
+        for name, value in self._options_text.items():
             argv += ["--option", f"{name}={value}"]
-        return ProcessSpec(name=node, node=node, argv=argv, main=main)
+        return ProcessSpec(name=node, node=node, argv=argv, main=run_simulated_node)
 
     async def lag(self) -> dict[str, int]:
         # Read the nodes' state directly, because sending INFO would change the simulated run.
         if self.env.simulated:
-            nodes = self._simulated.items()
+            nodes = self._simulated_nodes.items()
             self._replication = {
                 name: node.replication()
                 for name, node in nodes
@@ -175,15 +178,15 @@ class RedisModel(OperatorFailover):
         return await super().lag()
 
     async def start(self) -> None:
-        self._planted.open()
+        self._active_bug.open()
         await super().start()
 
     async def close(self) -> None:
-        self._planted.close()
+        self._active_bug.close()
         await super().close()
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int:
-        return self._planted.hits(logs.values())
+        return self._active_bug.hits(logs.values())
 
     def describe(self) -> TargetInfo:
         return TargetInfo(

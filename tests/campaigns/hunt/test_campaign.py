@@ -21,7 +21,7 @@ from harness.spec import Spec
 LOST = ("linearizable", "a write is lost")
 
 
-class Listener:
+class RecordingListener:
     def __init__(self) -> None:
         self.groups: list[str] = []
 
@@ -66,19 +66,19 @@ class SeedOnlyGenerator:
         pass
 
 
-def outcome(spec: Spec) -> Outcome:
+def default_outcome(spec: Spec) -> Outcome:
     """Return an outcome that is invalid for every third seed of `SeedOnlyGenerator`."""
     wrong = spec.seed // 1000 % 3 == 0
     return Outcome(spec=spec, verdict=not wrong, violations=[LOST] if wrong else [], cpu_s=1.0)
 
 
-def hunt(
+def run_hunt(
     folder: Path,
     count: int = 3,
-    answer=outcome,
+    answer=default_outcome,
     seed: int = 0,
     found: HuntState | None = None,
-    **asked,
+    **options,
 ) -> HuntState:
     """Run a hunt whose runs have scripted outcomes, and return its final state.
 
@@ -90,16 +90,16 @@ def hunt(
         **options: Fields of `HuntOptions` for a new hunt.
     """
     if found is None:
-        asked = {"runs": 30, "shrinks": False, **asked}
-        found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **asked))
+        options = {"runs": 30, "shrinks": False, **options}
+        found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **options))
     folder.mkdir(exist_ok=True)
     with ScriptedExecutor(count, answer, seed) as executor:
-        return Hunt(found, folder, SeedOnlyGenerator(), Listener()).run(
+        return Hunt(found, folder, SeedOnlyGenerator(), RecordingListener()).run(
             Executor(executor.submit, lambda: count)
         )
 
 
-def runs(folder: Path) -> dict[int, int]:
+def read_seeds_by_run(folder: Path) -> dict[int, int]:
     """Return the seed of each run by its number."""
     lines = [json.loads(line) for line in (folder / LOG).read_text().splitlines()]
     assert len(lines) == len({line["number"] for line in lines})
@@ -107,10 +107,10 @@ def runs(folder: Path) -> dict[int, int]:
 
 
 def test_hunt_is_independent_of_worker_count_and_completion_order(tmp_path: Path) -> None:
-    one = hunt(tmp_path / "one", count=1)
-    many = hunt(tmp_path / "many", count=6, seed=1)
-    assert runs(tmp_path / "one") == runs(tmp_path / "many")
-    assert sorted(runs(tmp_path / "one")) == list(range(30))
+    one = run_hunt(tmp_path / "one", count=1)
+    many = run_hunt(tmp_path / "many", count=6, seed=1)
+    assert read_seeds_by_run(tmp_path / "one") == read_seeds_by_run(tmp_path / "many")
+    assert sorted(read_seeds_by_run(tmp_path / "one")) == list(range(30))
     assert one.verdicts == many.verdicts == {"valid": 20, "invalid": 10, "unknown": 0}
     assert [(group.what, group.times) for group in many.groups] == [
         ("linearizable: a write is lost", 10)
@@ -122,9 +122,9 @@ def fail_with_signatures(*signatures: Signature, with_ids: bool = True):
     """Return a function that fails successive runs with these signatures."""
 
     def answer(spec: Spec) -> Outcome:
-        its = signatures[spec.seed // 1000 % len(signatures)]
-        return Outcome(spec=spec, verdict=False, violations=[(its.claim, its.kind)],
-                       signatures=[its] if with_ids else [])  # fmt: skip
+        signature = signatures[spec.seed // 1000 % len(signatures)]
+        return Outcome(spec=spec, verdict=False, violations=[(signature.claim, signature.kind)],
+                       signatures=[signature] if with_ids else [])  # fmt: skip
 
     return answer
 
@@ -146,7 +146,7 @@ ABORTED = Signature(claim="linearizable", id="aborted-read", kind=UNEXPLAINED)
 def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
     crashes = [Signature(claim="crashes", id="crash", kind="crash", cause=c) for c in "ab"]
     answer = fail_with_signatures(AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED, *crashes)
-    found = hunt(tmp_path, answer=answer, runs=12)
+    found = run_hunt(tmp_path, answer=answer, runs=12)
     assert {group.folder: group.times for group in found.groups} == {
         "linearizable-lost-write": 4, "linearizable-duplicated-write": 2,
         "linearizable-aborted-read": 2, "crashes-crash-a": 2, "crashes-crash-b": 2,
@@ -156,13 +156,13 @@ def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
 def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
     """Release c9740fa9 stored no violation ids, and had one group for each kind of violation."""
     signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
-    before = hunt(tmp_path, answer=fail_with_signatures(*signatures, with_ids=False), runs=8)
+    before = run_hunt(tmp_path, answer=fail_with_signatures(*signatures, with_ids=False), runs=8)
     stored = json.loads((tmp_path / STATE.name).read_text())
     stored["asked"]["runs"] = 16
     for group in stored["groups"]:
         del group["id"], group["cause"], group["by_kind"]
     (tmp_path / STATE.name).write_text(json.dumps(stored))
-    after = hunt(tmp_path, answer=fail_with_signatures(*signatures), found=STATE.read(tmp_path))
+    after = run_hunt(tmp_path, answer=fail_with_signatures(*signatures), found=STATE.read(tmp_path))
     assert "linearizable-no-order-of-the-operations-explains-the-answers" in {
         group.folder for group in before.groups
     }
@@ -174,7 +174,7 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
 
 
 def run_guided_hunt(
-    folder: Path, count: int, runs: int, reaches: bool = True, **given
+    folder: Path, count: int, runs: int, reaches: bool = True, **fixed_settings
 ) -> dict[int, object]:
     """Hunt with the real generator, treating each fault as a coverage mark. Return the runs by
     number.
@@ -189,14 +189,14 @@ def run_guided_hunt(
         Hunt(
             found,
             folder,
-            SpecGenerator("memorydb" if given else "redis-model", 3, given),
-            Listener(),
+            SpecGenerator("memorydb" if fixed_settings else "redis-model", 3, fixed_settings),
+            RecordingListener(),
         ).run(Executor(executor.submit, lambda: count))
     lines = map(json.loads, (folder / LOG).read_text().splitlines())
     return {line["number"]: line["outcome"]["spec"] for line in lines}
 
 
-def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_a_break(tmp_path) -> None:
+def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_resuming(tmp_path) -> None:
     alone = run_guided_hunt(tmp_path / "alone", 1, 160)
     assert run_guided_hunt(tmp_path / "many", 30, 160) == alone
     run_guided_hunt(tmp_path / "resumed", 5, 120)
@@ -210,68 +210,68 @@ def test_guided_runs_are_deterministic_when_last_scenarios_are_rejected(tmp_path
     )
 
 
-def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> None:
+def test_killed_hunt_resumes_without_losing_results(tmp_path: Path) -> None:
     """The last line of the hunt's log is truncated, and an earlier run is missing from the log."""
     whole, killed = tmp_path / "whole", tmp_path / "killed"
-    hunt(whole)
-    hunt(killed, runs=12)
+    run_hunt(whole)
+    run_hunt(killed, runs=12)
     lines = (killed / LOG).read_text().splitlines()
-    kept = [line for line in lines if json.loads(line)["number"] != 5][:-1]
-    (killed / LOG).write_text("\n".join([*kept, lines[0][:40]]))
-    made: list[int] = []
+    intact_lines = [line for line in lines if json.loads(line)["number"] != 5][:-1]
+    (killed / LOG).write_text("\n".join([*intact_lines, lines[0][:40]]))
+    executed_seeds: list[int] = []
 
     def counted(spec: Spec) -> Outcome:
-        made.append(spec.seed)
-        return outcome(spec)
+        executed_seeds.append(spec.seed)
+        return default_outcome(spec)
 
     found = STATE.read(killed)
     assert found.asked.runs == 12
     found.asked = HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=30, shrinks=False)
-    done = hunt(killed, answer=counted, found=found)
-    assert len(made) == 30 - len(kept)
-    assert runs(killed) == runs(whole)
+    done = run_hunt(killed, answer=counted, found=found)
+    assert len(executed_seeds) == 30 - len(intact_lines)
+    assert read_seeds_by_run(killed) == read_seeds_by_run(whole)
     assert done.verdicts == STATE.read(whole).verdicts
     assert done.groups[0].times == 10
     commands = (killed / done.groups[0].folder / "again.txt").read_text().splitlines()
     assert len(commands) == 10
 
 
-def test_a_run_that_always_kills_its_process_is_one_without_a_verdict(tmp_path: Path) -> None:
+def test_run_that_always_crashes_its_worker_counts_as_unknown(tmp_path: Path) -> None:
     def dying(spec: Spec) -> Outcome:
         if spec.seed // 1000 == 3:
             raise BrokenExecutor("its process ended: SIGKILL")
-        return outcome(spec)
+        return default_outcome(spec)
 
-    found = hunt(tmp_path, answer=dying, runs=5)
+    found = run_hunt(tmp_path, answer=dying, runs=5)
     assert found.verdicts == {"valid": 4, "invalid": 0, "unknown": 1}
     assert found.error == "BrokenExecutor: its process ended: SIGKILL"
 
 
 def test_hunt_stops_at_its_budget(tmp_path: Path) -> None:
-    assert hunt(tmp_path / "a", runs=None, for_s=6.0, count=1).runs == 6
-    first = hunt(tmp_path / "b", until_invalid=True, count=1)
+    assert run_hunt(tmp_path / "a", runs=None, for_s=6.0, count=1).runs == 6
+    first = run_hunt(tmp_path / "b", until_invalid=True, count=1)
     assert (first.runs, first.groups[0].number, first.groups[0].spent_s) == (3, 2, 3.0)
 
 
 def test_hunt_aborts_only_if_every_run_is_rejected(tmp_path: Path) -> None:
-    def refused(spec: Spec) -> Outcome:
+    def reject_run(spec: Spec) -> Outcome:
         raise UsageError("--option x: no such option")
 
     with pytest.raises(UsageError, match="no such option"):
-        hunt(tmp_path / "a", answer=refused)
+        run_hunt(tmp_path / "a", answer=reject_run)
 
-    def some(spec: Spec) -> Outcome:
-        return refused(spec) if spec.seed // 1000 == 4 else outcome(spec)
+    def reject_one_run(spec: Spec) -> Outcome:
+        return reject_run(spec) if spec.seed // 1000 == 4 else default_outcome(spec)
 
-    found = hunt(tmp_path / "b", answer=some, count=1, runs=5)
+    found = run_hunt(tmp_path / "b", answer=reject_one_run, count=1, runs=5)
     assert found.verdicts == {"valid": 3, "invalid": 1, "unknown": 1}
 
 
-def test_without_a_verdict_nothing_is_proved(tmp_path: Path) -> None:
+def test_hunt_with_only_unknown_runs_exits_with_2(tmp_path: Path) -> None:
     def unknown(spec: Spec) -> Outcome:
         return Outcome(spec=spec, verdict="unknown", error="it did not start")
 
-    assert hunt(tmp_path, answer=unknown, runs=3).exit_code == 2
+    assert run_hunt(tmp_path, answer=unknown, runs=3).exit_code == 2
 
 
 @pytest.mark.parametrize(
@@ -279,7 +279,9 @@ def test_without_a_verdict_nothing_is_proved(tmp_path: Path) -> None:
     [(None, "cannot read hunt.json"), ("{", "is not a valid state file"),
      ('{"format": 2, "asked": {"spec": {}, "fixed": [], "simulated": true}}', "update harness")],
 )  # fmt: skip
-def test_a_folder_that_is_no_hunt_is_refused(tmp_path: Path, text: str | None, said: str) -> None:
+def test_folder_without_a_readable_hunt_state_is_rejected(
+    tmp_path: Path, text: str | None, said: str
+) -> None:
     if text is not None:
         (tmp_path / STATE.name).write_text(text)
     with pytest.raises(UsageError, match=said):

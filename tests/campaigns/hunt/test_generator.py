@@ -18,20 +18,20 @@ from harness.registry import names
 from harness.running.assembly import assemble
 from harness.spec import APPLICATION, Spec
 
-MANY = 400
-FIRST = 110  # Enough specs to include all the scenarios that a hunt tries first.
+SAMPLE_SIZE = 400
+INITIAL_SPEC_COUNT = 110  # Enough specs to include all the scenarios that a hunt tries first.
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
-def generate_specs(target: str, count: int, **given: Any) -> list[Spec]:
-    draws = SpecGenerator(target, 1, given)
-    return [draws.next() for _ in range(count)]
+def generate_specs(target: str, count: int, **fixed_settings: Any) -> list[Spec]:
+    generator = SpecGenerator(target, 1, fixed_settings)
+    return [generator.next() for _ in range(count)]
 
 
 @functools.cache
-def many(target: str) -> list[Spec]:
+def sample_specs(target: str) -> list[Spec]:
     """Return the first `SAMPLE_SIZE` specs of a hunt with no fixed settings."""
-    return generate_specs(target, MANY)
+    return generate_specs(target, SAMPLE_SIZE)
 
 
 def possible_faults(target: str) -> set[str]:
@@ -50,7 +50,7 @@ def possible_faults(target: str) -> set[str]:
 def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     target: str, tmp_path: Path
 ) -> None:
-    specs = many(target)
+    specs = sample_specs(target)
     assert {spec.workload for spec in specs} == WORKLOADS - hunt_config_of(target).lacks
     assert {name for spec in specs for name in spec.nemesis.split(",")} == {
         *possible_faults(target),
@@ -58,14 +58,16 @@ def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     }
     domains = hunt_config_of(target).domains
     values = {(name, value) for spec in specs for name, value in spec.options.items()}
-    assert values >= {(name, value) for name, its in domains.items() for value in its}
+    assert values >= {(name, value) for name, domain in domains.items() for value in domain}
     for spec in specs:
         assert assemble(spec, tmp_path).plan.faults, spec.command()
-    assert len({spec.seed for spec in specs}) == MANY
+    assert len({spec.seed for spec in specs}) == SAMPLE_SIZE
 
 
-def test_every_workload_meets_strong_faults_first() -> None:
-    pairs = [(spec.workload, spec.nemesis) for spec in many("memorydb")[:FIRST]]
+def test_every_workload_is_first_run_under_cut_and_kill() -> None:
+    pairs = [
+        (spec.workload, spec.nemesis) for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT]
+    ]
     assert set(pairs[: len(WORKLOADS)]) == {(w, "cut-and-kill") for w in WORKLOADS}
     suited = {
         (w, trial.nemesis) for trial in hunt_config_of("memorydb").trials for w in trial.workloads
@@ -73,8 +75,8 @@ def test_every_workload_meets_strong_faults_first() -> None:
     assert suited <= set(pairs)
 
 
-def test_bound_applies_only_to_its_own_scenario() -> None:
-    bounded = [spec for spec in many("memorydb") if spec.max_unavailable_s is not None]
+def test_unavailability_bound_applies_only_to_its_own_scenario() -> None:
+    bounded = [spec for spec in sample_specs("memorydb") if spec.max_unavailable_s is not None]
     trials = [
         trial for trial in hunt_config_of("memorydb").trials if "max_unavailable_s" in trial.bounds
     ]
@@ -97,7 +99,7 @@ def test_default_length_runs_keep_time_scaled_scenarios() -> None:
 
 
 def test_simulated_runs_are_short() -> None:
-    specs = many("memorydb")[:60]
+    specs = sample_specs("memorydb")[:60]
     assert sum(spec.time_limit_s for spec in specs) < 5 * len(specs)
 
 
@@ -116,26 +118,26 @@ def test_slow_scenarios_get_a_longer_time_limit(given: dict[str, Any]) -> None:
     assert {spec.time_limit_s for spec in generate_specs("memorydb", 5, **given)} == {12}
 
 
-def test_all_leaves_real_servers_time_to_elect() -> None:
+def test_nemesis_all_keeps_the_default_interval_for_real_servers() -> None:
     assert generate_specs("sentinel", 1, environment="local", nemesis="all")[0].interval_s is None
 
 
 def test_same_seed_generates_the_same_specs() -> None:
-    assert generate_specs("memorydb", 60) == many("memorydb")[:60]
+    assert generate_specs("memorydb", 60) == sample_specs("memorydb")[:60]
     other = SpecGenerator("memorydb", 2)
-    others = [other.next().nemesis for _ in range(FIRST + 10)]
-    assert others != [spec.nemesis for spec in many("memorydb")[: FIRST + 10]]
+    others = [other.next().nemesis for _ in range(INITIAL_SPEC_COUNT + 10)]
+    assert others != [spec.nemesis for spec in sample_specs("memorydb")[: INITIAL_SPEC_COUNT + 10]]
 
 
 def test_no_two_partitions_share_a_cycle() -> None:
     """One of the two partitions would usually be skipped, and the run would be inconclusive."""
-    for spec in many("memorydb")[: FIRST + 60]:
+    for spec in sample_specs("memorydb")[: INITIAL_SPEC_COUNT + 60]:
         assert spec.storm or spec.nemesis.count("partition") < 2
 
 
-def test_only_the_faults_of_a_trial_go_beyond_the_tolerance() -> None:
-    assert any(spec.beyond_tolerance for spec in many("memorydb")[:FIRST])
-    others = generate_specs("memorydb", FIRST, nemesis="wipe,damage")
+def test_only_declared_scenarios_exceed_the_fault_tolerance() -> None:
+    assert any(spec.beyond_tolerance for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT])
+    others = generate_specs("memorydb", INITIAL_SPEC_COUNT, nemesis="wipe,damage")
     assert not any(spec.beyond_tolerance for spec in others)
 
 
@@ -176,13 +178,13 @@ def test_a_database_is_hunted_with_the_workloads_that_it_has_clients_for() -> No
 
 def test_target_declares_its_expected_failures() -> None:
     synced = {"appendonly": "yes", "appendfsync": "always"}
-    breaks = hunt_config_of("redis-model").fails_by_design
-    assert breaks("linearizable", ["reset", "failover"], synced)
-    assert not breaks("copies", ["failover"], synced)
-    assert not breaks("linearizable", ["kill", "power"], synced)
-    assert breaks("queue", ["kill"], {})
-    assert not breaks("queue", ["kill"], {"appendonly": "yes"})
-    assert breaks("queue", ["power"], {"appendonly": "yes"})
+    fails_by_design = hunt_config_of("redis-model").fails_by_design
+    assert fails_by_design("linearizable", ["reset", "failover"], synced)
+    assert not fails_by_design("copies", ["failover"], synced)
+    assert not fails_by_design("linearizable", ["kill", "power"], synced)
+    assert fails_by_design("queue", ["kill"], {})
+    assert not fails_by_design("queue", ["kill"], {"appendonly": "yes"})
+    assert fails_by_design("queue", ["power"], {"appendonly": "yes"})
     assert not hunt_config_of("memorydb").fails_by_design(
         "linearizable", ["failover", "power-all"], {}
     )

@@ -36,20 +36,20 @@ def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
         append_entry(
             folder / LOG, RunEntry(number, 1, Outcome(spec=Spec(workload=workload), verdict=valid))
         )
-    asked = HuntOptions(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
+    options = HuntOptions(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
     verdicts = {"valid": 1, "invalid": 3, "unknown": 0}
-    page.write_page(HuntState(asked=asked, verdicts=verdicts, spent_s=4, groups=[group]), folder)
+    page.write_page(HuntState(asked=options, verdicts=verdicts, spent_s=4, groups=[group]), folder)
     return folder / page.PAGE
 
 
-def text_of(path: Path) -> str:
+def read_page_text(path: Path) -> str:
     main = path.read_text().partition("<main>")[2].partition("</main>")[0]
     return " ".join(html.unescape(re.sub(r"<[^>]*>", "", re.sub("</(td|dt)>", " ", main))).split())
 
 
 def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
     path = write_hunt(tmp_path, headline="A lost write on key <b>")
-    text = text_of(path)
+    text = read_page_text(path)
     for part in (
         "1 group of failures in 4 runs",
         "4 runs in 4 s of CPU time: 1 valid, 3 invalid. In 1 invalid run, only checks failed",
@@ -80,17 +80,17 @@ def test_the_command_on_the_page_repeats_the_hunt(
     options: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Options that were set to their defaults stay fixed, and omitted ones stay random."""
-    asked: list[HuntOptions] = []
+    parsed_options: list[HuntOptions] = []
 
     def plan_only(found: HuntState, *_: object) -> HuntState:
-        asked.append(found.asked)
+        parsed_options.append(found.asked)
         return found
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(hunt, "_hunt", plan_only)
+    monkeypatch.setattr(hunt, "_run_hunt", plan_only)
     run_command(["hunt", *shlex.split(options), "--at-once", "1"])
-    run_command([*shlex.split(page.command(asked[0]))[1:], "--at-once", "1"])
-    assert asked[1] == asked[0]
+    run_command([*shlex.split(page.command(parsed_options[0]))[1:], "--at-once", "1"])
+    assert parsed_options[1] == parsed_options[0]
 
 
 def test_an_interrupted_hunt_has_a_page(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -101,4 +101,4 @@ def test_an_interrupted_hunt_has_a_page(monkeypatch: pytest.MonkeyPatch, tmp_pat
     monkeypatch.setattr(Hunt, "_jobs", interrupt)
     run_command(["hunt", "--target", "memorydb", "--at-once", "1"])
     (path,) = tmp_path.glob(f"results/hunt/2*/{page.PAGE}")
-    assert "Interrupted. No run was conclusive" in text_of(path)
+    assert "Interrupted. No run was conclusive" in read_page_text(path)

@@ -11,12 +11,12 @@ from harness.checkers import consistency
 from harness.checkers.consistency.checker import Sessions
 from harness.history import History, Op
 from tests.checkers.consistency.definitions import MODELS, allows
-from tests.checkers.consistency.replicas import generate
+from tests.checkers.consistency.random_histories import generate
 from tests.support import exploration
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(600, 10000)], ids=["seeds"])
-def test_the_definitions_agree(seeds: range) -> None:
+def test_verdicts_agree_with_the_brute_force_oracle(seeds: range) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
         history = generate(seed)
@@ -28,16 +28,18 @@ def test_the_definitions_agree(seeds: range) -> None:
     assert len(verdicts) == 2 * len(MODELS)
 
 
-def of_registers(*operations: tuple) -> History:
+def keyed_history(*operations: tuple) -> History:
     """Return a history of operations (process, f, key, value), one after the other."""
-    made = History()
+    built_history = History()
     for process, f, key, value in operations:
         for kind in ("invoke", "ok"):
-            made.append(Op(len(made), len(made), kind, process, f, [key, value]))
-    return made
+            built_history.append(
+                Op(len(built_history), len(built_history), kind, process, f, [key, value])
+            )
+    return built_history
 
 
-CAUSAL = {
+CAUSAL_EXAMPLES = {
     "memory": [(0, "write", "x", 1), (1, "write", "x", 2), (0, "read", "x", 2),
                (1, "read", "x", 1)],
     # Client 1 reads y, so it sees all writes of client 0. It may still read 2 from x if all clients
@@ -51,25 +53,25 @@ CAUSAL = {
 }  # fmt: skip
 
 
-def varied(seed: int) -> History:
+def mutated_causal_example(seed: int) -> History:
     """Return one of `CAUSAL_EXAMPLES` with random changes to its processes and read results."""
     rng = random.Random(seed)
-    drawn = [list(operation) for operation in rng.choice([*CAUSAL.values()])]
-    for each in rng.choices(drawn, k=rng.randrange(4)):
+    operations = [list(operation) for operation in rng.choice([*CAUSAL_EXAMPLES.values()])]
+    for each in rng.choices(operations, k=rng.randrange(4)):
         if each[1] == "read" and rng.random() < 0.7:
-            written = [value for _, f, key, value in drawn if (f, key) == ("write", each[2])]
+            written = [value for _, f, key, value in operations if (f, key) == ("write", each[2])]
             each[3] = rng.choice([None, *written])
         else:
             each[0] = rng.randrange(3)
-    return of_registers(*drawn)
+    return keyed_history(*operations)
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(1000, 10000)], ids=["seeds"])
-def test_causal_models_are_those_of_the_definitions(seeds: range) -> None:
+def test_causal_models_agree_with_the_brute_force_oracle(seeds: range) -> None:
     models = "causal-convergence", "causal-memory", "causal"
     verdicts: Counter[tuple[bool, ...]] = Counter()
     for seed in seeds:
-        history = varied(seed)
+        history = mutated_causal_example(seed)
         sessions = Sessions(history.pairs(), keyed=True)
         expected = tuple(allows(model, history) for model in models)
         assert tuple(sessions.judge(model).valid for model in models) == expected, (seed, history)
@@ -80,13 +82,15 @@ def test_causal_models_are_those_of_the_definitions(seeds: range) -> None:
     assert all(causal for *stronger, causal in verdicts if any(stronger))
 
 
-def history(*operations: tuple) -> History:
+def single_key_history(*operations: tuple) -> History:
     """Return a history of operations (process, f, value[, outcome]), one after the other."""
-    made = History()
+    built_history = History()
     for process, f, value, *outcome in operations:
         for kind in ("invoke", *(outcome or ["ok"])):
-            made.append(Op(len(made), len(made), kind, process, f, ["x", value]))
-    return made
+            built_history.append(
+                Op(len(built_history), len(built_history), kind, process, f, ["x", value])
+            )
+    return built_history
 
 
 WRITES = (0, "append", 1), (0, "append", 2)
@@ -114,8 +118,10 @@ WRITES = (0, "append", 1), (0, "append", 2)
     ids=["own-write", "backwards", "writes", "reads", "register", "swap", "none"],
 )  # fmt: skip
 def test_violations_are_explained(operations: list, broken: set[str], why: str) -> None:
-    made = history(*operations)
-    verdicts = {model: consistency.check(made, model, keyed=True) for model in consistency.MODELS}
+    built_history = single_key_history(*operations)
+    verdicts = {
+        model: consistency.check(built_history, model, keyed=True) for model in consistency.MODELS
+    }
     guarantees = consistency.MODELS[4:]
     assert {name for name in guarantees if verdicts[name].valid is False} == broken
     assert all(why in verdicts[name].why for name in broken)
@@ -131,20 +137,21 @@ def test_violations_are_explained(operations: list, broken: set[str], why: str) 
      ("neither", set(), "which causally follows the first, read the value of the second")],
 )  # fmt: skip
 def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
-    sessions = Sessions(of_registers(*CAUSAL[name]).pairs(), keyed=True)
-    judged = {model: sessions.judge(model) for model in consistency.MODELS[:4]}
-    assert {model for model, its in judged.items() if its.valid is True} == holding
-    assert why in judged["causal-memory"].why
-    assert all(judged[model].why for model in judged.keys() - holding)
-    assert {model: its.valid for model, its in sessions.check_all_models().items()}.items() >= {
-        model: its.valid for model, its in judged.items()
-    }.items()
+    sessions = Sessions(keyed_history(*CAUSAL_EXAMPLES[name]).pairs(), keyed=True)
+    verdicts = {model: sessions.judge(model) for model in consistency.MODELS[:4]}
+    assert {model for model, verdict in verdicts.items() if verdict.valid is True} == holding
+    assert why in verdicts["causal-memory"].why
+    assert all(verdicts[model].why for model in verdicts.keys() - holding)
+    assert {
+        model: verdict.valid for model, verdict in sessions.check_all_models().items()
+    }.items() >= {model: verdict.valid for model, verdict in verdicts.items()}.items()
 
 
 @pytest.mark.parametrize(
     ("operations", "why", "shown"),
     [
-        (CAUSAL["neither"], "and client 2's [r x 1] (event 10), which causally follows the first, "
+        (CAUSAL_EXAMPLES["neither"],
+         "and client 2's [r x 1] (event 10), which causally follows the first, "
          "read the value of the second", [0, 2, 4, 6, 10]),
         ([(0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1), (1, "read", "x", None)],
          "client 1 (event 6) read nothing from x, which client 0 (event 0) set to 1; ",
@@ -159,18 +166,18 @@ def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
     ids=["replaced", "initial", "append", "order", "cycle"],
 )  # fmt: skip
 def test_causal_violations_are_explained(operations: list, why: str, shown: list[int]) -> None:
-    verdict = consistency.check(of_registers(*operations), "causal", keyed=True)
+    verdict = consistency.check(keyed_history(*operations), "causal", keyed=True)
     assert verdict.valid is False
     assert verdict.why.startswith("not causal consistency: ")
     assert why in verdict.why
     assert verdict.evidence["contradicted_by"] == shown
 
 
-def test_a_history_that_could_not_show_anything_is_unknown() -> None:
-    made = history((0, "append", 1), (1, "read", []))
-    assert consistency.check(made, "monotonic-reads", keyed=True).valid == "unknown"
+def test_history_that_cannot_show_a_violation_is_unknown() -> None:
+    built_history = single_key_history((0, "append", 1), (1, "read", []))
+    assert consistency.check(built_history, "monotonic-reads", keyed=True).valid == "unknown"
 
 
 def test_other_operations_are_refused() -> None:
     with pytest.raises(ValueError, match="read, write, append and cas, not 'pop'"):
-        consistency.check(history((0, "pop", 1)), "causal", keyed=True)
+        consistency.check(single_key_history((0, "pop", 1)), "causal", keyed=True)

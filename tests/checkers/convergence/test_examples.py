@@ -29,7 +29,7 @@ def final(value: object, outcome: str = "ok") -> tuple:
     return outcome, "final", None, value
 
 
-def checked(model: str, operations: list[tuple], **options: object) -> Verdict:
+def check_operations(model: str, operations: list[tuple], **options: object) -> Verdict:
     """Check operations that run one after the other, each in its own process."""
     history, marks = History(), set()
     for process, (outcome, f, argument, result) in enumerate(operations):
@@ -81,8 +81,10 @@ COUNTERS = {
         for name, case in cases.items()
     ],
 )
-def test_verdict(model: str, operations: list[tuple], expected: object) -> None:
-    verdict = checked(model, operations)
+def test_example_gets_its_expected_verdict(
+    model: str, operations: list[tuple], expected: object
+) -> None:
+    verdict = check_operations(model, operations)
     if expected in (True, "unknown"):
         assert verdict.valid == expected, verdict.why
     else:
@@ -99,7 +101,7 @@ def test_verdict(model: str, operations: list[tuple], expected: object) -> None:
         ("pn-counter", (0, 3), set(), "unknown"),
     ],
 )
-def test_concurrent_last_reads_that_differ(
+def test_concurrent_last_reads_that_differ_are_never_valid(
     model: str, results: tuple, marks: set[int], expected: object
 ) -> None:
     events = [
@@ -116,15 +118,18 @@ def test_concurrent_last_reads_that_differ(
 
 def test_keys_are_checked_separately() -> None:
     operations = [add(["a", 1]), add(["b", 2]), final(["a", 11])]
-    verdict = checked("pn-counter", operations, keyed=True, initial=10)
+    verdict = check_operations("pn-counter", operations, keyed=True, initial=10)
     assert (verdict.valid, verdict.why[:6]) == ("unknown", "key b:")
     assert (
-        checked("pn-counter", [*operations, final(["b", 12])], keyed=True, initial=10).valid is True
+        check_operations(
+            "pn-counter", [*operations, final(["b", 12])], keyed=True, initial=10
+        ).valid
+        is True
     )
-    assert checked("pn-counter", operations, keyed=True).valid is False
+    assert check_operations("pn-counter", operations, keyed=True).valid is False
 
 
-def written(tmp_path: Path, f: str, *reads: object) -> str:
+def write_history_file(tmp_path: Path, f: str, *reads: object) -> str:
     """Write a history that adds 1 and 2 and then has the given reads. Return its path."""
     path = tmp_path / "h.jsonl"
     results = ((1, "ok", "read", None, each) for each in reads)
@@ -143,10 +148,13 @@ def written(tmp_path: Path, f: str, *reads: object) -> str:
         ("broadcast", ([], [1, 2]), 0, ["g-set"]),
     ],
 )
-def test_all_models(
+def test_model_all_reports_which_models_hold(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], f: str, reads: tuple, code: int, holds: list
 ) -> None:
-    assert run_command(["check", "--model", "all", "--json", written(tmp_path, f, *reads)]) == code
+    assert (
+        run_command(["check", "--model", "all", "--json", write_history_file(tmp_path, f, *reads)])
+        == code
+    )
     assert json.loads(capsys.readouterr().out)["holds"] == holds
 
 
@@ -161,11 +169,11 @@ def test_a_lost_element_refutes_an_undecided_linearizable_set(
         return check(subject, model, meter)
 
     monkeypatch.setattr(model_matching, "check_model", check_model)
-    path = Path(written(tmp_path, "add", [1]))
+    path = Path(write_history_file(tmp_path, "add", [1]))
     assert model_matching.check_all(path, HistoryFileOptions(model="all")).verdict.valid is False
 
 
-def test_a_table_with_keys_is_explained_and_drawn(
+def test_violation_in_a_keyed_csv_is_explained_in_output_and_report(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     table, page = tmp_path / "h.csv", tmp_path / "page.html"
@@ -202,5 +210,5 @@ def test_other_operations_are_refused(
     result: object,
     message: str,
 ) -> None:
-    assert run_command(["check", "--model", model, written(tmp_path, f, result)]) == 254
+    assert run_command(["check", "--model", model, write_history_file(tmp_path, f, result)]) == 254
     assert message in capsys.readouterr().err

@@ -55,43 +55,47 @@ def generate(rng: Random, *, is_set: bool) -> tuple[History, set[int]]:
     return history, marks
 
 
-def before(a: Pair, b: Pair) -> bool:
+def completes_before(a: Pair, b: Pair) -> bool:
     return a.type == "ok" and a.done.index < b.invoke.index
 
 
-def state(adds: tuple[Pair, ...], is_set: bool) -> object:
+def state_after_adds(adds: tuple[Pair, ...], is_set: bool) -> object:
     return sorted({a.value for a in adds}) if is_set else sum(a.value for a in adds)
 
 
-def result(read: Pair) -> object:
+def normalized_result(read: Pair) -> object:
     return sorted(read.value) if isinstance(read.value, list) else read.value
 
 
 def explanations(read: Pair, adds: list[Pair], is_set: bool, *, final: bool) -> list[tuple]:
     """Return the subsets of the adds that a read may have observed."""
-    possible = [a for a in adds if not before(read, a)]
+    possible = [a for a in adds if not completes_before(read, a)]
     return [
         chosen
         for chosen in subsets(possible)
-        if state(chosen, is_set) == result(read)
-        and not (final and any(before(a, read) and a not in chosen for a in adds))
+        if state_after_adds(chosen, is_set) == normalized_result(read)
+        and not (final and any(completes_before(a, read) and a not in chosen for a in adds))
     ]
 
 
-def has_proof(adds: list[Pair], reads: list[Pair], finals: list[Pair], is_set: bool) -> bool:
+def has_provable_violation(
+    adds: list[Pair], reads: list[Pair], finals: list[Pair], is_set: bool
+) -> bool:
     """Return whether some read is impossible, or the final reads contradict each other."""
     if any(not explanations(r, adds, is_set, final=r in finals) for r in reads):
         return True
     if is_set:
         return any(
-            not set(r.value) <= set(f.value) and (before(r, f) or (r in finals and _more(f, r)))
+            not set(r.value) <= set(f.value)
+            and (completes_before(r, f) or (r in finals and _has_extra_elements(f, r)))
             for r in reads
             for f in finals
         )
     options = {f.invoke.index: explanations(f, adds, is_set, final=True) for f in finals}
     return any(
         not any(
-            all(x in two for x in one) or (not before(a, b) and all(x in one for x in two))
+            all(x in two for x in one)
+            or (not completes_before(a, b) and all(x in one for x in two))
             for one in options[a.invoke.index]
             for two in options[b.invoke.index]
         )
@@ -99,7 +103,7 @@ def has_proof(adds: list[Pair], reads: list[Pair], finals: list[Pair], is_set: b
     )
 
 
-def _more(a: Pair, b: Pair) -> bool:
+def _has_extra_elements(a: Pair, b: Pair) -> bool:
     return not set(a.value) <= set(b.value)
 
 
@@ -113,15 +117,17 @@ def test_verdicts_agree_with_brute_force(model: str) -> None:
         reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
         finals = [r for r in reads if r.invoke.index in marks] if marks else reads[-1:]
         quiescent = all(
-            before(a, f) if a.type == "ok" else a.invoke.index < f.invoke.index
+            completes_before(a, f) if a.type == "ok" else a.invoke.index < f.invoke.index
             for a in adds
             for f in finals
         )
         if not (is_set or marks or quiescent):
             finals = []
         verdict = convergence.check(pairs, model, final_reads=marks)
-        proof = has_proof(adds, reads, finals, is_set)
-        agree = bool(finals) and all(result(f) == result(finals[0]) for f in finals)
+        proof = has_provable_violation(adds, reads, finals, is_set)
+        agree = bool(finals) and all(
+            normalized_result(f) == normalized_result(finals[0]) for f in finals
+        )
         outcomes[verdict.valid] += 1
         if verdict.valid is False:
             assert proof, seed
@@ -140,7 +146,7 @@ def test_verdicts_agree_with_brute_force(model: str) -> None:
         elif marks and quiescent and agree and not proof and any(a.type == "ok" for a in adds):
             # The only undecided case is an element that was first read after the final reads.
             assert is_set, seed
-            assert any(_more(r, finals[0]) for r in reads), seed
+            assert any(_has_extra_elements(r, finals[0]) for r in reads), seed
         if verdict.valid is False:
             stronger = Set() if is_set else counter.Counter()
             assert linearizability.check(history, stronger).valid is False, seed
@@ -158,7 +164,7 @@ def test_subset_sums_agree_with_brute_force(largest: int) -> None:
             assert sums.has(total) is (total in expected), seed
 
 
-def test_many_or_large_amounts_do_not_explode() -> None:
+def test_subset_sums_stay_tractable_for_many_or_large_amounts() -> None:
     many = SubsetSums([5, -7] * 50_000)
     assert (many.has(1), many.has(many.most - 1)) == (True, False)
     rng = Random(0)

@@ -7,12 +7,12 @@ import pytest
 from harness.checkers.datatypes import bank
 from harness.checkers.datatypes import set as claim
 from harness.checkers.datatypes.bank import ListedTransfers
-from tests.support.claims import sequential_history
+from tests.support.history_builders import sequential_history
 
 
 def transfer(number: int, type: str = "ok", moved: int = 1) -> tuple:
-    asked = {"from": 0, "to": 1, "amount": 1, "number": number}
-    return "transfer", type, [0, asked], [0, {**asked, "amount": moved, "balances": [9, 11]}]
+    request = {"from": 0, "to": 1, "amount": 1, "number": number}
+    return "transfer", type, [0, request], [0, {**request, "amount": moved, "balances": [9, 11]}]
 
 
 def read(*numbers: int) -> tuple:
@@ -25,11 +25,11 @@ def read(*numbers: int) -> tuple:
         ([transfer(0), transfer(1)], [0, 1], None),
         ([transfer(0), transfer(1, moved=0)], [0], None),
         ([transfer(0), transfer(1, "info")], [0], None),
-        ([transfer(0), transfer(1)], [1], claim.LOST),
-        ([transfer(0)], [0, 0], claim.TWICE),
-        ([transfer(0), transfer(1, "fail")], [0, 1], claim.FAILED),
-        ([transfer(0), transfer(1, moved=0)], [0, 1], claim.FAILED),
-        ([transfer(0), read(), read(0)], [0], claim.STALE),
+        ([transfer(0), transfer(1)], [1], claim.ELEMENT_LOST),
+        ([transfer(0)], [0, 0], claim.ELEMENT_DUPLICATED),
+        ([transfer(0), transfer(1, "fail")], [0, 1], claim.FAILED_ADD_VISIBLE),
+        ([transfer(0), transfer(1, moved=0)], [0, 1], claim.FAILED_ADD_VISIBLE),
+        ([transfer(0), read(), read(0)], [0], claim.STALE_READ),
     ],
 )
 def test_each_transfer_is_listed_if_it_took_effect(
@@ -41,12 +41,12 @@ def test_each_transfer_is_listed_if_it_took_effect(
     assert list(verdict.evidence.get("violations", {})) == ([] if kind is None else [kind])
 
 
-def moved(number: int, giver: int, balances: list[int], amount: int = 2) -> tuple:
-    asked = {"from": giver, "to": 1 - giver, "amount": amount, "number": number}
-    return "transfer", "ok", [0, asked], [0, {**asked, "balances": balances}]
+def transfer_with_balances(number: int, source: int, balances: list[int], amount: int = 2) -> tuple:
+    request = {"from": source, "to": 1 - source, "amount": amount, "number": number}
+    return "transfer", "ok", [0, request], [0, {**request, "balances": balances}]
 
 
-def whole(first: int, second: int, *numbers: int) -> tuple:
+def read_with_balances(first: int, second: int, *numbers: int) -> tuple:
     seen = {"0": first, "1": second, "transfers": list(numbers)}
     return "read", "ok", [0, None], [0, seen]
 
@@ -54,13 +54,16 @@ def whole(first: int, second: int, *numbers: int) -> tuple:
 @pytest.mark.parametrize(
     ("rows", "kind"),
     [
-        ([moved(0, 0, [8, 12]), whole(8, 12, 0), moved(1, 1, [10, 10]), whole(10, 10, 0, 1)], None),
-        ([moved(0, 0, [8, 12]), moved(1, 0, [6, 14]), whole(6, 14, 0, 1), whole(6, 14, 1, 0)],
-         bank.ORDER),
-        ([moved(0, 0, [8, 12]), moved(1, 1, [10, 10]), moved(2, 0, [8, 12]), whole(8, 12, 2, 1, 0)],
-         bank.ORDER),
-        ([moved(0, 0, [8, 12]), whole(9, 11, 0)], bank.BALANCES),
-        ([moved(0, 0, [8, 11]), whole(8, 12, 0)], bank.BALANCES),
+        ([transfer_with_balances(0, 0, [8, 12]), read_with_balances(8, 12, 0),
+          transfer_with_balances(1, 1, [10, 10]), read_with_balances(10, 10, 0, 1)], None),
+        ([transfer_with_balances(0, 0, [8, 12]), transfer_with_balances(1, 0, [6, 14]),
+          read_with_balances(6, 14, 0, 1), read_with_balances(6, 14, 1, 0)],
+         bank.TRANSFERS_REORDERED),
+        ([transfer_with_balances(0, 0, [8, 12]), transfer_with_balances(1, 1, [10, 10]),
+          transfer_with_balances(2, 0, [8, 12]), read_with_balances(8, 12, 2, 1, 0)],
+         bank.TRANSFERS_REORDERED),
+        ([transfer_with_balances(0, 0, [8, 12]), read_with_balances(9, 11, 0)], bank.WRONG_BALANCE),
+        ([transfer_with_balances(0, 0, [8, 11]), read_with_balances(8, 12, 0)], bank.WRONG_BALANCE),
     ],
 )  # fmt: skip
 def test_the_list_determines_the_order_and_the_balances(

@@ -29,17 +29,19 @@ from harness.models.register import CasRegister, Register
 from harness.models.set import GrowSet
 from harness.models.transactions import Transactions
 from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
-from tests.support.claims import Row, overlapping
 from tests.support.exploration import SEED
+from tests.support.history_builders import Row, overlapping
 
 TTL_MS = 12
 WRITING = ("write", "set", "add", "push", "append")
-ERROR_MS = 4  # The maximum difference between two clock readings; each may be off by half of this.
-SAMPLE, SOAK = 120, 10_000
+CLOCK_ERROR_MS = (
+    4  # The maximum difference between two clock readings; each may be off by half of this.
+)
+SAMPLE_HISTORIES, SOAK_HISTORIES = 120, 10_000
 
 
 @dataclass(frozen=True)
-class Workload:
+class OracleWorkload:
     """A workload's sequential server, its random operations, and the checkers under test.
 
     Attributes:
@@ -133,10 +135,10 @@ def serve_register(state: list, f: str, argument: Any) -> Any:
 
 def serve_transactions(state: list, f: str, argument: Any) -> Any:
     seen = []
-    for what, k, value in argument:
-        if what == "w":
+    for action, k, value in argument:
+        if action == "w":
             state[k] = value
-        seen.append([what, k, state[k]])
+        seen.append([action, k, state[k]])
     return seen
 
 
@@ -150,27 +152,27 @@ def serve_list(state: list, f: str, argument: Any) -> Any:
 # --- Random operations and corrupted replies
 
 
-def ask_lock(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_lock_operation(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.6:
         return "acquire", [i, None]
     return "release", rng.randrange(i + 1)
 
 
-def ask_register(rng: random.Random, i: int) -> tuple[str, Any]:
-    drawn = rng.random()
-    if drawn < 0.4:
+def random_register_operation(rng: random.Random, i: int) -> tuple[str, Any]:
+    roll = rng.random()
+    if roll < 0.4:
         return "read", None
-    return ("write", i + 1) if drawn < 0.7 else ("cas", [rng.randrange(i + 1), i + 1])
+    return ("write", i + 1) if roll < 0.7 else ("cas", [rng.randrange(i + 1), i + 1])
 
 
-def ask_transaction(rng: random.Random, i: int) -> tuple[str, Any]:
+def random_transaction(rng: random.Random, i: int) -> tuple[str, Any]:
     if rng.random() < 0.5:
         return "read", [["r", 0, None], ["r", 1, None]]
     steps: list[Any] = [["w", k, 10 * i + k] for k in range(2) if rng.random() < 0.6]
     return "txn", [["r", 0, None], *steps]
 
 
-def off_by_some(rng: random.Random, answer: Any) -> Any:
+def corrupt_reply(rng: random.Random, answer: Any) -> Any:
     """Corrupt a reply: change a value, reverse a list, or drop, duplicate or add an element."""
     if isinstance(answer, bool):
         return not answer
@@ -186,116 +188,120 @@ def off_by_some(rng: random.Random, answer: Any) -> Any:
         reads = [step for step in answer if step[0] == "r"]
         rng.choice(reads)[2] = rng.choice((None, 0, 1, 10, 11, 20, 21))
         return answer
-    drawn = rng.randrange(4)
-    if drawn == 0:
+    roll = rng.randrange(4)
+    if roll == 0:
         answer.pop(i)
-    elif drawn == 1:
+    elif roll == 1:
         answer.insert(i, answer[i])
-    elif drawn == 2:
+    elif roll == 2:
         answer.insert(i, rng.randrange(6))
     else:
         answer.reverse()
     return answer
 
 
-def wrong_pair(rng: random.Random, answer: Any) -> Any:
+def corrupt_pair_reply(rng: random.Random, answer: Any) -> Any:
     """Corrupt the result in a reply [argument, result]. Other replies go to `corrupt_reply`."""
     if isinstance(answer, list) and len(answer) == 2 and not isinstance(answer[0], list):
         result = answer[1]
         if type(result) is int and rng.random() < 0.2:
             return [answer[0], None] if rng.random() < 0 else [answer[0], result + 3]
-        return [answer[0], off_by_some(rng, result) if result is not None else rng.randint(1, 3)]
-    return off_by_some(rng, answer)
+        return [answer[0], corrupt_reply(rng, result) if result is not None else rng.randint(1, 3)]
+    return corrupt_reply(rng, answer)
 
 
-def wrong_set(rng: random.Random, answer: Any) -> Any:
+def corrupt_set_reply(rng: random.Random, answer: Any) -> Any:
     if len(answer) == 2 and isinstance(answer[1], bool):
         return [answer[0], not answer[1]]
-    return sorted(off_by_some(rng, answer))
+    return sorted(corrupt_reply(rng, answer))
 
 
-def wrong_list(rng: random.Random, answer: Any) -> Any:
-    return off_by_some(rng, answer)
+def corrupt_list_reply(rng: random.Random, answer: Any) -> Any:
+    return corrupt_reply(rng, answer)
 
 
-def wrong_queue(rng: random.Random, answer: Any) -> Any:
-    return off_by_some(rng, answer)
+def corrupt_queue_reply(rng: random.Random, answer: Any) -> Any:
+    return corrupt_reply(rng, answer)
 
 
-def wrong_cas(rng: random.Random, answer: Any) -> Any:
+def corrupt_register_reply(rng: random.Random, answer: Any) -> Any:
     if isinstance(answer, list):
         return [*answer[:2], rng.choice((None, 1, 2, 3, answer[0]))]
     return rng.choice((None, 1, 2, 3, 4))
 
 
-def wrong_ttl(rng: random.Random, answer: Any) -> Any:
+def corrupt_ttl_reply(rng: random.Random, answer: Any) -> Any:
     return None if answer == 0 else 0
 
 
-WORKLOADS: dict[str, Workload] = {
-    "set": Workload(
+WORKLOADS: dict[str, OracleWorkload] = {
+    "set": OracleWorkload(
         list,
         lambda rng, i: ("read", None) if rng.random() < 0.5 else ("add", i),
         serve_set,
-        wrong_set,
+        corrupt_set_reply,
         [SetAccounting(), Linearizable(GrowSet())],
         final="all",
     ),
-    "counter": Workload(
+    "counter": OracleWorkload(
         lambda: [0],
         lambda rng, i: ("read", None) if rng.random() < 0.4 else ("add", rng.randint(1, 3)),
         serve_counter,
-        wrong_pair,
+        corrupt_pair_reply,
         [CounterAccounting(), Linearizable(Counter())],
         final="all",
     ),
-    "queue": Workload(
+    "queue": OracleWorkload(
         list,
         lambda rng, i: ("pop", None) if rng.random() < 0.5 else ("push", i),
         serve_queue,
-        wrong_queue,
+        corrupt_queue_reply,
         [QueueAccounting(), Linearizable(ListQueue())],
         final="all",
     ),
-    "lock": Workload(
+    "lock": OracleWorkload(
         lambda: {"holder": None, "token": 0},
-        ask_lock,
+        random_lock_operation,
         serve_lock,
-        wrong_pair,
+        corrupt_pair_reply,
         [FencingTokens(), MutualExclusion(TTL_MS), LinearizableLeases(TTL_MS)],
         lambda f, answer: f == "acquire" and (answer is None or answer[1] is not None),
         final="all",
     ),
-    "ttl": Workload(
+    "ttl": OracleWorkload(
         lambda: [None],
         lambda rng, i: ("set", TTL_MS) if i == 0 else ("read", None),
         serve_ttl,
-        wrong_ttl,
+        corrupt_ttl_reply,
         [ExpiryTimes(), LinearizableExpiry()],
         lambda f, answer: f == "set",
     ),
-    "register": Workload(
-        lambda: [None], ask_register, serve_register, wrong_cas, [Linearizable(CasRegister())]
+    "register": OracleWorkload(
+        lambda: [None],
+        random_register_operation,
+        serve_register,
+        corrupt_register_reply,
+        [Linearizable(CasRegister())],
     ),
-    "wait": Workload(
+    "wait": OracleWorkload(
         lambda: [None],
         lambda rng, i: ("read", None) if rng.random() < 0.5 else ("write", i + 1),
         serve_register,
-        wrong_cas,
+        corrupt_register_reply,
         [Linearizable(Register(), of_reads=True)],
     ),
-    "rw-register": Workload(
+    "rw-register": OracleWorkload(
         lambda: [None, None],
-        ask_transaction,
+        random_transaction,
         serve_transactions,
-        off_by_some,
+        corrupt_reply,
         [Linearizable(Transactions(registers=range(2)))],
     ),
-    "replica-reads": Workload(
+    "replica-reads": OracleWorkload(
         list,
         lambda rng, i: ("read", None) if rng.random() < 0.5 else ("append", i),
         serve_list,
-        wrong_list,
+        corrupt_list_reply,
         [Linearizable(ListAppend())],
     ),
 }
@@ -304,7 +310,7 @@ WORKLOADS: dict[str, Workload] = {
 # --- histories
 
 
-def drawn_history(workload: Workload, rng: random.Random) -> list[Row]:
+def generate_history(workload: OracleWorkload, rng: random.Random) -> list[Row]:
     """Generate a linearizable history, and then usually corrupt one or two replies.
 
     Some operations fail or have an unknown outcome. Timestamps may be equal.
@@ -313,9 +319,9 @@ def drawn_history(workload: Workload, rng: random.Random) -> list[Row]:
     span = rng.choice((6, 20, 40))
     calls = sorted(rng.randrange(span) for _ in range(count))
     spans = [(call, call + rng.randrange(rng.choice((1, 6, 20)))) for call in calls]
-    asked = [workload.ask(rng, i) for i in range(count)]
+    requests = [workload.ask(rng, i) for i in range(count)]
     effects: list[tuple[float, int, str, Any]] = [
-        (rng.uniform(*spans[i]), i, *asked[i]) for i in range(count)
+        (rng.uniform(*spans[i]), i, *requests[i]) for i in range(count)
     ]
     rows: dict[int, Row] = {}
     state = workload.new()
@@ -332,29 +338,31 @@ def drawn_history(workload: Workload, rng: random.Random) -> list[Row]:
         if outcome in ("ok", "info"):
             answer = workload.serve(state, f, argument)
             if workload.begins_expiry(f, answer):
-                ends = at + TTL_MS + rng.uniform(-ERROR_MS, ERROR_MS)
+                ends = at + TTL_MS + rng.uniform(-CLOCK_ERROR_MS, CLOCK_ERROR_MS)
                 effects.append((ends, i, "expire", argument))
         type = "info" if outcome == "lost" else outcome
         ret = None if type == "info" and rng.random() < 0.5 else spans[i][1]
         rows[i] = Row(f, type, [0, argument], [0, answer], spans[i][0], ret)
-    made = [rows[i] for i in sorted(rows)]
+    history = [rows[i] for i in sorted(rows)]
     if workload.final is not None and rng.random() < 0.8:
-        last = max(r.ret or r.call for r in made)
-        made.append(Row("read", "ok", [0, None], [0, workload.serve(state, "read", None)],
+        last = max(r.ret or r.call for r in history)
+        history.append(Row("read", "ok", [0, None], [0, workload.serve(state, "read", None)],
                         last + 1, last + 2))  # fmt: skip
     for _ in range(rng.choice((0, 0, 1, 1, 1, 2))):
-        answered = [k for k, row in enumerate(made) if row.type == "ok"]
+        answered = [k for k, row in enumerate(history) if row.type == "ok"]
         if answered:
             k = rng.choice(answered)
-            wrong = workload.wrong(rng, copy.deepcopy(made[k].answered[1]))
-            if made[k].f not in ("write", "set", "add", "push", "append") or isinstance(
+            wrong = workload.wrong(rng, copy.deepcopy(history[k].answered[1]))
+            if history[k].f not in ("write", "set", "add", "push", "append") or isinstance(
                 wrong, list
             ):
-                made[k] = made[k]._replace(answered=[0, _shaped(made[k], wrong)])
-    return made
+                history[k] = history[k]._replace(
+                    answered=[0, _in_recorded_shape(history[k], wrong)]
+                )
+    return history
 
 
-def _shaped(row: Row, wrong: Any) -> Any:
+def _in_recorded_shape(row: Row, wrong: Any) -> Any:
     """Return a corrupted reply as a client records it: a write's reply includes its argument."""
     if row.f in ("add", "push", "append", "acquire", "release") and isinstance(wrong, list):
         argument = row.asked[1][0] if row.f == "acquire" else row.asked[1]
@@ -367,7 +375,7 @@ def _shaped(row: Row, wrong: Any) -> Any:
 
 
 @dataclass
-class _Step:
+class _OracleStep:
     """An operation or an expiry that the oracle must place in the order.
 
     Attributes:
@@ -386,13 +394,13 @@ class _Step:
     begins: int = -1
 
 
-def first_seen(rows: list[Row]) -> float:
+def first_read_of_value_time(rows: list[Row]) -> float:
     """Return the earliest completion time of a read that saw the key, or infinity."""
     saw = (row.ret for row in rows if row.f == "read" and row.type == "ok" and row.answered[1] == 0)
     return min((float(ret) for ret in saw if ret is not None), default=float("inf"))
 
 
-def explained(workload: Workload, rows: list[Row]) -> bool:
+def oracle_accepts(workload: OracleWorkload, rows: list[Row]) -> bool:
     """Return whether some order that respects real time explains every reply.
 
     Failed operations are omitted, and operations with an unknown outcome may be omitted.
@@ -401,20 +409,27 @@ def explained(workload: Workload, rows: list[Row]) -> bool:
     clock error` and `return + TTL + clock error`. If a `set` has an unknown outcome, the return of
     the first read that saw its value is used instead.
     """
-    steps: list[_Step] = []
+    steps: list[_OracleStep] = []
     for row in rows:
         if row.type == "fail":
             continue
         known = row.type == "ok"
         ret = float("inf") if not known or row.ret is None else row.ret
         answer = row.answered[1] if known else None
-        steps.append(_Step(row.f, row.asked[1], answer, row.call, ret, known))
+        steps.append(_OracleStep(row.f, row.asked[1], answer, row.call, ret, known))
         if workload.begins_expiry(row.f, answer):
-            shown = ret if known or row.f != "set" else first_seen(rows)
+            shown = ret if known or row.f != "set" else first_read_of_value_time(rows)
             steps.append(
-                _Step("expire", row.asked[1], None, max(row.call, row.call + TTL_MS - ERROR_MS),
-                      shown + TTL_MS + ERROR_MS, known, len(steps) - 1)
-            )  # fmt: skip
+                _OracleStep(
+                    "expire",
+                    row.asked[1],
+                    None,
+                    max(row.call, row.call + TTL_MS - CLOCK_ERROR_MS),
+                    shown + TTL_MS + CLOCK_ERROR_MS,
+                    known,
+                    len(steps) - 1,
+                )
+            )
     tried: set[Any] = set()
 
     def search(done: int, state: Any) -> bool:
@@ -422,10 +437,10 @@ def explained(workload: Workload, rows: list[Row]) -> bool:
         left = [i for i in range(len(steps)) if not done >> i & 1]
         if all(steps[i].ret == float("inf") for i in left):
             return True
-        place = done, repr(state)
-        if place in tried:
+        configuration = done, repr(state)
+        if configuration in tried:
             return False
-        tried.add(place)
+        tried.add(configuration)
         # Real-time order: a step cannot come next if it began after another remaining step
         # returned.
         first = min(steps[i].ret for i in left)
@@ -444,7 +459,7 @@ def explained(workload: Workload, rows: list[Row]) -> bool:
     return search(0, workload.new())
 
 
-def judged(workload: Workload, rows: list[Row]) -> bool | str:
+def checkers_accept(workload: OracleWorkload, rows: list[Row]) -> bool | str:
     """Return whether none of the workload's checkers finds a violation; `unknown` is accepted."""
     final = None
     if workload.final is not None and rows[-1].f == "read" and rows[-1].asked[1] is None:
@@ -452,35 +467,35 @@ def judged(workload: Workload, rows: list[Row]) -> bool | str:
         if last.type == "ok" and all(max(row.call, row.ret or 0) < last.call for row in rows[:-1]):
             final = [(0, last.answered[1])]
             rows = rows[:-1]
-    recorded = overlapping(rows, final=final, clock_error_ms=ERROR_MS // 2)
+    recorded = overlapping(rows, final=final, clock_error_ms=CLOCK_ERROR_MS // 2)
     verdicts = [claim.check(recorded).valid for claim in workload.claims]
     return False not in verdicts
 
 
-def compare(name: str, seed: int, count: int) -> tuple[int, int]:
+def compare_with_oracle(name: str, seed: int, count: int) -> tuple[int, int]:
     """Compare checkers and oracle on `count` histories. Return the valid and invalid counts."""
     workload, rng = WORKLOADS[name], random.Random(f"{name} {seed}")
     valid = invalid = 0
     for i in range(count):
-        rows = drawn_history(workload, rng)
-        expected = explained(workload, rows)
-        assert judged(workload, rows) is expected, (name, seed, i, expected, rows)
+        rows = generate_history(workload, rng)
+        expected = oracle_accepts(workload, rows)
+        assert checkers_accept(workload, rows) is expected, (name, seed, i, expected, rows)
         valid += expected
         invalid += not expected
     return valid, invalid
 
 
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_a_sample_of_histories_is_judged_as_defined(name: str) -> None:
-    valid, invalid = compare(name, 1, SAMPLE)
-    assert min(valid, invalid) > SAMPLE // 10
+def test_checkers_agree_with_the_oracle_on_a_sample(name: str) -> None:
+    valid, invalid = compare_with_oracle(name, 1, SAMPLE_HISTORIES)
+    assert min(valid, invalid) > SAMPLE_HISTORIES // 10
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_many_histories_are_judged_as_defined(name: str) -> None:
-    compare(name, 2 + (SEED or 0), SOAK)
+def test_checkers_agree_with_the_oracle_on_many_histories(name: str) -> None:
+    compare_with_oracle(name, 2 + (SEED or 0), SOAK_HISTORIES)
 
 
 @pytest.mark.parametrize("name", WORKLOADS)
@@ -488,5 +503,7 @@ def test_the_comparison_detects_a_broken_checker(name: str) -> None:
     """A workload without checkers misses violations, so it must disagree with the oracle."""
     blind = replace(WORKLOADS[name], claims=[])
     rng = random.Random(3)
-    drawn = [drawn_history(blind, rng) for _ in range(60)]
-    assert any(judged(blind, rows) is not explained(blind, rows) for rows in drawn)
+    histories = [generate_history(blind, rng) for _ in range(60)]
+    assert any(
+        checkers_accept(blind, rows) is not oracle_accepts(blind, rows) for rows in histories
+    )

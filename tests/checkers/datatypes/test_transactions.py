@@ -25,7 +25,7 @@ def txn(*steps: tuple[str, int, int | None]) -> tuple:
 def test_transactions_are_atomic(rows: list[tuple], valid: bool) -> None:
     ops: list[Op] = []
     for process, (f, type, steps) in enumerate(rows):
-        asked = [[w, k, v if w == "w" else None] for w, k, v in steps]
-        ops.append(Op(len(ops), len(ops), "invoke", process, f, asked))
+        invoked = [[w, k, v if w == "w" else None] for w, k, v in steps]
+        ops.append(Op(len(ops), len(ops), "invoke", process, f, invoked))
         ops.append(Op(len(ops), len(ops), type, process, f, steps))
     assert check(History(ops), Transactions(registers=range(2))).valid is valid

@@ -11,7 +11,7 @@ from harness.models.register import CasRegister
 from harness.redis.bindings.register import RedisRegister
 from harness.workloads.base import WorkloadOptions
 from tests.support.check_history import judge
-from tests.support.claims import record, sequential_history
+from tests.support.history_builders import make_run_record, sequential_history
 
 
 def write(value: int, type: str = "ok") -> tuple:
@@ -56,8 +56,8 @@ def test_reads_of_unacknowledged_writes_are_ignored(case: str) -> None:
 @pytest.mark.parametrize(("concern", "judged"), [("none", True), ("wait=1", False)])
 def test_full_linearizability_is_still_measured(concern: str, judged: bool) -> None:
     lost = sequential_history(write(1), write(2, "info"), read(2), final=[(0, 1)])
-    of = record(workload="register", write_concern=concern)
-    claims = judge(lost, of).claims
+    run_record = make_run_record(workload="register", write_concern=concern)
+    claims = judge(lost, run_record).claims
     assert (claims["linearizable"].valid, claims["linearizable"].judged) == (False, judged)
     assert ("acknowledged" in claims) is not judged
 
@@ -66,21 +66,21 @@ def append(value: int, length: int, type: str = "ok") -> tuple:
     return "append", type, [0, value], [0, [value, length]]
 
 
-def listed(*values: int) -> tuple:
+def read_list(*values: int) -> tuple:
     return "read", "ok", [0, None], [0, list(values)]
 
 
 def transfer(number: int, amount: int, after: list[int], type: str = "ok") -> tuple:
-    asked = {"from": 0, "to": 1, "amount": 3, "number": number}
-    done = {**asked, "amount": amount, "balances": after}
-    return "transfer", type, [0, asked], [0, done]
+    request = {"from": 0, "to": 1, "amount": 3, "number": number}
+    done = {**request, "amount": amount, "balances": after}
+    return "transfer", type, [0, request], [0, done]
 
 
 def balances(*each: int, transfers: list[int]) -> dict:
     return {**{str(k): balance for k, balance in enumerate(each)}, "transfers": transfers}
 
 
-def question(answer: dict) -> tuple:
+def read_balances(answer: dict) -> tuple:
     return "read", "ok", [0, None], [0, answer]
 
 
@@ -90,73 +90,131 @@ def txn(f: str, type: str, *steps: list) -> tuple:
     ]  # fmt: skip
 
 
-def of_key(f: str, type: str, asked: object, answered: object) -> tuple:
-    return f, type, [0, asked], [0, answered]
+def operation_on_key_0(f: str, type: str, argument: object, result: object) -> tuple:
+    return f, type, [0, argument], [0, result]
 
 
-MORE = {"from": 2, "to": 0, "amount": 3, "number": 2}
+OVERDRAWING_TRANSFER = {"from": 2, "to": 0, "amount": 3, "number": 2}
 DAY_MS = 10**8
 # For each workload:
 # - operations that observe or depend on a write that reached too few replicas;
 # - the result of the final read, which lacks that write (`...` if there is no final read);
 # - operations in which an acknowledged write is lost, given the same final read;
 # - the checks that must accept the first history and reject the second.
-OF_WORKLOADS = {
+CASES_BY_WORKLOAD = {
     "sessions": (
-        [append(1, 1), append(2, 2, "info"), listed(1, 2)], [1],
-        [append(1, 1), append(2, 2), listed(1, 2)], ["acknowledged"],
+        [append(1, 1), append(2, 2, "info"), read_list(1, 2)],
+        [1],
+        [append(1, 1), append(2, 2), read_list(1, 2)],
+        ["acknowledged"],
     ),
     "replica-reads": (
-        [append(1, 1), append(2, 2, "info"), listed(1, 2), listed(1)], [1],
-        [append(1, 1), append(2, 2), listed(1, 2)], ["acknowledged"],
+        [append(1, 1), append(2, 2, "info"), read_list(1, 2), read_list(1)],
+        [1],
+        [append(1, 1), append(2, 2), read_list(1, 2)],
+        ["acknowledged"],
     ),
     "counter": (
-        [of_key("add", "ok", 1, [1, 1]), of_key("add", "info", 1, None),
-         of_key("read", "ok", None, 2), of_key("add", "ok", 1, [1, 2])], 2,
-        [of_key("add", "ok", 1, [1, 1]), of_key("add", "ok", 1, [1, 2]),
-         of_key("add", "ok", 1, [1, 3])],
+        [
+            operation_on_key_0("add", "ok", 1, [1, 1]),
+            operation_on_key_0("add", "info", 1, None),
+            operation_on_key_0("read", "ok", None, 2),
+            operation_on_key_0("add", "ok", 1, [1, 2]),
+        ],
+        2,
+        [
+            operation_on_key_0("add", "ok", 1, [1, 1]),
+            operation_on_key_0("add", "ok", 1, [1, 2]),
+            operation_on_key_0("add", "ok", 1, [1, 3]),
+        ],
         ["acknowledged", "counter"],
     ),
     "bank": (
-        [transfer(0, 3, [7, 13]), transfer(1, 3, [4, 16], "info"),
-         question(balances(4, 16, 10, transfers=[0, 1])),
-         of_key("transfer", "ok", MORE, {**MORE, "amount": 0, "balances": [1, 99]})],
+        [
+            transfer(0, 3, [7, 13]),
+            transfer(1, 3, [4, 16], "info"),
+            read_balances(balances(4, 16, 10, transfers=[0, 1])),
+            operation_on_key_0(
+                "transfer",
+                "ok",
+                OVERDRAWING_TRANSFER,
+                {**OVERDRAWING_TRANSFER, "amount": 0, "balances": [1, 99]},
+            ),
+        ],
         balances(7, 13, 10, transfers=[0]),
-        [transfer(0, 3, [7, 13]), transfer(1, 3, [4, 16])], ["acknowledged", "transfers"],
+        [transfer(0, 3, [7, 13]), transfer(1, 3, [4, 16])],
+        ["acknowledged", "transfers"],
     ),
     "queue": (
-        [of_key("push", "ok", 1, [1, 1]), of_key("pop", "info", None, None),
-         of_key("pop", "ok", None, None), of_key("push", "ok", 2, [2, 2]),
-         of_key("pop", "ok", None, 1)], [2],
-        [of_key("push", "ok", 1, [1, 1]), of_key("push", "ok", 2, [2, 2]),
-         of_key("push", "ok", 3, [3, 3]), of_key("pop", "ok", None, 1)],
+        [
+            operation_on_key_0("push", "ok", 1, [1, 1]),
+            operation_on_key_0("pop", "info", None, None),
+            operation_on_key_0("pop", "ok", None, None),
+            operation_on_key_0("push", "ok", 2, [2, 2]),
+            operation_on_key_0("pop", "ok", None, 1),
+        ],
+        [2],
+        [
+            operation_on_key_0("push", "ok", 1, [1, 1]),
+            operation_on_key_0("push", "ok", 2, [2, 2]),
+            operation_on_key_0("push", "ok", 3, [3, 3]),
+            operation_on_key_0("pop", "ok", None, 1),
+        ],
         ["acknowledged", "queue"],
     ),
     "ttl": (
-        [("set", "info", [0, DAY_MS], None), of_key("read", "ok", None, 0),
-         of_key("left", "ok", None, DAY_MS - 1), of_key("read", "ok", None, None)], None,
-        [("set", "ok", [0, DAY_MS], [0, DAY_MS]), of_key("read", "ok", None, None)],
+        [
+            ("set", "info", [0, DAY_MS], None),
+            operation_on_key_0("read", "ok", None, 0),
+            operation_on_key_0("left", "ok", None, DAY_MS - 1),
+            operation_on_key_0("read", "ok", None, None),
+        ],
+        None,
+        [("set", "ok", [0, DAY_MS], [0, DAY_MS]), operation_on_key_0("read", "ok", None, None)],
         ["acknowledged", "ttl"],
     ),
     "lock": (
-        [of_key("acquire", "info", [1, None], None), of_key("acquire", "ok", [2, None], [2, None]),
-         of_key("acquire", "ok", [3, None], [3, 1])], 1,
-        [of_key("acquire", "ok", [1, None], [1, 1]), of_key("release", "ok", 1, [1, True]),
-         of_key("acquire", "ok", [2, None], [2, 2])],
+        [
+            operation_on_key_0("acquire", "info", [1, None], None),
+            operation_on_key_0("acquire", "ok", [2, None], [2, None]),
+            operation_on_key_0("acquire", "ok", [3, None], [3, 1]),
+        ],
+        1,
+        [
+            operation_on_key_0("acquire", "ok", [1, None], [1, 1]),
+            operation_on_key_0("release", "ok", 1, [1, True]),
+            operation_on_key_0("acquire", "ok", [2, None], [2, 2]),
+        ],
         ["acknowledged"],
     ),
     "keyspace": (
-        [("add", "info", [0, 1], None), of_key("contains", "ok", 1, [1, True]),
-         of_key("size", "ok", None, 1), of_key("remove", "ok", 1, [1, False]),
-         of_key("contains", "ok", 1, [1, False]), ("add", "ok", [0, 2], [0, 2])], [2],
-        [("add", "info", [0, 9], None), ("add", "ok", [0, 2], [0, 2]),
-         of_key("contains", "ok", 2, [2, False])], ["acknowledged"],
+        [
+            ("add", "info", [0, 1], None),
+            operation_on_key_0("contains", "ok", 1, [1, True]),
+            operation_on_key_0("size", "ok", None, 1),
+            operation_on_key_0("remove", "ok", 1, [1, False]),
+            operation_on_key_0("contains", "ok", 1, [1, False]),
+            ("add", "ok", [0, 2], [0, 2]),
+        ],
+        [2],
+        [
+            ("add", "info", [0, 9], None),
+            ("add", "ok", [0, 2], [0, 2]),
+            operation_on_key_0("contains", "ok", 2, [2, False]),
+        ],
+        ["acknowledged"],
     ),
     "list-append": (
-        [txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),
-         txn("read", "ok", ["r", 0, [1]], ["r", 1, [2]])], [["r", 0, []], ["r", 1, []]],
-        [txn("txn", "ok", ["append", 0, 1], ["append", 1, 2]),
-         txn("read", "ok", ["r", 0, [1]], ["r", 1, [2]])], ["acknowledged"],
+        [
+            txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),
+            txn("read", "ok", ["r", 0, [1]], ["r", 1, [2]]),
+        ],
+        [["r", 0, []], ["r", 1, []]],
+        [
+            txn("txn", "ok", ["append", 0, 1], ["append", 1, 2]),
+            txn("read", "ok", ["r", 0, [1]], ["r", 1, [2]]),
+        ],
+        ["acknowledged"],
     ),
     "rw-register": (
         [txn("txn", "info", ["w", 0, 1]), txn("read", "ok", ["r", 0, 1], ["r", 1, None])],
@@ -165,42 +223,51 @@ OF_WORKLOADS = {
         ["acknowledged"],
     ),
     "commands": (
-        [of_key("write", "info", [["SET", "a", "1"], None], None),
-         of_key("write", "ok", [["SETNX", "a", "2"], None], [["SETNX", "a", "2"], 0]),
-         of_key("read", "ok", [["GET", "a"], None], [["GET", "a"], "1"]),
-         of_key("read", "ok", [["GET", "a"], None], [["GET", "a"], None])], ...,
-        [of_key("write", "ok", [["SET", "a", "1"], None], [["SET", "a", "1"], "OK"]),
-         of_key("read", "ok", [["GET", "a"], None], [["GET", "a"], None])],
+        [
+            operation_on_key_0("write", "info", [["SET", "a", "1"], None], None),
+            operation_on_key_0(
+                "write", "ok", [["SETNX", "a", "2"], None], [["SETNX", "a", "2"], 0]
+            ),
+            operation_on_key_0("read", "ok", [["GET", "a"], None], [["GET", "a"], "1"]),
+            operation_on_key_0("read", "ok", [["GET", "a"], None], [["GET", "a"], None]),
+        ],
+        ...,
+        [
+            operation_on_key_0("write", "ok", [["SET", "a", "1"], None], [["SET", "a", "1"], "OK"]),
+            operation_on_key_0("read", "ok", [["GET", "a"], None], [["GET", "a"], None]),
+        ],
         ["acknowledged"],
     ),
-}  # fmt: skip
+}
 
 
-@pytest.mark.parametrize("workload", OF_WORKLOADS)
-def test_the_decisive_checks_of_each_workload(workload: str) -> None:
-    seen, last, lost, claims = OF_WORKLOADS[workload]
-    of = record(workload=workload, write_concern="wait=2")
+@pytest.mark.parametrize("workload", CASES_BY_WORKLOAD)
+def test_each_workload_tolerates_only_the_loss_of_unacknowledged_writes(workload: str) -> None:
+    seen, last, lost, claims = CASES_BY_WORKLOAD[workload]
+    run_record = make_run_record(workload=workload, write_concern="wait=2")
     final = None if last is ... else [(0, last)]
-    results = judge(sequential_history(*seen, final=final), of)
+    results = judge(sequential_history(*seen, final=final), run_record)
     assert results.claims["linearizable"].valid is False, results.claims["linearizable"].why
     assert results.claims["linearizable"].judged is False
     for claim in claims:
         assert results.claims[claim].valid is not False, results.claims[claim].why
-    results = judge(sequential_history(*lost, final=final), of)
+    results = judge(sequential_history(*lost, final=final), run_record)
     for claim in claims:
         assert results.claims[claim].valid is False, results.claims[claim].why
 
 
-def test_a_read_of_a_list_is_judged_by_the_rest_of_it() -> None:
+def test_list_read_with_an_unacknowledged_element_is_still_checked() -> None:
     """The read contains the unacknowledged element 2, and lacks the acknowledged element 3."""
-    of = record(workload="sessions", write_concern="wait=2")
-    stale = [append(1, 1), append(2, 2, "info"), append(3, 2), listed(1, 2)]
-    verdict = judge(sequential_history(*stale, final=[(0, [1, 3])]), of).claims["acknowledged"]
+    run_record = make_run_record(workload="sessions", write_concern="wait=2")
+    stale = [append(1, 1), append(2, 2, "info"), append(3, 2), read_list(1, 2)]
+    verdict = judge(sequential_history(*stale, final=[(0, [1, 3])]), run_record).claims[
+        "acknowledged"
+    ]
     assert verdict.valid is False, verdict.why
 
 
-def test_an_element_is_confirmed_by_an_acknowledged_one_behind_it() -> None:
-    of = record(workload="list-append", write_concern="wait=2")
+def test_element_is_confirmed_by_a_later_acknowledged_element() -> None:
+    run_record = make_run_record(workload="list-append", write_concern="wait=2")
     rows = [
         txn("txn", "ok", ["append", 0, 1]),
         txn("txn", "info", ["append", 0, 2]),
@@ -208,18 +275,18 @@ def test_an_element_is_confirmed_by_an_acknowledged_one_behind_it() -> None:
         txn("read", "ok", ["r", 0, [1, 2, 3]]),
         txn("read", "ok", ["r", 0, [1, 3]]),
     ]
-    verdict = judge(sequential_history(*rows), of).claims["acknowledged"]
+    verdict = judge(sequential_history(*rows), run_record).claims["acknowledged"]
     assert verdict.valid is False, verdict.why
 
 
 def test_a_transaction_is_confirmed_as_a_whole() -> None:
     """If its two appends were confirmed separately, the read would seem to show only one."""
-    of = record(workload="list-append", write_concern="wait=2")
+    run_record = make_run_record(workload="list-append", write_concern="wait=2")
     rows = [
         txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),
         txn("txn", "ok", ["append", 0, 3]),
         txn("read", "ok", ["r", 0, [1, 3]], ["r", 1, [2]], ["r", 2, []]),
     ]
-    verdict = judge(sequential_history(*rows), of).claims["acknowledged"]
+    verdict = judge(sequential_history(*rows), run_record).claims["acknowledged"]
     assert verdict.valid is True, verdict.why
     assert verdict.evidence["exposed"] == 0

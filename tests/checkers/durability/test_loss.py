@@ -11,13 +11,13 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries, operations
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.set import Set
-from tests.support.claims import MS, Row, overlapping
+from tests.support.history_builders import MS, Row, overlapping
 
-Written = tuple[int, str, int]  # (element, acknowledging node, time in ms)
+AcknowledgedWrite = tuple[int, str, int]  # (element, acknowledging node, time in ms)
 
 
-def judge(
-    writes: list[Written],
+def check_loss(
+    writes: list[AcknowledgedWrite],
     final: list[int] | None,
     most_s: float | None = None,
     terms: Sequence[tuple[int, str]] = ((0, "n1"), (1000, "n2")),
@@ -43,7 +43,7 @@ def judge(
 
 # A split brain: n1 is partitioned after writing 1, and still acknowledges 2, 3 and 6. n2 is
 # promoted and acknowledges 4 and 5.
-SPLIT: list[Written] = [
+SPLIT_BRAIN_WRITES: list[AcknowledgedWrite] = [
     (1, "n1", 100), (2, "n1", 300), (3, "n1", 500), (4, "n2", 1300), (6, "n1", 1400),
     (5, "n2", 1500),
 ]  # fmt: skip
@@ -51,8 +51,8 @@ SPLIT: list[Written] = [
 
 def test_all_lost_writes_are_in_the_evidence() -> None:
     """Lost writes are stored as the delta-encoded positions of their invocations."""
-    writes: list[Written] = [(i, "n1", 10 * i) for i in range(1, 100)]
-    lost = judge([*writes, (100, "n2", 1500)], [1, 100]).evidence["lost_writes"]
+    writes: list[AcknowledgedWrite] = [(i, "n1", 10 * i) for i in range(1, 100)]
+    lost = check_loss([*writes, (100, "n2", 1500)], [1, 100]).evidence["lost_writes"]
     assert lost == [2] * 98
 
 
@@ -61,38 +61,45 @@ def losses(verdict: Verdict) -> list[tuple]:
 
 
 def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> None:
-    verdict = judge(SPLIT, [1, 4, 5])
+    verdict = check_loss(SPLIT_BRAIN_WRITES, [1, 4, 5])
     assert losses(verdict) == [(3, "n1", "n2", 1.1)]
     assert "3 of 6 acknowledged writes are lost, in a window of up to 1.100 s" in verdict.why
-    assert losses(judge([w for w in SPLIT if w[0] != 6], [1, 4, 5])) == [(2, "n1", "n2", 1.0)]
+    assert losses(check_loss([w for w in SPLIT_BRAIN_WRITES if w[0] != 6], [1, 4, 5])) == [
+        (2, "n1", "n2", 1.0)
+    ]
 
 
 def test_every_term_has_its_own_loss() -> None:
     """This includes a term whose writes are all lost."""
-    back: list[Written] = [(7, "n1", 3000), (8, "n1", 3500), (9, "n2", 4100)]
+    back: list[AcknowledgedWrite] = [(7, "n1", 3000), (8, "n1", 3500), (9, "n2", 4100)]
     terms = [(0, "n1"), (1000, "n2"), (2500, "n1"), (4000, "n2")]
-    found = losses(judge([*SPLIT, *back], [1, 4, 5, 9], terms=terms))
+    found = losses(check_loss([*SPLIT_BRAIN_WRITES, *back], [1, 4, 5, 9], terms=terms))
     assert found == [(3, "n1", "n2", 1.1), (2, "n1", "n2", 1.1)]
 
 
 def test_a_node_that_restarts_is_its_own_successor() -> None:
     """This holds even if another node takes over much later. Downtime does not count as loss."""
-    writes: list[Written] = [(1, "n1", 100), (2, "n1", 200), (5, "n1", 300), (3, "n1", 900),
-                             (4, "n2", 60_100)]  # fmt: skip
+    writes: list[AcknowledgedWrite] = [
+        (1, "n1", 100),
+        (2, "n1", 200),
+        (5, "n1", 300),
+        (3, "n1", 900),
+        (4, "n2", 60_100),
+    ]
     terms = [(0, "n1"), (60_000, "n2")]
-    assert losses(judge(writes, [1, 3, 4], terms=terms)) == [(2, "n1", "n1", 0.1)]
+    assert losses(check_loss(writes, [1, 3, 4], terms=terms)) == [(2, "n1", "n1", 0.1)]
 
 
 @pytest.mark.parametrize(
     ("writes", "final", "most_s", "valid"),
     [
-        (SPLIT, [1, 4, 5], None, False),  # without a limit, the loss is only measured
-        (SPLIT, [1, 4, 5], 1.5, True),
-        (SPLIT, [1, 4, 5], 0.9, False),
-        (SPLIT, [1, 2, 3, 4, 5, 6], 0.0, True),
-        (SPLIT, None, 1.5, UNKNOWN),
+        (SPLIT_BRAIN_WRITES, [1, 4, 5], None, False),  # without a limit, the loss is only measured
+        (SPLIT_BRAIN_WRITES, [1, 4, 5], 1.5, True),
+        (SPLIT_BRAIN_WRITES, [1, 4, 5], 0.9, False),
+        (SPLIT_BRAIN_WRITES, [1, 2, 3, 4, 5, 6], 0.0, True),
+        (SPLIT_BRAIN_WRITES, None, 1.5, UNKNOWN),
         ([], [], 1.5, UNKNOWN),
-        (SPLIT, [1, 2, 3, 4, 5], 0.0, False),
+        (SPLIT_BRAIN_WRITES, [1, 2, 3, 4, 5], 0.0, False),
         # No later primary wrote, so only a lower bound on the loss is known. The last two cases
         # lose more than 2 s in any case.
         ([(1, "n1", 100), (2, "n1", 200)], [1], 1.5, UNKNOWN),
@@ -101,8 +108,8 @@ def test_a_node_that_restarts_is_its_own_successor() -> None:
     ],
 )
 def test_max_loss_is_enforced(
-    writes: list[Written], final: list[int] | None, most_s: float | None, valid: Valid
+    writes: list[AcknowledgedWrite], final: list[int] | None, most_s: float | None, valid: Valid
 ) -> None:
-    verdict = judge(writes, final, most_s)
+    verdict = check_loss(writes, final, most_s)
     assert verdict.valid == valid
     assert verdict.judged is (most_s is not None)

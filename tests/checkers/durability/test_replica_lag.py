@@ -23,13 +23,15 @@ from harness.history.record import Plan, PlannedFault, ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.results import Run
 from harness.spec import Spec
-from tests.checkers.test_scope import found, read, write
-from tests.support.claims import MS, overlapping
+from tests.checkers.test_scope import compute_scope, read, write
+from tests.support.history_builders import MS, overlapping
 
-Timed = tuple[int, EventPayload]  # (time in ms, event)
+TimedEvent = tuple[int, EventPayload]  # (time in ms, event)
 
 
-def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)) -> list[int]:
+def count_writes_at_risk(
+    *events: TimedEvent, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)
+) -> list[int]:
     """Return the number of writes at risk in each failover, given additional events.
 
     n1 acknowledges one write per second from 0.5 s to 9.5 s. The servers have no persistence.
@@ -41,19 +43,19 @@ def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)
                        read("k", 20_000)])  # fmt: skip
     changes = [(ms * MS, "s1", node) for ms, node in [(0, "n1"), *later]]
     ops = list(run.history)
-    for ms, what in [*events, (21_000, Primaries(changes=changes))]:
-        ops += operations(what, None, len(ops), ms * MS)
+    for ms, event in [*events, (21_000, Primaries(changes=changes))]:
+        ops += operations(event, None, len(ops), ms * MS)
     record = replace(run.record, volatile="no AOF", asked=ResolvedSpec(harms={"kill": ["memory"]}))
-    return [each.at_risk for each in found(Recorded(History(ops), record)).failovers]
+    return [each.at_risk for each in compute_scope(Recorded(History(ops), record)).failovers]
 
 
-def lag(samples: dict[int, int | None]) -> Timed:
+def lag_event(samples: dict[int, int | None]) -> TimedEvent:
     """Return an event with the lag samples of n2, by time in ms. n3 never lags."""
     behind = {"n2": [*samples.values()], "n3": [0] * len(samples)}
     return 21_000, LagSeen(times=[ms * MS for ms in samples], behind=behind)
 
 
-def fault(kind: str, start: int, end: int, did: Any, **effect: Any) -> list[Timed]:
+def fault(kind: str, start: int, end: int, did: Any, **effect: Any) -> list[TimedEvent]:
     return [
         (start, FaultBegan(fault=kind, number=start, did=did)),
         (end, FaultEnded(fault=kind, number=start, effective=True, effect=effect)),
@@ -72,19 +74,25 @@ def fault(kind: str, start: int, end: int, did: Any, **effect: Any) -> list[Time
         ({3000: 30}, 10),
     ],
 )
-def test_the_sampled_lag_decides(samples: dict[int, int | None], expected: int) -> None:
-    assert at_risk(lag(samples)) == [expected]
+def test_sampled_lag_determines_the_writes_at_risk(
+    samples: dict[int, int | None], expected: int
+) -> None:
+    assert count_writes_at_risk(lag_event(samples)) == [expected]
 
 
 def test_a_replica_that_restarted_empty_lacks_everything_until_it_catches_up() -> None:
     kill = fault("kill", 7000, 8000, {"node": "n2"})
-    assert at_risk(*kill, lag({0: 0, 7100: None})) == [10]
-    assert at_risk(*kill, lag({0: 0, 7100: None, 9000: 0})) == [1]
-    assert at_risk(*fault("pause", 7000, 8000, {"node": "n2"}), lag({0: 0, 7100: None})) == [4]
+    assert count_writes_at_risk(*kill, lag_event({0: 0, 7100: None})) == [10]
+    assert count_writes_at_risk(*kill, lag_event({0: 0, 7100: None, 9000: 0})) == [1]
+    assert count_writes_at_risk(
+        *fault("pause", 7000, 8000, {"node": "n2"}), lag_event({0: 0, 7100: None})
+    ) == [4]
 
 
 def test_a_replica_that_missed_two_primaries_lacks_the_writes_of_both() -> None:
-    assert at_risk(lag({0: 0, 4000: 30}), later=[(10_000, "n3"), (15_000, "n2")]) == [1, 7]
+    assert count_writes_at_risk(
+        lag_event({0: 0, 4000: 30}), later=[(10_000, "n3"), (15_000, "n2")]
+    ) == [1, 7]
 
 
 @pytest.mark.parametrize(
@@ -98,8 +106,10 @@ def test_a_replica_that_missed_two_primaries_lacks_the_writes_of_both() -> None:
         (fault("partition", 4000, 11_000, {"cut": ["n2"]}, by_link={"n1>n3": 9}), 1),
     ],
 )
-def test_without_samples_the_faults_decide(faults: list[Timed], expected: int) -> None:
-    assert at_risk(*faults) == [expected]
+def test_without_lag_samples_the_faults_determine_the_writes_at_risk(
+    faults: list[TimedEvent], expected: int
+) -> None:
+    assert count_writes_at_risk(*faults) == [expected]
 
 
 @pytest.mark.parametrize(

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from harness.checkers.durability.wait import LOST, WaitDurability
+from harness.checkers.durability.wait_durability import REPLICATED_WRITE_LOST, WaitDurability
 from harness.checkers.verdict import Verdict
 from harness.history.events import FaultBegan, FaultEnded, operations
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from tests.support.claims import MS, Row, overlapping
+from tests.support.history_builders import MS, Row, overlapping
 
 
 def write(value: int, call: int, ret: int | None) -> Row:
@@ -20,48 +20,50 @@ def read(value: int | None, call: int, ret: int) -> Row:
     return Row("read", "ok", [0, None], [0, value], call, ret, role="replica")
 
 
-def judge(*rows: Row, sure: set[int]) -> Verdict:
+def check_wait_durability(*rows: Row, confirmed: set[int]) -> Verdict:
     """Check a history in which WAIT confirmed the values in `confirmed` on every replica."""
-    made = overlapping(rows).history
+    history = overlapping(rows).history
     ops = [
-        replace(op, everywhere=op.f == "write" and op.type == "ok" and op.value[1] in sure)
-        for op in made
+        replace(op, everywhere=op.f == "write" and op.type == "ok" and op.value[1] in confirmed)
+        for op in history
     ]
     return WaitDurability(["kill"]).check(Recorded(History(ops), None, fenced=False))
 
 
 def test_a_later_read_of_an_older_value_or_of_nothing_is_a_violation() -> None:
     for seen in (1, None):
-        verdict = judge(write(1, 0, 1), write(2, 2, 3), read(seen, 4, 5), sure={2})
+        verdict = check_wait_durability(
+            write(1, 0, 1), write(2, 2, 3), read(seen, 4, 5), confirmed={2}
+        )
         assert verdict.valid is False
-        assert verdict.evidence["violations"] == {LOST: 1}
+        assert verdict.evidence["violations"] == {REPLICATED_WRITE_LOST: 1}
         assert "WAIT had confirmed it on every replica at 0.003 s" in verdict.why
         assert verdict.evidence["lost_writes"] == [2]
 
 
-def test_reads_of_it_of_a_newer_value_or_of_a_concurrent_one_are_valid() -> None:
+def test_read_of_the_confirmed_or_a_newer_or_concurrent_value_is_valid() -> None:
     rows = [write(1, 0, 3), write(2, 2, 5), write(3, 6, 9)]
     for seen in (1, 2, 3):  # 1 may have been written after 2
-        verdict = judge(*rows, read(seen, 7, 8), sure={2})
+        verdict = check_wait_durability(*rows, read(seen, 7, 8), confirmed={2})
         assert verdict.valid is True
         assert verdict.evidence == {"writes": 1, "reads": 1}
 
 
-def test_a_value_that_one_replica_has_may_be_lost() -> None:
-    verdict = judge(write(1, 0, 1), write(2, 2, 3), read(1, 4, 5), sure=set())
+def test_write_that_not_every_replica_confirmed_may_be_lost() -> None:
+    verdict = check_wait_durability(write(1, 0, 1), write(2, 2, 3), read(1, 4, 5), confirmed=set())
     assert (verdict.valid, verdict.judged) == ("unknown", False)
 
 
-def test_a_read_that_began_before_may_show_the_older_value() -> None:
+def test_read_that_began_before_the_confirmation_may_return_the_older_value() -> None:
     rows = [write(1, 0, 1), write(2, 3, 5), read(1, 4, 6), read(2, 7, 8)]
-    assert judge(*rows, sure={2}).valid is True
+    assert check_wait_durability(*rows, confirmed={2}).valid is True
 
 
 def test_nothing_is_checked_across_a_slot_migration() -> None:
     began = FaultBegan(fault="move-slots", did={"first": 0})
     ended = FaultEnded(fault="move-slots", effective=True)
 
-    def judged(write_at: int, read_at: int) -> Verdict:
+    def check_write_and_read(write_at: int, read_at: int) -> Verdict:
         """Check a write and a later read that misses it. Slots migrate from 10 to 20 ms."""
         ops = []
         rows = [(write_at, "write", 1, True), (read_at, "read", None, False)]
@@ -75,7 +77,7 @@ def test_nothing_is_checked_across_a_slot_migration() -> None:
         history = History(replace(op, index=i) for i, op in enumerate(ops))
         return WaitDurability([], ["move-slots"]).check(Recorded(history, None, fenced=False))
 
-    assert judged(1, 5).valid is False
-    assert judged(25, 30).valid is False
+    assert check_write_and_read(1, 5).valid is False
+    assert check_write_and_read(25, 30).valid is False
     for write_at, read_at in ((1, 15), (1, 30), (12, 15), (12, 30)):
-        assert judged(write_at, read_at).valid == "unknown"
+        assert check_write_and_read(write_at, read_at).valid == "unknown"

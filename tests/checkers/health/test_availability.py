@@ -12,8 +12,8 @@ from harness.history.events import FaultBegan, SlotsSeen, operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.topology import slot_of
-from tests.support.claims import MS, Row, overlapping
 from tests.support.exploration import seeds
+from tests.support.history_builders import MS, Row, overlapping
 
 
 def write(call: int, ret: int, type: str = "ok") -> Row:
@@ -38,7 +38,7 @@ def read(call: int) -> Row:
         ([read(0), read(2000)], UNKNOWN),
     ],
 )
-def test_a_bound_is_judged_from_the_first_attempt_to_the_next_success(
+def test_outage_lasts_from_the_first_failed_attempt_to_the_next_success(
     rows: list[Row], valid: Valid
 ) -> None:
     verdict = Availability(1.0, frozenset({"read"})).check(overlapping(rows))
@@ -49,15 +49,15 @@ def test_a_bound_is_judged_from_the_first_attempt_to_the_next_success(
 
 def test_an_idle_application_has_no_outage() -> None:
     rows = [write(0, 1), write(100, 300, "fail"), write(5000, 5001)]
-    kept = Availability(1.0).check(overlapping(rows))
-    rested = Availability(1.0, steady=False).check(overlapping(rows))
-    assert (kept.valid, rested.valid) == (False, True)
+    steady = Availability(1.0).check(overlapping(rows))
+    idle = Availability(1.0, steady=False).check(overlapping(rows))
+    assert (steady.valid, idle.valid) == (False, True)
     measured = Availability(steady=False).check(overlapping(rows))
     assert (measured.judged, measured.why) == (False, "the longest write outage lasted 0.200 s")
     assert low_availability_warning(measured) is None
 
 
-def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_fault() -> None:
+def test_gap_between_writes_around_a_fault_is_reported_for_applications() -> None:
     """A client library may wait for a primary without failing, so only the gap shows the outage."""
     recorded = overlapping([write(0, 1), write(1000, 1001), write(4000, 4001), write(9000, 9001)])
     assert "apart" not in Availability(steady=False).check(recorded).why
@@ -68,23 +68,33 @@ def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_faul
 
 
 def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
-    rows = [Row("write", type, [key, i], [key, i], at, at + 1) for i, (key, type, at) in enumerate([
-        ("a", "ok", 0), ("b", "ok", 2), ("a", "fail", 100), ("b", "ok", 700), ("a", "fail", 900),
-        ("b", "ok", 1400), ("a", "ok", 1500),
-    ])]  # fmt: skip
+    rows = [
+        Row("write", type, [key, i], [key, i], checker, checker + 1)
+        for i, (key, type, checker) in enumerate(
+            [
+                ("a", "ok", 0),
+                ("b", "ok", 2),
+                ("a", "fail", 100),
+                ("b", "ok", 700),
+                ("a", "fail", 900),
+                ("b", "ok", 1400),
+                ("a", "ok", 1500),
+            ]
+        )
+    ]
     history = overlapping(rows).history
-    at = Availability(1.0, keys_of=lambda op: [op.value[0]])
-    assert at.check(Recorded(history)).valid is True
+    checker = Availability(1.0, keys_of=lambda op: [op.value[0]])
+    assert checker.check(Recorded(history)).valid is True
     owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
     assert slot_of("b") < slot_of("a")
     more = operations(owned, None, len(history), history[-1].time + 1)
-    verdict = at.check(Recorded(History([*history, *more])))
+    verdict = checker.check(Recorded(History([*history, *more])))
     assert verdict.valid is False
     assert "the longest write outage in s2 lasted 1.401 s" in verdict.why
 
 
 @pytest.mark.parametrize("end", ["", "4", "4000-", "4000-4001=s"])
-def test_a_truncated_list_of_slot_owners_proves_no_bound(end: str) -> None:
+def test_unavailability_limit_is_unknown_if_the_slot_owners_are_truncated(end: str) -> None:
     rows = [Row("write", "ok", [key, 1], [key, 1], at, at + 1) for key, at in (("a", 0), ("b", 2))]
     history = overlapping(rows).history
     owned = SlotsSeen(owners={"n1": f"0-3999=s1 {end}… (900 ranges, sha256 0a1b)"})
@@ -152,11 +162,11 @@ def test_failures_without_a_success_between_them_are_one_outage(
 def test_a_primary_that_is_missing_most_of_the_time_causes_a_warning(
     rows: list[Row], missing: str | None
 ) -> None:
-    told = low_availability_warning(Availability().check(overlapping(rows)))
-    assert told is None if missing is None else f"for {missing} of the time" in str(told)
+    warning = low_availability_warning(Availability().check(overlapping(rows)))
+    assert warning is None if missing is None else f"for {missing} of the time" in str(warning)
 
 
-def test_the_primary_of_one_shard_may_be_missing() -> None:
+def test_missing_primary_of_a_single_shard_causes_a_warning() -> None:
     rows = [Row("write", "ok", ["b", at], ["b", at], at, at + 1) for at in range(0, 10_000, 100)]
     rows.append(Row("write", "info", ["a", 1], ["a", 1], 1000, 9999))
     history = overlapping(rows).history
@@ -174,7 +184,7 @@ def test_the_primary_of_one_shard_may_be_missing() -> None:
 SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots
 
 
-def sharded(attempts: list[tuple[int, str, bool]]) -> Recorded:
+def sharded_history(attempts: list[tuple[int, str, bool]]) -> Recorded:
     """Return a history of writes that take 1 ms each, given as (time in ms, shard, succeeded)."""
     rows = [
         Row("write", "ok" if ok else "fail", [SHARD_KEYS[s], at], [SHARD_KEYS[s], at], at, at + 1)
@@ -186,9 +196,9 @@ def sharded(attempts: list[tuple[int, str, bool]]) -> Recorded:
     return Recorded(History([*history, *seen]))
 
 
-def test_an_outage_that_the_workload_meets_in_one_shard_after_another_is_one_outage() -> None:
+def test_consecutive_failures_in_different_shards_are_one_outage() -> None:
     failing = [(100 * i, f"s{1 + i // 70}", False) for i in range(1, 210)]
-    run = sharded([(0, "s1", True), *failing, (21_100, "s3", True)])
+    run = sharded_history([(0, "s1", True), *failing, (21_100, "s3", True)])
     verdict = Availability(10, keys_of=lambda op: [op.value[0]]).check(run)
     assert verdict.valid is False
     assert verdict.why.startswith("the longest write outage lasted 21.001 s, more than the 10 s")
@@ -234,7 +244,7 @@ def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
             for s in used
         }
         checker = Availability(8, keys_of=lambda op: [op.value[0]], steady=steady)
-        verdict = checker.check(sharded(attempts))
+        verdict = checker.check(sharded_history(attempts))
         assert verdict.evidence["longest_outage_s"] == overall / 1000, seed
         measured = verdict.evidence["longest_outage_s_by_shard"]
         assert measured == {s: ms / 1000 for s, ms in by_shard.items()}, seed

@@ -35,17 +35,25 @@ from harness.host import Host
 from harness.judging.gate import Gate, KnownFailure
 from harness.results import Run
 from targets.replicated.redis_model.target import RedisModel
-from tests.support.claims import record
+from tests.support.history_builders import make_run_record
 
-S = 10**9
+SECOND_NS = 10**9
 TRUNCATED = "Fatal error: the truncated file is not the last file"
-BINDS, NOTHING = Promise("it holds"), Promise("it may not", binds=False)
+BINDING_PROMISE, NONBINDING_PROMISE = Promise("it holds"), Promise("it may not", binds=False)
 DISK = {"node": "n1", "fails": "write"}
-DID = {"full-disk": DISK, "power": {"nodes": ["n1"]}, "damage": {"process": "n1", "file": "log"}}
-HARMS = {**{kind: ["disks", "memory"] for kind in DID}, "kill": ["memory"], "slow-disk": ["disks"]}
+FAULT_ACTIONS = {
+    "full-disk": DISK,
+    "power": {"nodes": ["n1"]},
+    "damage": {"process": "n1", "file": "log"},
+}
+HARMS = {
+    **{kind: ["disks", "memory"] for kind in FAULT_ACTIONS},
+    "kill": ["memory"],
+    "slow-disk": ["disks"],
+}
 
 
-def run_with(*events: tuple[int, EventPayload], **under: Promise) -> Recorded:
+def recorded_with_events(*events: tuple[int, EventPayload], **promises: Promise) -> Recorded:
     """Return a recorded run with the given events, each as (time in seconds, event).
 
     Args:
@@ -53,23 +61,27 @@ def run_with(*events: tuple[int, EventPayload], **under: Promise) -> Recorded:
     """
     ops = [
         op
-        for i, (time, what) in enumerate([*events, (60, Ended())])
-        for op in operations(what, None, 2 * i, time * S)
+        for i, (time, event) in enumerate([*events, (60, Ended())])
+        for op in operations(event, None, 2 * i, time * SECOND_NS)
     ]
-    made = record(fault_commands={"shoot": "begin=a;heal=b;probe=c"})
-    promised = {kind.replace("_", "-"): promise for kind, promise in under.items()}
-    return Recorded(History(ops), replace(made, asked=ResolvedSpec(harms=HARMS, under=promised)))
+    run_record = make_run_record(fault_commands={"shoot": "begin=a;heal=b;probe=c"})
+    promised = {kind.replace("_", "-"): promise for kind, promise in promises.items()}
+    return Recorded(
+        History(ops), replace(run_record, asked=ResolvedSpec(harms=HARMS, under=promised))
+    )
 
 
-def fault(kind: str, **effect: Any) -> list[tuple[int, EventPayload]]:
+def fault_events(kind: str, **effect: Any) -> list[tuple[int, EventPayload]]:
     """Return the events of a fault that lasts from 10 s to 20 s."""
-    began = FaultBegan(fault=kind, did=DID.get(kind, {}))
+    began = FaultBegan(fault=kind, did=FAULT_ACTIONS.get(kind, {}))
     return [(10, began), (20, FaultEnded(fault=kind, effective=True, effect=effect))]
 
 
 def crash(kind: Any, at_s: int, *, restarted: bool = False, process: str = "n1") -> Crashed:
-    after = 2 * S if restarted else None
-    return Crashed(process=process, kind=kind, cause="x", fatal=True, after=after, until=at_s * S)
+    after = 2 * SECOND_NS if restarted else None
+    return Crashed(
+        process=process, kind=kind, cause="x", fatal=True, after=after, until=at_s * SECOND_NS
+    )
 
 
 @pytest.mark.parametrize(
@@ -78,30 +90,32 @@ def crash(kind: Any, at_s: int, *, restarted: bool = False, process: str = "n1")
         ("kill", None, crash("assertion", 15, restarted=True), False),
         ("slow-disk", None, crash("assertion", 15, restarted=True), False),
         ("shoot", None, crash("signal", 5), False),
-        ("shoot", BINDS, crash("signal", 15), "unknown"),
+        ("shoot", BINDING_PROMISE, crash("signal", 15), "unknown"),
         ("shoot", None, crash("signal", 21), "unknown"),
         ("shoot", None, crash("signal", 40), False),
         ("shoot", None, crash("data", 40, restarted=True), "unknown"),
         ("shoot", None, Crashed(process="n1", kind="signal", cause="x"), "unknown"),
-        ("power", BINDS, crash("data", 20, restarted=True), False),
+        ("power", BINDING_PROMISE, crash("data", 20, restarted=True), False),
         ("power", None, crash("data", 20, restarted=True), "unknown"),
         ("power", None, crash("data", 20, restarted=True, process="n2"), False),
-        ("full-disk", BINDS, crash("signal", 15), False),
-        ("full-disk", BINDS, crash("data", 15, restarted=True), "unknown"),
-        ("full-disk", BINDS, crash("data", 40, restarted=True), False),
+        ("full-disk", BINDING_PROMISE, crash("signal", 15), False),
+        ("full-disk", BINDING_PROMISE, crash("data", 15, restarted=True), "unknown"),
+        ("full-disk", BINDING_PROMISE, crash("data", 40, restarted=True), False),
         ("full-disk", None, crash("assertion", 15), "unknown"),
-        ("full-disk", NOTHING, crash("signal", 15), False),
-        ("full-disk", NOTHING, crash("data", 40, restarted=True), "unknown"),
-        ("damage", BINDS, crash("data", 40, restarted=True), "unknown"),
-        ("damage", BINDS, crash("signal", 40, restarted=True), False),
+        ("full-disk", NONBINDING_PROMISE, crash("signal", 15), False),
+        ("full-disk", NONBINDING_PROMISE, crash("data", 40, restarted=True), "unknown"),
+        ("damage", BINDING_PROMISE, crash("data", 40, restarted=True), "unknown"),
+        ("damage", BINDING_PROMISE, crash("signal", 40, restarted=True), False),
         ("clock-jump", None, crash("assertion", 15), "unknown"),
-        ("clock-freeze", NOTHING, crash("assertion", 40), "unknown"),
+        ("clock-freeze", NONBINDING_PROMISE, crash("assertion", 40), "unknown"),
     ],
 )
 def test_a_fault_excuses_only_the_crashes_that_it_may_explain(
     kind: str, promise: Promise | None, crashed: Crashed, valid: object
 ) -> None:
-    recorded = run_with(*fault(kind), (60, crashed), **({kind: promise} if promise else {}))
+    recorded = recorded_with_events(
+        *fault_events(kind), (60, crashed), **({kind: promise} if promise else {})
+    )
     verdict = Crashes().check(recorded)
     assert verdict.valid == valid
     assert valid is False or kind in verdict.why
@@ -112,19 +126,27 @@ def test_a_deliberate_panic_on_a_failing_disk_is_no_violation() -> None:
     panic = replace(crash("assertion", 30), quote=quote)
     aborted = ProcessEnded(process="n1", code=-6, what="ended by itself with code -6")
 
-    def valid(event: EventPayload) -> object:
-        return Crashes().check(run_with(*fault("full-disk"), (60, event), full_disk=BINDS)).valid
+    def validity_with(event: EventPayload) -> object:
+        return (
+            Crashes()
+            .check(
+                recorded_with_events(
+                    *fault_events("full-disk"), (60, event), full_disk=BINDING_PROMISE
+                )
+            )
+            .valid
+        )
 
-    assert valid(panic) == valid(aborted) == "unknown"
-    assert valid(replace(panic, process="n2")) is False
-    assert valid(replace(panic, after=25 * S)) is False
-    assert valid(replace(panic, quote="==> aof.c:1 'len > 0' is not true")) is False
+    assert validity_with(panic) == validity_with(aborted) == "unknown"
+    assert validity_with(replace(panic, process="n2")) is False
+    assert validity_with(replace(panic, after=25 * SECOND_NS)) is False
+    assert validity_with(replace(panic, quote="==> aof.c:1 'len > 0' is not true")) is False
 
 
-def test_an_exit_on_a_failing_disk_needs_a_promise() -> None:
-    events = fault("full-disk", node="n1", gave_up=True)
-    assert Crashes().check(run_with(*events, full_disk=BINDS)).valid is True
-    assert Crashes().check(run_with(*events)).valid == "unknown"
+def test_exit_on_a_failing_disk_is_valid_only_if_the_target_declares_a_guarantee() -> None:
+    events = fault_events("full-disk", node="n1", gave_up=True)
+    assert Crashes().check(recorded_with_events(*events, full_disk=BINDING_PROMISE)).valid is True
+    assert Crashes().check(recorded_with_events(*events)).valid == "unknown"
 
 
 @pytest.mark.parametrize(
@@ -140,11 +162,13 @@ def test_an_exit_on_a_failing_disk_needs_a_promise() -> None:
         (-9, "Fatal error loading the DB", None, None),
     ],
 )
-def test_runs_of_earlier_releases(code: int | None, line: str, alarm: str, id: str | None) -> None:
+def test_crashes_are_recognized_in_histories_of_earlier_releases(
+    code: int | None, line: str, alarm: str, id: str | None
+) -> None:
     what = f"ended by itself with code {code}: {line}"
     events: list[EventPayload] = [ProcessEnded(process="n1", code=code, what=what)] if code else []
     events += [Alarm(process="n1", what=f"logged {alarm!r}")] if alarm else []
-    recorded = run_with(*((60, each) for each in events))
+    recorded = recorded_with_events(*((60, each) for each in events))
     verdict = Crashes().check(recorded)
     assert [each["id"] for each in verdict.evidence.get("findings", ())] == ([id] if id else [])
     coverage = Coverage(minimum={}, faults=(), final=False).check(recorded)
@@ -160,17 +184,17 @@ class Failing(RedisModel):
     after_s = 3.0  # the clients have started by then
 
     def spec(self, node: str) -> ProcessSpec:
-        made = super().spec(node)
+        original = super().spec(node)
         if node != "n3" or any(each.process == node for each in self.env.exits):
-            return made
+            return original
 
         async def main(host: Host) -> None:
-            assert made.main is not None
-            serving = asyncio.ensure_future(made.main(host))
+            assert original.main is not None
+            serving = asyncio.ensure_future(original.main(host))
             await asyncio.wait([serving], timeout=self.after_s)
             self.fail()
 
-        return replace_spec(made, main=main)
+        return replace_spec(original, main=main)
 
     def fail(self) -> None:
         seed = int(self.env.world.seed)  # type: ignore[attr-defined]
@@ -187,19 +211,19 @@ class Refusing(RedisModel):
     """A target whose node n3 exits after 3 s, and then fails to load its data on restart."""
 
     def spec(self, node: str) -> ProcessSpec:
-        made = super().spec(node)
+        original = super().spec(node)
         starts = sum(each.process == node for each in self.env.exits)
         if node != "n3" or starts > 1:
-            return made
+            return original
 
         async def main(host: Host) -> None:
-            assert made.main is not None
+            assert original.main is not None
             if starts:
                 raise SystemExit(TRUNCATED)
-            await asyncio.wait([asyncio.ensure_future(made.main(host))], timeout=3)
+            await asyncio.wait([asyncio.ensure_future(original.main(host))], timeout=3)
             raise SystemExit("giving up")
 
-        return replace_spec(made, main=main)
+        return replace_spec(original, main=main)
 
     async def restart(self, node: str) -> None:
         try:
@@ -208,7 +232,7 @@ class Refusing(RedisModel):
             await super().restart(node)
 
 
-def simulated(folder: Path, target: str, nemesis: str = "none") -> tuple[Spec, Results]:
+def run_simulation(folder: Path, target: str, nemesis: str = "none") -> tuple[Spec, Results]:
     spec = Spec(
         target=f"{__name__}:{target}", environment="simulated", nemesis=nemesis, time_limit_s=6,
         rate=50, seed=1,
@@ -216,8 +240,10 @@ def simulated(folder: Path, target: str, nemesis: str = "none") -> tuple[Spec, R
     return spec, pipeline.run(spec, Run(folder / "run"))
 
 
-def test_a_restart_hides_no_crash_and_a_baseline_can_list_it(tmp_path: Path) -> None:
-    spec, results = simulated(tmp_path, "Failing", "slow")
+def test_crash_is_reported_despite_a_restart_and_can_be_listed_in_a_baseline(
+    tmp_path: Path,
+) -> None:
+    spec, results = run_simulation(tmp_path, "Failing", "slow")
     assert results.valid is False
     assert results.why.startswith("crashes: 1 assertion failed: n3 failed an assertion at ")
     assert results.why.endswith("AssertionError: odd 1")
@@ -225,8 +251,8 @@ def test_a_restart_hides_no_crash_and_a_baseline_can_list_it(tmp_path: Path) -> 
     assert Gate(baseline=[KnownFailure(claim="crashes")]).outcome(spec, results).code == 0
 
 
-def test_each_exit_is_quoted_from_its_own_start(tmp_path: Path) -> None:
-    _, results = simulated(tmp_path, "Refusing", "slow")
+def test_each_exit_quotes_the_log_of_its_own_process_start(tmp_path: Path) -> None:
+    _, results = run_simulation(tmp_path, "Refusing", "slow")
     (finding,) = results.claims["crashes"].evidence["findings"]
     assert (finding["id"], finding["cause"]) == ("data-refused", TRUNCATED)
     assert results.claims["coverage"].why.endswith("giving up")
@@ -234,15 +260,15 @@ def test_each_exit_is_quoted_from_its_own_start(tmp_path: Path) -> None:
 
 
 def test_a_crash_that_aborts_the_run_gets_a_verdict(tmp_path: Path) -> None:
-    _, results = simulated(tmp_path, "FailingAtOnce")
+    _, results = run_simulation(tmp_path, "FailingAtOnce")
     assert results.claims["crashes"].valid is False
     assert "the run was aborted" in results.claims["coverage"].why
 
 
 def test_a_hunt_groups_crashes_by_cause(tmp_path: Path) -> None:
-    given = f"--target {__name__}:Failing --env simulated --workload set --nemesis slow --nodes 3"
-    given += " --time-limit 4 --rate 30 --runs 3 --at-once 1 --seed 1 --no-shrink"
-    assert run_command(["hunt", *given.split(), "--results", str(tmp_path)]) == 1
+    flags = f"--target {__name__}:Failing --env simulated --workload set --nemesis slow --nodes 3"
+    flags += " --time-limit 4 --rate 30 --runs 3 --at-once 1 --seed 1 --no-shrink"
+    assert run_command(["hunt", *flags.split(), "--results", str(tmp_path)]) == 1
     (file,) = tmp_path.glob("hunt/2*/hunt.json")
     groups = json.loads(file.read_text())["groups"]
     assert [(each["claim"], each["id"]) for each in groups] == [("crashes", "assertion-failed")] * 2
@@ -251,23 +277,25 @@ def test_a_hunt_groups_crashes_by_cause(tmp_path: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
-def test_a_real_server_that_a_wrapper_restarts_after_a_crash(
+def test_crash_is_found_even_if_a_wrapper_restarts_the_server(
     tmp_path: Path, redis_server: Path
 ) -> None:
     script = tmp_path / "wrapper.sh"
     server = f"{redis_server} --port $1 --bind 127.0.0.1 --crash-memcheck-enabled no"
     script.write_text(f"timeout -s SEGV 1 {server}\n{server}\n")  # the wrapper never exits
-    given = ["--nodes", "1", "--command", f"sh {script} {{port}}", "--time-limit", "2"]
-    assert run_command(["run", *given, "--rate", "50", "--results", str(tmp_path / "r")]) == 1
+    flags = ["--nodes", "1", "--command", f"sh {script} {{port}}", "--time-limit", "2"]
+    assert run_command(["run", *flags, "--rate", "50", "--results", str(tmp_path / "r")]) == 1
     why = json.loads((tmp_path / "r" / "latest" / "results.json").read_text())["why"]
     assert "n1 crashed with SIGSEGV" in why
     assert "crashed by signal: 11" in why
 
 
 @pytest.mark.parametrize(("served_at_s", "valid"), [(1, False), (3, "unknown")])
-def test_a_start_that_served_clients_has_not_refused_its_data(served_at_s: int, valid) -> None:
-    run = run_with((30, crash("data", 30, restarted=True)))
-    at = served_at_s * S
+def test_process_that_served_clients_is_not_reported_as_rejecting_its_data(
+    served_at_s: int, valid
+) -> None:
+    run = recorded_with_events((30, crash("data", 30, restarted=True)))
+    at = served_at_s * SECOND_NS
     read = [
         Op(0, at, "invoke", 0, "read", [0, None]),
         Op(1, at, "ok", 0, "read", [0, 1], node="n1"),

@@ -11,7 +11,7 @@ from harness.history.operations import History
 from harness.history.recorded import Recorded
 
 
-def verdict(settled: Settled | None, error: str | None = None):
+def check_recovery(settled: Settled | None, error: str | None = None):
     ops = [] if settled is None else operations(settled, error, 0, 0)
     return Recovers(10.0).check(Recorded(History(ops)))
 
@@ -35,13 +35,13 @@ def verdict(settled: Settled | None, error: str | None = None):
 def test_only_a_failure_to_recover_within_the_full_limit_is_a_violation(
     settled: Settled | None, error: str | None, valid: object
 ) -> None:
-    found = verdict(settled, error)
+    found = check_recovery(settled, error)
     assert found.valid == valid, found.why
     if valid is False:
         assert "10 s after the faults were healed" in found.why
 
 
-def test_servers_that_are_not_ours_get_the_time_that_their_settings_need() -> None:
+def test_default_recovery_limit_of_external_servers_follows_their_settings() -> None:
     settled = operations(Settled(ms=63_500, waited_ms=63_500, usual_ms=70_000), None, 0, 0)
     recorded = Recorded(History(settled))
     assert Recovers(None).check(recorded).valid is True

@@ -15,14 +15,14 @@ from harness.checkers.linearizability import check
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.models.transactions import Transactions
-from tests.checkers.isolation.definitions import drawn, history
+from tests.checkers.isolation.definitions import generate_transactions, history
 from tests.cli.test_check import jsonl, run_check, txn
 from tests.support.exploration import seeds
 
-LISTED = '{"1": 10, "b": 20}'
+INITIAL_VALUES_JSON = '{"1": 10, "b": 20}'
 
 
-def operations(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[str]]:
+def history_in_form(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[str]]:
     """Return a history with one step per operation, and the options to read it.
 
     Args:
@@ -30,12 +30,15 @@ def operations(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[str]]
             reads and writes).
     """
     if form == "transactions":
-        return jsonl(*(txn(0, list(step)) for step in steps)), ["--initial-per-key", LISTED]
+        return jsonl(*(txn(0, list(step)) for step in steps)), [
+            "--initial-per-key",
+            INITIAL_VALUES_JSON,
+        ]
     if form == "groups":
-        made = ((0, "ok", "txn", [7, [list(step)]]) for step in steps)
-        return jsonl(*made), ["--independent", "--initial-per-key", '{"7/1": 10, "7/b": 20}']
-    made = ((0, "ok", {"r": "read", "w": "write"}[f], [key, value]) for f, key, value in steps)
-    return jsonl(*made), ["--independent", "--initial-per-key", LISTED]
+        rows = ((0, "ok", "txn", [7, [list(step)]]) for step in steps)
+        return jsonl(*rows), ["--independent", "--initial-per-key", '{"7/1": 10, "7/b": 20}']
+    rows = ((0, "ok", {"r": "read", "w": "write"}[f], [key, value]) for f, key, value in steps)
+    return jsonl(*rows), ["--independent", "--initial-per-key", INITIAL_VALUES_JSON]
 
 
 @pytest.mark.parametrize(
@@ -54,28 +57,28 @@ def test_each_key_begins_with_its_own_value(
 ) -> None:
     path = tmp_path / "h.json"
 
-    def result(*more: tuple[str, Any, Any]) -> tuple[int, str]:
-        text, options = operations(form, ("r", 1, 10), ("r", "b", 20), ("r", "c", 0), *more)
+    def check_with_steps(*more: tuple[str, Any, Any]) -> tuple[int, str]:
+        text, options = history_in_form(form, ("r", 1, 10), ("r", "b", 20), ("r", "c", 0), *more)
         path.write_text(text)
         report = ["--explain", "--report", str(tmp_path / "report.html")]
         return run_check(path, capsys, "--model", model, "--initial", "0", *options, *report)
 
-    assert result(("w", 1, 20), ("r", 1, 20))[0] == 0
-    assert result(("w", 1, 11), ("w", 1, 10), ("r", 1, 10))[0] == 0
-    assert result(("r", 1, 20))[0] == 1
-    code, output = result(("w", 1, 11), ("r", 1, 10))
+    assert check_with_steps(("w", 1, 20), ("r", 1, 20))[0] == 0
+    assert check_with_steps(("w", 1, 11), ("w", 1, 10), ("r", 1, 10))[0] == 0
+    assert check_with_steps(("r", 1, 20))[0] == 1
+    code, output = check_with_steps(("w", 1, 11), ("r", 1, 10))
     assert code == 1
     assert "never written" not in output
-    assert "does not list" in result(("r", "d", 5))[1]
+    assert "does not list" in check_with_steps(("r", "d", 5))[1]
 
 
 @pytest.mark.parametrize("model", ["register", "serializable", "causal", "all"])
 @pytest.mark.parametrize(("second", "option"), [(10, "--initial"), (20, "--initial-per-key")])
-def test_the_hint_names_the_option_that_fits(
+def test_hint_suggests_the_matching_initial_value_option(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, second: int, option: str
 ) -> None:
     path = tmp_path / "h.json"
-    path.write_text(operations("keys", ("r", 1, 10), ("r", "b", second))[0])
+    path.write_text(history_in_form("keys", ("r", 1, 10), ("r", "b", second))[0])
     assert f"as {option}\n" in run_check(path, capsys, "--model", model, "--independent")[1]
 
 
@@ -95,14 +98,14 @@ def test_values_come_from_a_file_and_unused_keys_are_reported(
 @pytest.mark.parametrize(
     ("model", "operation", "values", "error"),
     [
-        ("register", (0, "ok", "read", 1), LISTED, "requires a history with keys"),
+        ("register", (0, "ok", "read", 1), INITIAL_VALUES_JSON, "requires a history with keys"),
         ("register", (0, "ok", "read", 1), "{1: 2}", "expected a JSON object"),
         ("register", (0, "ok", "read", 1), "missing.json", "cannot read missing.json"),
-        ("serializable", txn(0, ["append", 1, 2]), LISTED, "lists must start empty"),
+        ("serializable", txn(0, ["append", 1, 2]), INITIAL_VALUES_JSON, "lists must start empty"),
         (
             "serializable",
             txn(0, ["delete", 1, None]),
-            LISTED,
+            INITIAL_VALUES_JSON,
             "delete and select steps are not supported",
         ),
     ],
@@ -123,7 +126,7 @@ def test_replacing_nil_by_initial_values_keeps_every_verdict() -> None:
     initial = PerKey(first)
     for seed in seeds(150):
         rng = random.Random(seed)
-        plain, level = drawn(rng), rng.choice(list(LEVELS))
+        plain, level = generate_transactions(rng), rng.choice(list(LEVELS))
         with_values = history([
             replace(t, steps=[(f, key, first[key] if v is None else v) for f, key, v in t.steps])
             for t in plain

@@ -12,13 +12,15 @@ from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import UNKNOWN, Verdict
 from tests.cli.test_check import jsonl
 
-WRONG = jsonl((0, "ok", "enqueue", 1), (1, "ok", "dequeue", None, 2))
+INVALID_QUEUE_HISTORY = jsonl((0, "ok", "enqueue", 1), (1, "ok", "dequeue", None, 2))
 
 
-def judged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str) -> Verdict:
+def check_with_undecided_models(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str
+) -> Verdict:
     """Check an invalid queue history against all models. The `undecided` models time out."""
     path, check = tmp_path / "a.jsonl", model_matching.check_model
-    path.write_text(WRONG)
+    path.write_text(INVALID_QUEUE_HISTORY)
 
     def check_model(subject: object, model: str, meter: object) -> Verdict:
         if model in undecided:
@@ -35,7 +37,7 @@ def judged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str) -> 
 def test_none_holds_only_if_all_were_refuted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    verdict = judged(tmp_path, monkeypatch)
+    verdict = check_with_undecided_models(tmp_path, monkeypatch)
     assert verdict.valid is False
     assert verdict.why.endswith("; none of them holds")
 
@@ -43,7 +45,7 @@ def test_none_holds_only_if_all_were_refuted(
 def test_one_undecided_model_makes_the_verdict_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    verdict = judged(tmp_path, monkeypatch, "unordered-queue")
+    verdict = check_with_undecided_models(tmp_path, monkeypatch, "unordered-queue")
     assert verdict.valid == UNKNOWN
     assert verdict.why.endswith(
         "; the history is not known to satisfy any of them; not decided: unordered-queue"

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from harness.checkers.history_files.check import FileCheckResult, HistoryFileOptions, check_file
-from harness.checkers.history_files.orders import BEGINS, COMMITS, SnapshotIsolation, orders
+from harness.checkers.history_files.example_orders import BEGINS, COMMITS, SnapshotIsolation, orders
 from harness.models.base import INCONSISTENT
 from harness.models.transactions import Transactions
 from tests.support.exploration import seeds
@@ -22,22 +22,24 @@ from tests.support.exploration import seeds
 Event = tuple[float, str, int, str, Any]
 
 
-def recorded(path: Path, seed: int, processes: int, count: int, *, stale: bool = False) -> None:
+def write_register_history(
+    path: Path, seed: int, processes: int, count: int, *, stale: bool = False
+) -> None:
     """Write a register history whose operations take effect between call and return.
 
     With `stale`, each process lags by a different amount, so the history is sequentially consistent
     but usually not linearizable.
     """
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     free = dict.fromkeys(range(processes), 0.0)
     ops = []
     for _ in range(count):
         process = min(free, key=free.__getitem__)
-        call = free[process] + chance.random()
-        at = call + chance.random() * 3
-        free[process] = at + chance.random() * 3
+        call = free[process] + rng.random()
+        at = call + rng.random() * 3
+        free[process] = at + rng.random() * 3
         lag = 7 * process if stale else 0
-        ops.append((at - lag, call, free[process], process, chance.random() < 0.5))
+        ops.append((at - lag, call, free[process], process, rng.random() < 0.5))
     events: list[Event] = []
     state = None
     for value, (_, call, ret, process, writes) in enumerate(sorted(ops)):
@@ -51,7 +53,7 @@ def recorded(path: Path, seed: int, processes: int, count: int, *, stale: bool =
     ))  # fmt: skip
 
 
-def checked(path: Path, model: str) -> FileCheckResult:
+def check_history_file(path: Path, model: str) -> FileCheckResult:
     return check_file(path, HistoryFileOptions(model=model, nil_is_a_value=True))
 
 
@@ -60,28 +62,28 @@ def checked(path: Path, model: str) -> FileCheckResult:
 def test_an_order_explains_all_replies(tmp_path: Path, seed: int, model: str) -> None:
     """Replays the order on a variable, and compares it with real-time or per-client order."""
     path = tmp_path / "a.jsonl"
-    recorded(path, seed, 5, 40, stale=model == "sequential")
-    found = checked(path, model)
+    write_register_history(path, seed, 5, 40, stale=model == "sequential")
+    found = check_history_file(path, model)
     (witness,) = orders(found)
     (order,) = witness.orders
     pairs = [found.recorded.by_index[index] for index in order.order]
     assert sorted(order.order) == [pair.invoke.index for pair in found.recorded.pairs]
     state = None
-    for pair, told in zip(pairs, order.states, strict=True):
+    for pair, shown_state in zip(pairs, order.states, strict=True):
         assert pair.done is not None
         assert pair.invoke.f == "write" or pair.done.value == state
         state = pair.done.value
-        assert told in (str(state), "nothing", "empty")
+        assert shown_state in (str(state), "nothing", "empty")
     for one, later in combinations(pairs, 2):
         assert later.done is not None
         if model == "register" or one.invoke.process == later.invoke.process:
             assert later.done.index > one.invoke.index
-    kept = (
+    expected_phrase = (
         "between its invocation and its completion"
         if model == "register"
         else "preserves each client's order"
     )
-    assert kept in witness.sentence
+    assert expected_phrase in witness.sentence
 
 
 def test_an_unknown_outcome_takes_effect_only_if_observed(tmp_path: Path) -> None:
@@ -92,34 +94,36 @@ def test_an_unknown_outcome_takes_effect_only_if_observed(tmp_path: Path) -> Non
         json.dumps(dict(zip(("type", "process", "f", "value"), event, strict=True))) + "\n"
         for event in events
     ))  # fmt: skip
-    (witness,) = orders(checked(path, "register"))
+    (witness,) = orders(check_history_file(path, "register"))
     assert witness.orders[0].order == [1, 2]
     assert witness.operations == [0, 1, 2]
 
 
 def test_only_small_valid_histories_have_an_order(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
-    recorded(path, 1, 2, 61)
-    assert orders(checked(path, "register")) == []
-    recorded(path, 1, 5, 40, stale=True)
-    found = checked(path, "register")
+    write_register_history(path, 1, 2, 61)
+    assert orders(check_history_file(path, "register")) == []
+    write_register_history(path, 1, 5, 40, stale=True)
+    found = check_history_file(path, "register")
     assert found.verdict.valid is False
     assert orders(found) == []
 
 
-def transactions(path: Path, *steps: list[list[Any]]) -> None:
+def write_concurrent_transactions(path: Path, *steps: list[list[Any]]) -> None:
     """Write a history in which all transactions are concurrent."""
     path.write_text("".join(
-        json.dumps({"type": kind, "process": i, "f": "txn", "value": its}) + "\n"
-        for kind in ("invoke", "ok") for i, its in enumerate(steps)
+        json.dumps({"type": kind, "process": i, "f": "txn", "value": txn_steps}) + "\n"
+        for kind in ("invoke", "ok") for i, txn_steps in enumerate(steps)
     ))  # fmt: skip
 
 
 def test_a_write_skew_is_explained_by_snapshots(tmp_path: Path) -> None:
     """Both transactions read before either commits, which no serial order allows."""
     path = tmp_path / "a.jsonl"
-    transactions(path, [["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 2]])
-    (witness,) = orders(checked(path, "snapshot-isolation"))
+    write_concurrent_transactions(
+        path, [["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 2]]
+    )
+    (witness,) = orders(check_history_file(path, "snapshot-isolation"))
     (order,) = witness.orders
     assert order.order == [0, 1, 0, 1]
     assert order.states == ["empty", "empty", "y: 1", "x: 2, y: 1"]
@@ -129,8 +133,8 @@ def test_snapshots_do_not_explain_a_lost_update() -> None:
     model = SnapshotIsolation(Transactions())
     steps = (("r", "x", None), ("w", "x", 1)), (("r", "x", None), ("w", "x", 2))
     state = model.init()
-    for i, its in enumerate(steps):
-        state = model.step(state, BEGINS, (i, its), True)
+    for i, txn_steps in enumerate(steps):
+        state = model.step(state, BEGINS, (i, txn_steps), True)
     assert model.step(state, COMMITS, (0, steps[0]), True) is INCONSISTENT
     assert model.step(state, COMMITS, (1, steps[1]), True) is INCONSISTENT
     alone = model.step(model.init(), BEGINS, (0, steps[0]), True)
@@ -139,8 +143,8 @@ def test_snapshots_do_not_explain_a_lost_update() -> None:
 
 def test_transactions_of_a_serializable_history_are_in_one_order(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
-    transactions(path, [["r", "x", 2]], [["append", "l", 1], ["w", "x", 1]],
+    write_concurrent_transactions(path, [["r", "x", 2]], [["append", "l", 1], ["w", "x", 1]],
                  [["r", "l", [1]], ["w", "x", 2]])  # fmt: skip
-    (witness,) = orders(checked(path, "serializable"))
+    (witness,) = orders(check_history_file(path, "serializable"))
     assert witness.orders[0].order == [1, 2, 0]
     assert witness.orders[0].states == ["l: 1, x: 1", "l: 1, x: 2", "l: 1, x: 2"]

@@ -53,48 +53,48 @@ def history(transactions: Sequence[Txn]) -> History:
     """Return the history of some transactions, in the order of their events."""
     events = [(t.began, "invoke", t) for t in transactions]
     events += [(t.ended, t.kind, t) for t in transactions]
-    made = History()
+    built_history = History()
     for _, kind, t in sorted(events, key=lambda event: event[0]):
-        at, steps = len(made), [list(step) for step in t.steps]
-        made.append(Op(at, at, kind, t.process, "txn", steps))
-    return made
+        at, steps = len(built_history), [list(step) for step in t.steps]
+        built_history.append(Op(at, at, kind, t.process, "txn", steps))
+    return built_history
 
 
-def drawn(rng: random.Random) -> list[Txn]:
+def generate_transactions(rng: random.Random) -> list[Txn]:
     """Generate a few transactions on registers and lists, some of which read old versions."""
-    made: list[Txn] = []
+    generated: list[Txn] = []
     lists: dict[str, list[tuple[Any, ...]]] = {"l": [()], "m": [()]}
     registers: dict[str, list[Any]] = {"x": [None], "y": [None]}
     process = {i: i for i in range(3)}
     free = dict.fromkeys(process, 0)
-    chaos = rng.random()
+    stale_probability = rng.random()
     keys = rng.sample("xylm", rng.randint(1, 3))
     for n in range(rng.randint(2, 4)):
         worker = rng.randrange(3)
         began = max(free[worker], 100 * n - rng.choice((0, 0, 150, 250)))
         ended = began + rng.randint(10, 300)
-        steps, appended = _steps(rng, n, registers, lists, keys, chaos)
+        steps, appended = _generate_steps(rng, n, registers, lists, keys, stale_probability)
         kind = rng.choices(("ok", "info", "fail"), (8, 1, 1))[0]
         t = Txn(process[worker], kind, steps, 1000 * began + n, 1000 * ended + n + 500)
         free[worker] = ended + 1
         if kind == "info" and rng.random() < 0.5:
             process[worker] += 3
-        made.append(t)
+        generated.append(t)
         if kind == "ok" or rng.random() < 0.3:
             for key, value in t.final.items():
                 registers[key].append(value)
             for key, contents in appended.items():
                 lists[key].append(contents)
-    return made
+    return generated
 
 
-def _steps(
+def _generate_steps(
     rng: random.Random,
     n: int,
     registers: dict[str, Any],
     lists: dict[str, Any],
     keys: Sequence[str],
-    chaos: float,
+    stale_probability: float,
 ) -> tuple[list[Step], dict[str, tuple[Any, ...]]]:
     steps: list[Step] = []
     seen: dict[str, Any] = {}
@@ -103,7 +103,7 @@ def _steps(
         key = rng.choice(keys)
         versions = (registers if key in registers else lists)[key]
         if key not in seen:
-            seen[key] = rng.choice(versions) if rng.random() < chaos else versions[-1]
+            seen[key] = rng.choice(versions) if rng.random() < stale_probability else versions[-1]
         if rng.random() < 0.5:
             value = 10 * n + i
             steps.append((WRITE if key in registers else APPEND, key, value))
@@ -124,50 +124,57 @@ def holds(level: str, transactions: Sequence[Txn]) -> bool:
 
     Every subset of the transactions with an unknown outcome is tried as having committed.
     """
-    sure = [t for t in transactions if t.kind == "ok"]
-    unsure = [t for t in transactions if t.kind == "info"]
+    committed = [t for t in transactions if t.kind == "ok"]
+    indeterminate = [t for t in transactions if t.kind == "info"]
     return any(
-        _holds(level, sorted([*sure, *some], key=lambda t: t.began))
-        for count in range(len(unsure) + 1)
-        for some in combinations(unsure, count)
+        _level_holds_for_committed(level, sorted([*committed, *some], key=lambda t: t.began))
+        for count in range(len(indeterminate) + 1)
+        for some in combinations(indeterminate, count)
     )
 
 
-def _holds(level: str, its: Sequence[Txn]) -> bool:
+def _level_holds_for_committed(level: str, txns: Sequence[Txn]) -> bool:
     if level.startswith("strong-session") and "committed" not in level:
-        before = _by_process(its)
+        before = _session_order(txns)
     elif level.startswith("str"):
-        before = {(i, j) for i, a in enumerate(its) for j, b in enumerate(its)
+        before = {(i, j) for i, a in enumerate(txns) for j, b in enumerate(txns)
                   if a.kind == "ok" and a.ended < b.began}  # fmt: skip
     else:
         before = set()
     if level.endswith("snapshot-isolation"):
-        return any(_is_snapshot(order, its, before) for order in _begins_and_commits(len(its)))
+        return any(
+            _is_snapshot_execution(order, txns, before) for order in _begins_and_commits(len(txns))
+        )
     if level == "strong-partition-serializable":
-        return any(_is_serial(order, its) and _keeps_keys(order, its)
-                   for order in _orders(len(its), set()))  # fmt: skip
+        return any(_is_serial(order, txns) and _respects_real_time_per_key(order, txns)
+                   for order in _total_orders(len(txns), set()))  # fmt: skip
     if level.endswith("serializable"):
-        return any(_is_serial(order, its) for order in _orders(len(its), before))
-    sessions = set() if level in ("read-committed", "monotonic-atomic-view") else _by_process(its)
-    return any(_follows(level, order, its, sessions) for order in _orders(len(its), sessions))
+        return any(_is_serial(order, txns) for order in _total_orders(len(txns), before))
+    sessions = (
+        set() if level in ("read-committed", "monotonic-atomic-view") else _session_order(txns)
+    )
+    return any(
+        _satisfies_axioms(level, order, txns, sessions)
+        for order in _total_orders(len(txns), sessions)
+    )
 
 
-def _by_process(its: Sequence[Txn]) -> set[tuple[int, int]]:
-    return {(i, j) for i, a in enumerate(its) for j, b in enumerate(its)
+def _session_order(txns: Sequence[Txn]) -> set[tuple[int, int]]:
+    return {(i, j) for i, a in enumerate(txns) for j, b in enumerate(txns)
             if i < j and a.process == b.process and a.kind == "ok"}  # fmt: skip
 
 
-def _orders(count: int, before: set[tuple[int, int]]) -> Iterator[tuple[int, ...]]:
+def _total_orders(count: int, before: set[tuple[int, int]]) -> Iterator[tuple[int, ...]]:
     for order in permutations(range(count)):
-        place = {t: i for i, t in enumerate(order)}
-        if all(place[a] < place[b] for a, b in before):
+        position = {t: i for i, t in enumerate(order)}
+        if all(position[a] < position[b] for a, b in before):
             yield order
 
 
 def _begins_and_commits(count: int) -> Iterator[list[tuple[int, bool]]]:
     """Yield every interleaving of begins and commits, as (transaction, is_commit) events."""
 
-    def more(order: list[tuple[int, bool]]) -> Iterator[list[tuple[int, bool]]]:
+    def extend(order: list[tuple[int, bool]]) -> Iterator[list[tuple[int, bool]]]:
         if len(order) == 2 * count:
             yield order
             return
@@ -175,17 +182,17 @@ def _begins_and_commits(count: int) -> Iterator[list[tuple[int, bool]]]:
         ended = {t for t, commits in order if commits}
         for t in range(count):
             if t not in begun:
-                yield from more([*order, (t, False)])
+                yield from extend([*order, (t, False)])
             elif t not in ended:
-                yield from more([*order, (t, True)])
+                yield from extend([*order, (t, True)])
 
-    return more([])
+    return extend([])
 
 
 State = dict[str, Any]
 
 
-def _agrees(t: Txn, state: State) -> bool:
+def _reads_match_state(t: Txn, state: State) -> bool:
     """Return whether a transaction's reads match `state` plus its own earlier writes.
 
     The reads of a transaction with an unknown outcome always match.
@@ -209,74 +216,74 @@ def _apply(t: Txn, state: State) -> None:
         state[key] = (*state.get(key, ()), *added)
 
 
-def _is_serial(order: Sequence[int], its: Sequence[Txn]) -> bool:
+def _is_serial(order: Sequence[int], txns: Sequence[Txn]) -> bool:
     state: State = {}
     for i in order:
-        if not _agrees(its[i], state):
+        if not _reads_match_state(txns[i], state):
             return False
-        _apply(its[i], state)
+        _apply(txns[i], state)
     return True
 
 
-def _keeps_keys(order: Sequence[int], its: Sequence[Txn]) -> bool:
+def _respects_real_time_per_key(order: Sequence[int], txns: Sequence[Txn]) -> bool:
     """Return whether a serial order respects real time among transactions that share a key.
 
     Two transactions may be swapped only if both just read the same version of that key.
     """
     for i, b in enumerate(order):
         for j, a in enumerate(order[i + 1 :], i + 1):
-            if its[a].kind != "ok" or its[a].ended > its[b].began:
+            if txns[a].kind != "ok" or txns[a].ended > txns[b].began:
                 continue
-            for key in its[a].used() & its[b].used():
-                if any(key in its[t].written() for t in order[i : j + 1]):
+            for key in txns[a].used() & txns[b].used():
+                if any(key in txns[t].written() for t in order[i : j + 1]):
                     return False
     return True
 
 
-def _is_snapshot(
-    order: Sequence[tuple[int, bool]], its: Sequence[Txn], before: set[tuple[int, int]]
+def _is_snapshot_execution(
+    order: Sequence[tuple[int, bool]], txns: Sequence[Txn], before: set[tuple[int, int]]
 ) -> bool:
-    place = {event: i for i, event in enumerate(order)}
-    if any(place[a, True] > place[b, False] for a, b in before):
+    position = {event: i for i, event in enumerate(order)}
+    if any(position[a, True] > position[b, False] for a, b in before):
         return False
     # Snapshot isolation forbids concurrent transactions that write the same key.
-    for a, b in combinations(range(len(its)), 2):
-        apart = place[a, True] < place[b, False] or place[b, True] < place[a, False]
-        if not apart and its[a].written() & its[b].written():
+    for a, b in combinations(range(len(txns)), 2):
+        apart = position[a, True] < position[b, False] or position[b, True] < position[a, False]
+        if not apart and txns[a].written() & txns[b].written():
             return False
     state: State = {}
     for i, commits in order:
         if commits:
-            _apply(its[i], state)
-        elif not _agrees(its[i], state):
+            _apply(txns[i], state)
+        elif not _reads_match_state(txns[i], state):
             return False
     return True
 
 
-def _follows(
-    level: str, order: Sequence[int], its: Sequence[Txn], sessions: set[tuple[int, int]]
+def _satisfies_axioms(
+    level: str, order: Sequence[int], txns: Sequence[Txn], sessions: set[tuple[int, int]]
 ) -> bool:
     """Return whether a commit order satisfies the axioms of a weak isolation level.
 
     The axioms are those of Biswas and Enea (On the Complexity of Checking Transactional
     Consistency, OOPSLA 2019). Transaction -1 stands for the writer of the initial state.
     """
-    place = {-1: -1, **{t: i for i, t in enumerate(order)}}
+    position = {-1: -1, **{t: i for i, t in enumerate(order)}}
     # For each list, its versions and their writers.
     contents: dict[str, list[tuple[tuple[Any, ...], int]]] = {}
     for i in order:
-        for key, added in its[i].appends.items():
+        for key, added in txns[i].appends.items():
             versions = contents.setdefault(key, [((), -1)])
             versions.append(((*versions[-1][0], *added), i))
     # For each transaction, its reads as (key, writer, all transactions that the read observed).
     reads: dict[int, list[tuple[str, int, set[int]]]] = {}
-    for i, t in enumerate(its):
-        found = _sources(t, i, its, contents, level)
+    for i, t in enumerate(txns):
+        found = _find_read_sources(t, i, txns, contents, level)
         if found is None:
             return False
         reads[i] = found
     direct = sessions | {(w, i) for i, each in reads.items() for _, _, seen in each for w in seen}
-    if any(place[a] >= place[b] for a, b in direct):
+    if any(position[a] >= position[b] for a, b in direct):
         return False
     for i, each in reads.items():
         for at, (key, writer, _) in enumerate(each):
@@ -292,13 +299,13 @@ def _follows(
                     more = {a for a, b in direct if b in more} - visible
                     visible |= more
             for other in visible - {writer, -1}:
-                if key in its[other].written() and place[other] > place[writer]:
+                if key in txns[other].written() and position[other] > position[writer]:
                     return False
     return True
 
 
-def _sources(
-    t: Txn, number: int, its: Sequence[Txn], contents: dict[str, Any], level: str
+def _find_read_sources(
+    t: Txn, number: int, txns: Sequence[Txn], contents: dict[str, Any], level: str
 ) -> list[tuple[str, int, set[int]]] | None:
     """Return (key, writer, observed transactions) for each read of other transactions' data.
 
@@ -327,7 +334,7 @@ def _sources(
             continue
         else:
             before = value
-            written = [i for i, other in enumerate(its) if other.final.get(key) == value]
+            written = [i for i, other in enumerate(txns) if other.final.get(key) == value]
             if value is not None and (not written or written == [number]):
                 return None
             writer = -1 if value is None else written[0]

@@ -77,8 +77,8 @@ def generate(rng: Random) -> list[Op]:
     lists = [key for key in keys if rng.random() < 0.5]
     todo = rng.choice((2, 3, 4, 5, 5))
     clients = rng.randint(1, todo)
-    patience = rng.choice((0.0, 0.3, 0.7, 1.0))  # chance that the same process continues
-    lost = rng.choice((0.0, 0.0, 0.05, 0.1))  # chance per step of losing the outcome
+    stickiness = rng.choice((0.0, 0.3, 0.7, 1.0))  # chance that the same process continues
+    loss_probability = rng.choice((0.0, 0.0, 0.05, 0.1))  # chance per step of losing the outcome
     events: list[tuple[Any, int, list[Any]]] = []
     # The running transactions by process. Those whose outcome was lost continue under negative
     # keys.
@@ -86,7 +86,7 @@ def generate(rng: Random) -> list[Op]:
     values = count(1)
     process = 0
     while todo or any(each >= 0 for each in running):
-        if process not in running or rng.random() >= patience:
+        if process not in running or rng.random() >= stickiness:
             process = rng.choice([*range(clients), *(each for each in running if each < 0)])
         if process not in running:
             if process >= 0 and todo:
@@ -101,17 +101,17 @@ def generate(rng: Random) -> list[Op]:
             continue
         steps, run = running[process]
         outcome = next(run)
-        if process >= 0 and not outcome and rng.random() < lost:
+        if process >= 0 and not outcome and rng.random() < loss_probability:
             events.append(("info", process, [list(step) for step in steps]))
             running[-len(events)] = running.pop(process)
         elif outcome:
             del running[process]
             if process >= 0:
                 events.append((outcome, process, steps))
-    wrong = rng.choice((0.0, 0.0, 0.2, 0.7))  # chance per read of a wrong result
+    corruption_probability = rng.choice((0.0, 0.0, 0.2, 0.7))  # chance per read of a wrong result
     for step in (step for kind, _, steps in events if kind != "invoke" for step in steps):
         if step[0] == "r":
-            if rng.random() < wrong:
+            if rng.random() < corruption_probability:
                 step[2] = rng.choice(store.versions).get(step[1])
             step[2] = step[2] or ([] if step[1] in lists else None)
     if rng.random() < 0.1:
@@ -119,7 +119,7 @@ def generate(rng: Random) -> list[Op]:
     return [Op(i, i, kind, who, "txn", steps) for i, (kind, who, steps) in enumerate(events)]
 
 
-def busy(rng: Random) -> list[Op]:
+def generate_long(rng: Random) -> list[Op]:
     """Return a history of several clients and many transactions, on registers, lists or both."""
     store = Store(rng)
     keys = [f"k{i}" for i in range(rng.choice((2, 3, 5, 10)))]
@@ -136,7 +136,9 @@ def busy(rng: Random) -> list[Op]:
         if process not in running:
             if todo:
                 todo -= 1
-                steps = [_step(rng, keys, lists, next(values)) for _ in range(rng.randint(1, 4))]
+                steps = [
+                    _random_step(rng, keys, lists, next(values)) for _ in range(rng.randint(1, 4))
+                ]
                 events.append(("invoke", process, [list(step) for step in steps]))
                 running[process] = steps, store.run(steps)
             continue
@@ -156,7 +158,7 @@ def busy(rng: Random) -> list[Op]:
     return [Op(i, i, kind, who, "txn", steps) for i, (kind, who, steps) in enumerate(events)]
 
 
-def _step(rng: Random, keys: Sequence[str], lists: Collection[str], value: int) -> list[Any]:
+def _random_step(rng: Random, keys: Sequence[str], lists: Collection[str], value: int) -> list[Any]:
     key = rng.choice(keys)
     if rng.random() < 0.5:
         return ["r", key, None]

@@ -17,9 +17,9 @@ from harness.checkers.isolation.checker import Levels
 from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.native import _core
-from tests.checkers.isolation import rows, stores
-from tests.checkers.isolation.clauses import Clauses, transactions
-from tests.checkers.isolation.proofs import Proof
+from tests.checkers.isolation import delete_select_oracle, stores
+from tests.checkers.isolation.cycle_verifier import CycleVerifier
+from tests.checkers.isolation.explanation_verifier import ExplanationVerifier, transactions
 from tests.support import exploration
 from tests.support.exploration import seeds
 
@@ -27,32 +27,38 @@ Steps = list[list[Any]]
 
 
 HISTORIES = (
-    stores.busy,
+    stores.generate_long,
     stores.generate,
-    partial(rows.generate, selects=False),
-    partial(rows.generate, selects=True),
+    partial(delete_select_oracle.generate, selects=False),
+    partial(delete_select_oracle.generate, selects=True),
 )
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(300, 3000)], ids=["seeds"])
-def test_each_clause_holds_and_each_cycle_contradicts(seeds: range) -> None:
-    told: Counter[str] = Counter()
+def test_explanations_are_true_and_cycles_prove_the_violation(seeds: range) -> None:
+    anomaly_counts: Counter[str] = Counter()
     clauses = 0
     for seed in seeds:
         rng = random.Random(seed)
         history = History(HISTORIES[seed % 4](rng))
-        levels, words = Levels(history.pairs()), Clauses(history)
+        levels, clause_checker = Levels(history.pairs()), ExplanationVerifier(history)
         for level in LEVELS if levels.committed else ():
-            judged = levels.check_and_name(level)
-            if judged.valid is False:
-                assert len(judged.why) <= 300
-                words.check(judged.why.partition(": ")[2])
-                if judged.cycle:
-                    cycle = [edge.as_json() for edge in judged.cycle]
-                    Proof(level, transactions(history)).check(cycle)
-                told[judged.name] += 1
-        clauses += words.checked
-    assert told.keys() >= {"G1a", "lost-update", "G-single", "G2-item", "G-single-process"}
+            result = levels.check_and_name(level)
+            if result.valid is False:
+                assert len(result.why) <= 300
+                clause_checker.check(result.why.partition(": ")[2])
+                if result.cycle:
+                    cycle = [edge.as_json() for edge in result.cycle]
+                    CycleVerifier(level, transactions(history)).check(cycle)
+                anomaly_counts[result.name] += 1
+        clauses += clause_checker.checked
+    assert anomaly_counts.keys() >= {
+        "G1a",
+        "lost-update",
+        "G-single",
+        "G2-item",
+        "G-single-process",
+    }
     assert clauses > 2 * len(seeds)
 
 
@@ -74,13 +80,15 @@ RING = [[["r", f"a{i}", None], ["w", f"a{(i + 1) % 5}", 1]] for i in range(5)]
     ],
     ids=["stale", "replaced", "early", "session", "read-skew", "write-skew", "appends"],
 )  # fmt: skip
-def test_a_cycle_of_two_is_preferred_to_a_longer_one(
+def test_a_two_transaction_cycle_is_preferred_to_a_longer_cycle(
     level: str, pair: list[Steps], others: list[Steps]
 ) -> None:
     """The history begins with `RING`, a cycle of five transactions."""
     events = [(kind, i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(RING)]
     events += [(kind, 5, steps) for steps in (*others, *pair) for kind in ("invoke", "ok")]
-    history = History(Op(i, i, kind, who, "txn", its) for i, (kind, who, its) in enumerate(events))
+    history = History(
+        Op(i, i, kind, who, "txn", txn_steps) for i, (kind, who, txn_steps) in enumerate(events)
+    )
     found = Levels(history.pairs()).check_and_name(level)
     assert len(found.cycle) == 2, found.why
     shown = {at for edge in found.cycle for at in edge.operations}
@@ -93,42 +101,44 @@ def test_a_cycle_of_two_is_preferred_to_a_longer_one(
 LONG_CYCLE = 12451606  # a seed whose causal cycle is described edge by edge
 
 
-def operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
+def random_operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
     """Return (process, f, key, value) tuples on a register and a list; reads may be stale."""
     register: list[Any] = [None]
     elements: list[int] = []
-    made: list[tuple[int, str, str, Any]] = []
+    ops: list[tuple[int, str, str, Any]] = []
     for value in range(1, rng.choice((6, 12, 30))):
         process = rng.randrange(4)
         match rng.randrange(4):
             case 0:
                 register.append(value)
-                made.append((process, "write", "x", value))
+                ops.append((process, "write", "x", value))
             case 1:
                 elements.append(value)
-                made.append((process, "append", "y", value))
+                ops.append((process, "append", "y", value))
             case 2:
-                made.append((process, "read", "x", rng.choice(register)))
+                ops.append((process, "read", "x", rng.choice(register)))
             case 3:
-                made.append((process, "read", "y", elements[: rng.randint(0, len(elements))]))
-    return made
+                ops.append((process, "read", "y", elements[: rng.randint(0, len(elements))]))
+    return ops
 
 
-def test_each_clause_about_single_operations_holds() -> None:
-    told: Counter[str] = Counter()
+def test_explanations_of_consistency_violations_are_true() -> None:
+    violations: Counter[str] = Counter()
     for seed in (*seeds(200), LONG_CYCLE):
         events = [
-            (kind, *its) for its in operations(random.Random(seed)) for kind in ("invoke", "ok")
+            (kind, *fields)
+            for fields in random_operations(random.Random(seed))
+            for kind in ("invoke", "ok")
         ]
         single = History(Op(i, i, kind, who, f, [key, value])
                          for i, (kind, who, f, key, value) in enumerate(events))  # fmt: skip
         steps = {"read": "r", "write": "w", "append": "append"}
-        clauses = Clauses(Op(i, i, kind, who, "txn", [[steps[f], key, value]])
+        clauses = ExplanationVerifier(Op(i, i, kind, who, "txn", [[steps[f], key, value]])
                           for i, (kind, who, f, key, value) in enumerate(events))  # fmt: skip
         sessions = Sessions(single.pairs(), keyed=True)
         for model in ("sequential", "causal-convergence", "causal"):
-            judged = sessions.judge(model)
-            if judged.valid is False:
-                clauses.check(judged.why)
-                told[model] += 1
-    assert min(told.values()) > 50
+            result = sessions.judge(model)
+            if result.valid is False:
+                clauses.check(result.why)
+                violations[model] += 1
+    assert min(violations.values()) > 50

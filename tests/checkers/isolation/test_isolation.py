@@ -20,8 +20,8 @@ from harness.cli import run_command
 from harness.formats import FORMATS
 from harness.history import History, Op
 from harness.models.register import Register
-from tests.checkers.isolation import runs, stores
-from tests.checkers.isolation.definitions import drawn, history, holds
+from tests.checkers.isolation import brute_force_levels, stores
+from tests.checkers.isolation.definitions import generate_transactions, history, holds
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 from tests.support import exploration
 from tests.support.exploration import seeds
@@ -30,7 +30,7 @@ MANIFEST = SHARED_HISTORIES / "manifest.json"
 WEAK = ("strong-session-read-committed", "read-atomic", "causal")  # as AWDIT defines them
 
 
-def pairs(*sessions: list[list], kinds: dict | None = None) -> History:
+def history_of_sessions(*sessions: list[list], kinds: dict | None = None) -> History:
     """Build a history from sessions; `kinds` maps (session, position) to fail or info."""
     history = History()
     for session, transactions in enumerate(sessions):
@@ -44,8 +44,8 @@ def pairs(*sessions: list[list], kinds: dict | None = None) -> History:
     return history
 
 
-def valid_at(made: History) -> set[str]:
-    return {level for level in LEVELS if isolation.check(made, level).valid is True}
+def valid_levels(recorded: History) -> set[str]:
+    return {level for level in LEVELS if isolation.check(recorded, level).valid is True}
 
 
 R, W, A = "r", "w", "append"
@@ -133,28 +133,32 @@ SNAPSHOTS = {name for name in LEVELS if name.endswith("snapshot-isolation")}
          "lost-update-of-a-list", "own-lists", "half-later", "register-of-lists", "own",
          "own-not-seen", "own-appends", "changed", "intermediate", "future"],
 )  # fmt: skip
-def test_anomalies(sessions: list, levels: set[str], name: str) -> None:
-    made = pairs(*sessions)
-    assert valid_at(made) == levels
-    verdicts = [isolation.check(made, level) for level in ALL - levels]
-    told = [a["name"] for verdict in verdicts for a in verdict.evidence.get("anomalies", [])]
-    assert not name or name in told or any(f"({name})" in verdict.why for verdict in verdicts)
+def test_an_anomaly_is_named_and_violates_the_expected_levels(
+    sessions: list, levels: set[str], name: str
+) -> None:
+    recorded = history_of_sessions(*sessions)
+    assert valid_levels(recorded) == levels
+    verdicts = [isolation.check(recorded, level) for level in ALL - levels]
+    reported = [a["name"] for verdict in verdicts for a in verdict.evidence.get("anomalies", [])]
+    assert not name or name in reported or any(f"({name})" in verdict.why for verdict in verdicts)
 
 
 def test_a_failed_write_must_not_be_read_and_an_unknown_one_may_be() -> None:
     sessions = [[[(W, "x", 1)]], [[(R, "x", 1)]]]
-    assert valid_at(pairs(*sessions, kinds={(0, 0): "fail"})) == DIRTY
-    why = isolation.check(pairs(*sessions, kinds={(0, 0): "fail"}), "causal").why
+    assert valid_levels(history_of_sessions(*sessions, kinds={(0, 0): "fail"})) == DIRTY
+    why = isolation.check(history_of_sessions(*sessions, kinds={(0, 0): "fail"}), "causal").why
     assert (
         "(G1a, aborted read): client 1 (event 2) read 1 from x, "
         "which client 0 (event 0) wrote in an aborted" in why
     )
-    assert valid_at(pairs(*sessions, kinds={(0, 0): "info"})) == ALL
+    assert valid_levels(history_of_sessions(*sessions, kinds={(0, 0): "info"})) == ALL
 
 
 def test_an_append_after_an_aborted_append_is_a_dirty_update() -> None:
     sessions = [[[(A, "x", 1)]], [[(A, "x", 2)]], [[(R, "x", [1, 2])]]]
-    verdict = isolation.check(pairs(*sessions, kinds={(0, 0): "fail"}), "read-committed")
+    verdict = isolation.check(
+        history_of_sessions(*sessions, kinds={(0, 0): "fail"}), "read-committed"
+    )
     assert verdict.valid is False
     assert {"G1a", "dirty-update"} <= {a["name"] for a in verdict.evidence["anomalies"]}
 
@@ -164,8 +168,8 @@ def test_a_history_without_commits_is_unknown() -> None:
 
 
 def test_a_cycle_is_explained() -> None:
-    made = pairs([[(W, "x", 1), (W, "y", 1)]], [[(R, "x", 1), (R, "y", None)]])
-    verdict = isolation.check(made, "read-atomic")
+    recorded = history_of_sessions([[(W, "x", 1), (W, "y", 1)]], [[(R, "x", 1), (R, "y", None)]])
+    verdict = isolation.check(recorded, "read-atomic")
     assert verdict.why.startswith(
         "not read-atomic (G-single, read skew): client 1 (event 2) read nothing from y, which "
         "client 0 (event 0) set to 1, but also read that transaction's 1 from x"
@@ -186,10 +190,10 @@ def test_a_cycle_is_explained() -> None:
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(200, 5000)], ids=["seeds"])
-def test_the_definitions_agree(seeds: range) -> None:
+def test_verdicts_agree_with_the_definitions_of_the_levels(seeds: range) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
-        transactions = drawn(random.Random(seed))
+        transactions = generate_transactions(random.Random(seed))
         if not any(t.kind == "ok" for t in transactions):
             continue
         for level in LEVELS.keys() - {"read-uncommitted", "repeatable-read"}:
@@ -201,25 +205,25 @@ def test_the_definitions_agree(seeds: range) -> None:
 
 
 @pytest.mark.parametrize("seeds", [exploration.seeds(250, 5000)], ids=["seeds"])
-def test_what_stores_do_agrees(seeds: range) -> None:
+def test_verdicts_on_faulty_stores_agree_with_brute_force(seeds: range) -> None:
     """The oracle tries every execution of a multi-version store, or every commit order."""
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
         ops = stores.generate(random.Random(seed))
-        transactions = runs.transactions(ops)
+        transactions = brute_force_levels.transactions(ops)
         if not any(t.known for t in transactions):
             continue
-        for level in runs.LEVELS:
-            expected = runs.holds(transactions, level)
+        for level in brute_force_levels.LEVELS:
+            expected = brute_force_levels.holds(transactions, level)
             assert isolation.check(History(ops), level).valid is expected, (seed, level, ops)
             verdicts[level, expected] += 1
-    assert len(verdicts) == 2 * len(runs.LEVELS)
+    assert len(verdicts) == 2 * len(brute_force_levels.LEVELS)
 
 
 # --- public histories
 
 
-def weak_cases() -> list[dict]:
+def public_isolation_cases() -> list[dict]:
     if not MANIFEST.exists():
         return []
     return [e for e in json.loads(MANIFEST.read_text())
@@ -228,11 +232,11 @@ def weak_cases() -> list[dict]:
 
 @pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
 def test_there_are_public_histories() -> None:
-    assert len(weak_cases()) > 10
+    assert len(public_isolation_cases()) > 10
 
 
-@pytest.mark.parametrize("case", weak_cases(), ids=lambda c: Path(c["path"]).name)
-def test_known_verdict(case: dict) -> None:
+@pytest.mark.parametrize("case", public_isolation_cases(), ids=lambda c: Path(c["path"]).name)
+def test_a_public_history_gets_its_known_verdict(case: dict) -> None:
     name = "awdit" if case["format"].startswith("awdit") else "plume"
     history, _ = FORMATS[name].read(SHARED_HISTORIES / case["path"], False, False)
     if name == "awdit":
@@ -282,7 +286,7 @@ def test_a_malformed_history_is_an_error_with_its_location(
         ("w(1,5,0,1)\nr(1,5,1,1)\n", 0),
     ],
 )
-def test_texts_of_plume_are_read_as_by_plume(tmp_path: Path, text: str, code: int) -> None:
+def test_plume_files_are_interpreted_as_plume_does(tmp_path: Path, text: str, code: int) -> None:
     path = tmp_path / "a.txt"
     path.write_text(text + "r(2,0,3,3)\n")
     command = ["check", "--format", "plume", str(path), "--model", "strong-session-serializable"]
@@ -292,13 +296,13 @@ def test_texts_of_plume_are_read_as_by_plume(tmp_path: Path, text: str, code: in
 def test_a_transaction_of_unknown_outcome_may_take_effect_later() -> None:
     """The transaction may then take effect after later transactions of its own process."""
     sessions = [[[(W, "x", 1)], [(R, "x", None)]], [[(R, "x", 1)]]]
-    made = pairs(*sessions, kinds={(0, 0): "info"})
+    recorded = history_of_sessions(*sessions, kinds={(0, 0): "info"})
     later = History([Op(op.index, op.time, op.type, op.process % 100, op.f, op.value)
-                     for op in made])  # fmt: skip
-    assert valid_at(later) == ALL
+                     for op in recorded])  # fmt: skip
+    assert valid_levels(later) == ALL
 
 
-def at_once(*transactions: tuple[int, int, list]) -> History:
+def history_of_intervals(*transactions: tuple[int, int, list]) -> History:
     """Return a history of (begin, end, steps) transactions, each in its own session."""
     events = [(at, kind, i, steps) for i, (begin, end, steps) in enumerate(transactions)
               for at, kind in ((begin, "invoke"), (end, "ok"))]  # fmt: skip
@@ -325,11 +329,13 @@ def at_once(*transactions: tuple[int, int, list]) -> History:
     ],
     ids=["reversed", "same-version", "written", "backwards", "stale"],
 )  # fmt: skip
-def test_real_time_counts_for_each_key(transactions: list, valid: bool) -> None:
-    made = at_once(*transactions)
-    assert isolation.check(made, "serializable").valid is True
-    assert isolation.check(made, "strict-serializable").valid is False
-    assert isolation.check(made, "strong-partition-serializable").valid is valid
+def test_strong_partition_serializability_requires_real_time_order_per_key(
+    transactions: list, valid: bool
+) -> None:
+    recorded = history_of_intervals(*transactions)
+    assert isolation.check(recorded, "serializable").valid is True
+    assert isolation.check(recorded, "strict-serializable").valid is False
+    assert isolation.check(recorded, "strong-partition-serializable").valid is valid
 
 
 def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -343,47 +349,49 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
             return decide(core, level, work)
         return checker.Contradiction(undecided="too much work")
 
-    decide = checker._contradiction
-    monkeypatch.setattr(checker, "_contradiction", limited)
+    decide = checker._run_native_checker
+    monkeypatch.setattr(checker, "_run_native_checker", limited)
     monkeypatch.setattr(Levels, "_serial_levels", ())
-    reverse = at_once((1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]),
+    reverse = history_of_intervals((1, 2, [(W, "x", 1)]), (3, 4, [(W, "y", 1)]),
                       (0, 5, [(R, "y", 1), (R, "x", None)]))  # fmt: skip
     assert Levels(reverse.pairs()).holds("serializable") is True
     assert Levels(reverse.pairs(), timed=False).holds("serializable") == "unknown"
-    stale = at_once((0, 1, [(W, "x", 1)]), (2, 3, [(R, "x", None)]))
+    stale = history_of_intervals((0, 1, [(W, "x", 1)]), (2, 3, [(R, "x", None)]))
     assert Levels(stale.pairs()).holds("serializable") is True
     for seed in seeds(300):
-        made = History(stores.generate(random.Random(seed)))
-        levels = Levels(made.pairs())
+        recorded = History(stores.generate(random.Random(seed)))
+        levels = Levels(recorded.pairs())
         if not levels.anomalies:
-            expected = runs.holds(runs.transactions(made), "serializable")
+            expected = brute_force_levels.holds(
+                brute_force_levels.transactions(recorded), "serializable"
+            )
             assert levels.holds("serializable") in (expected, "unknown"), seed
 
 
 def test_a_verdict_names_the_strongest_valid_and_weakest_violated_levels() -> None:
-    told = Counter[int]()
+    weakest_counts = Counter[int]()
     for seed in seeds(150):
-        made = History(stores.generate(random.Random(seed)))
-        verdict = isolation.check(made, "strict-serializable")
+        recorded = History(stores.generate(random.Random(seed)))
+        verdict = isolation.check(recorded, "strict-serializable")
         if verdict.valid is not False:
             continue
-        valid = valid_at(made)
+        valid = valid_levels(recorded)
         strongest = {a for a in valid if not any(a in implied_levels(b) for b in valid - {a})}
         weakest = {a for a in ALL - valid if {*implied_levels(a)} - valid == {a}}
         assert {*verdict.evidence["holds"]} == strongest
         assert {*verdict.evidence["broken"]} == weakest
         assert all(level in verdict.why for level in (*strongest, *(weakest if valid else ())))
-        told[len(weakest)] += 1
-    assert min(told[1], told[2]) > 5
+        weakest_counts[len(weakest)] += 1
+    assert min(weakest_counts[1], weakest_counts[2]) > 5
 
 
-def test_single_operations_are_linearizable_where_each_key_keeps_real_time(
+def test_strong_partition_serializability_of_single_operations_equals_linearizability(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(Levels, "_serial_levels", ())  # disable the shortcut for serial histories
     verdicts: Counter[bool] = Counter()
     for seed in seeds(200):
-        history = registers(random.Random(seed))
+        history = random_register_history(random.Random(seed))
         linearizable = linearizability.check(history, Register(), independent=True).valid
         steps = {"read": R, "write": W}
         transactions = History(
@@ -395,19 +403,19 @@ def test_single_operations_are_linearizable_where_each_key_keeps_real_time(
     assert min(verdicts[True], verdicts[False]) > 20
 
 
-def registers(rng: random.Random) -> History:
+def random_register_history(rng: random.Random) -> History:
     """Generate operations on two registers, in which some reads return a stale value."""
     versions: dict[str, list[int | None]] = {"x": [None], "y": [None]}
     stale = rng.choice((0, 0.05, 0.3))
     running: dict[int, Op] = {}
-    made = History()
+    recorded = History()
     for at in range(rng.choice((20, 60, 120))):
         process = rng.randrange(5)
         if process not in running:
             key, f = rng.choice("xy"), rng.choice(("read", "read", "write"))
             value = at if f == "write" else None
             running[process] = Op(at, at, "invoke", process, f, [key, value])
-            made.append(running[process])
+            recorded.append(running[process])
             continue
         op = running.pop(process)
         key, value = op.value
@@ -416,14 +424,14 @@ def registers(rng: random.Random) -> History:
             value = known[-1] if rng.random() > stale else rng.choice(known[-3:])
         else:
             versions[key].append(value)
-        made.append(replace(op, index=at, time=at, type="ok", value=[key, value]))
-    return made
+        recorded.append(replace(op, index=at, time=at, type="ok", value=[key, value]))
+    return recorded
 
 
 def test_a_lost_update_among_many_transactions_is_found() -> None:
     sessions = [[[(R, i, []), (A, i, s)] for i in range(s * 100, s * 100 + 100)] for s in range(10)]
     lost = [[[(R, 0, [0]), (A, 0, "a")]], [[(R, 0, [0]), (A, 0, "b")]]]
-    verdict = isolation.check(pairs(*sessions, *lost), "snapshot-isolation")
+    verdict = isolation.check(history_of_sessions(*sessions, *lost), "snapshot-isolation")
     assert verdict.valid is False
     assert verdict.evidence["anomalies"][0]["name"] == "lost-update"
 
@@ -440,24 +448,24 @@ def test_check_accepts_an_isolation_level(
     assert "needs the real-time order of operations" in capsys.readouterr().err
 
 
-def test_writes_that_ended_in_another_order_than_they_took_effect() -> None:
+def test_writes_may_take_effect_in_another_order_than_they_completed() -> None:
     """The write that completed first must take effect last, which only a search finds."""
     sessions = [[[(W, "x", 1)]], [[(W, "x", 2)]], [[(R, "x", 2), (W, "y", 1)]],
                 [[(R, "y", 1), (R, "x", 1)]]]  # fmt: skip
-    assert isolation.check(pairs(*sessions), "serializable").valid is True
+    assert isolation.check(history_of_sessions(*sessions), "serializable").valid is True
     others = [[[(W, "z", i)]] for i in range(150)]
-    assert isolation.check(pairs(*sessions, *others), "serializable").valid is True
+    assert isolation.check(history_of_sessions(*sessions, *others), "serializable").valid is True
 
 
-def test_many_writes_without_reads_are_in_some_order() -> None:
+def test_many_writes_without_reads_satisfy_every_level() -> None:
     sessions = [[[(W, "x", f"{s}/{i}")] for i in range(20)] for s in range(10)]
-    assert valid_at(pairs(*sessions)) == ALL
+    assert valid_levels(history_of_sessions(*sessions)) == ALL
 
 
-def hidden_order(count: int) -> History:
+def shuffled_serial_history(count: int) -> History:
     """Return a serial execution as concurrent transactions, so that times do not reveal the
     order."""
-    rng, state, made = random.Random(1), dict[int, int](), []
+    rng, state, txns = random.Random(1), dict[int, int](), []
     for i in range(count):
         steps: list[list] = []
         for j in range(8):
@@ -467,31 +475,31 @@ def hidden_order(count: int) -> History:
                 steps.append([W, key, state[key]])
             else:
                 steps.append([R, key, state.get(key)])
-        made.append(steps)
-    rng.shuffle(made)
-    events = [(kind, i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(made)]
+        txns.append(steps)
+    rng.shuffle(txns)
+    events = [(kind, i, steps) for kind in ("invoke", "ok") for i, steps in enumerate(txns)]
     return History(Op(at, at, kind, i, "txn", steps) for at, (kind, i, steps) in enumerate(events))
 
 
-def test_an_order_that_nothing_shows_is_found() -> None:
+def test_a_serial_order_is_found_without_help_from_timestamps() -> None:
     for level in ("serializable", "snapshot-isolation"):
-        assert isolation.check(hidden_order(1000), level).valid is True
+        assert isolation.check(shuffled_serial_history(1000), level).valid is True
 
 
 def test_a_search_for_an_order_can_be_interrupted() -> None:
-    levels = Levels(hidden_order(5000).pairs())
+    levels = Levels(shuffled_serial_history(5000).pairs())
     with pytest.raises(BudgetExceeded), enforce_limits(0.01, None):
         levels.verdict("serializable")
 
 
-def test_an_unknown_level_is_named_with_those_that_there_are() -> None:
+def test_the_error_for_an_unknown_level_lists_the_available_levels() -> None:
     with pytest.raises(ValueError, match="unknown isolation level 'seriable'; available: read-unc"):
-        isolation.check(pairs([[(W, "x", 1)]]), "seriable")
+        isolation.check(history_of_sessions([[(W, "x", 1)]]), "seriable")
 
 
-def test_an_undecided_level_says_how_many_orders_are_open() -> None:
+def test_an_undecided_level_reports_the_number_of_unresolved_pairs() -> None:
     """A short search leaves a plausible number of pairs unresolved; a longer search decides."""
-    levels = Levels(hidden_order(200).pairs())
+    levels = Levels(shuffled_serial_history(200).pairs())
     assert levels.holds("serializable", 1000) == "unknown"
     why = levels._contradictions["serializable"].undecided
     open_pairs = re.fullmatch(

@@ -19,7 +19,7 @@ from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import Levels
 from harness.cli import run_command
 from harness.history import History, Op
-from tests.checkers.isolation import rows, runs
+from tests.checkers.isolation import brute_force_levels, delete_select_oracle
 from tests.conftest import ROOT
 from tests.support import exploration
 from tests.support.exploration import seeds
@@ -27,14 +27,14 @@ from tests.support.exploration import seeds
 BY_KEY = "strong-partition-serializable"  # not defined for selects here
 
 
-def sessions(*its: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
+def sequential_history(*txns: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
     """Return a history of consecutive transactions, each given as [process, *steps].
 
     Args:
         kinds: The completion type by position, for transactions that do not end with "ok".
     """
     ops = []
-    for i, (process, *steps) in enumerate(its):
+    for i, (process, *steps) in enumerate(txns):
         for kind in ("invoke", (kinds or {}).get(i, "ok")):
             ops.append(Op(len(ops), len(ops), kind, process, "txn", steps))
     return History(ops)
@@ -45,13 +45,13 @@ def sessions(*its: list[list[Any]], kinds: dict[int, str] | None = None) -> Hist
 def test_levels_agree_with_their_definitions(seeds: range, selects: bool) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
-        ops = rows.generate(random.Random(seed), selects=selects)
-        txns = rows.transactions(ops)
+        ops = delete_select_oracle.generate(random.Random(seed), selects=selects)
+        txns = delete_select_oracle.transactions(ops)
         levels = Levels(History(ops).pairs())
-        for level in runs.LEVELS if levels.committed else ():
+        for level in brute_force_levels.LEVELS if levels.committed else ():
             if selects and level == BY_KEY:
                 continue
-            expected = rows.holds(txns, level)
+            expected = delete_select_oracle.holds(txns, level)
             found = levels.verdict(level).valid
             verdicts[level, expected] += 1
             # For that level, the checker does not decide the order of several deletes of one key.
@@ -79,39 +79,49 @@ NONE: list[Any] = []
     ],
 )
 @pytest.mark.parametrize("deleted", [False, True])
-def test_a_select_finds_what_was_there(asked: Any, found: Any, valid: bool, deleted: bool) -> None:
+def test_a_select_must_return_exactly_the_rows_in_its_range(
+    asked: Any, found: Any, valid: bool, deleted: bool
+) -> None:
     """This includes a key that was deleted and inserted again."""
     before = [[0, ["w", 1, 4]], [0, REMOVE]] if deleted else []
-    made = sessions(*before, [0, INSERT], [1, ["select", asked, found]])
-    assert isolation.check(made, "strict-serializable").valid is valid
-    gone = sessions(*before, [0, INSERT], [0, REMOVE], [1, ["select", asked, found]])
+    recorded = sequential_history(*before, [0, INSERT], [1, ["select", asked, found]])
+    assert isolation.check(recorded, "strict-serializable").valid is valid
+    gone = sequential_history(*before, [0, INSERT], [0, REMOVE], [1, ["select", asked, found]])
     assert isolation.check(gone, "strict-serializable").valid is (found == NONE)
 
 
-def test_a_delete_of_unknown_outcome_may_explain_what_is_missing() -> None:
-    its = [0, INSERT], [1, REMOVE], [2, ["r", 1, None]]
-    assert isolation.check(sessions(*its, kinds={1: "info"}), "strict-serializable").valid is True
-    assert isolation.check(sessions(*its, kinds={1: "fail"}), "strict-serializable").valid is False
-    unread = sessions(*its[:2], [2, ["r", 1, 5]], kinds={1: "info"})
+def test_a_delete_of_unknown_outcome_may_explain_a_missing_key() -> None:
+    txns = [0, INSERT], [1, REMOVE], [2, ["r", 1, None]]
+    assert (
+        isolation.check(sequential_history(*txns, kinds={1: "info"}), "strict-serializable").valid
+        is True
+    )
+    assert (
+        isolation.check(sequential_history(*txns, kinds={1: "fail"}), "strict-serializable").valid
+        is False
+    )
+    unread = sequential_history(*txns[:2], [2, ["r", 1, 5]], kinds={1: "info"})
     assert isolation.check(unread, "strict-serializable").valid is True
 
 
 def test_a_phantom_breaks_serializability_but_not_repeatable_read() -> None:
     """Two transactions each select the table and miss the row that the other inserts."""
     steps = [[["select", {}, NONE], ["w", key, key]] for key in (1, 2)]
-    ops = [(kind, p, its) for kind in ("invoke", "ok") for p, its in enumerate(steps)]
-    made = History(Op(i, i, kind, p, "txn", its) for i, (kind, p, its) in enumerate(ops))
-    holds = {level for level in LEVELS if isolation.check(made, level).valid is True}
+    ops = [(kind, p, txn_steps) for kind in ("invoke", "ok") for p, txn_steps in enumerate(steps)]
+    recorded = History(
+        Op(i, i, kind, p, "txn", txn_steps) for i, (kind, p, txn_steps) in enumerate(ops)
+    )
+    holds = {level for level in LEVELS if isolation.check(recorded, level).valid is True}
     assert {"repeatable-read", "strong-snapshot-isolation"} <= holds
     assert "serializable" not in holds
 
 
-def changed(value: Any, change: Callable[[int], Any]) -> Any:
+def map_integers(value: Any, change: Callable[[int], Any]) -> Any:
     """Return a copy of a nested value with `change` applied to every integer."""
     if isinstance(value, dict):
-        return {name: changed(its, change) for name, its in value.items()}
+        return {name: map_integers(item, change) for name, item in value.items()}
     if isinstance(value, list):
-        return [changed(its, change) for its in value]
+        return [map_integers(item, change) for item in value]
     return change(value) if isinstance(value, int) else value
 
 
@@ -128,20 +138,20 @@ def changed(value: Any, change: Callable[[int], Any]) -> Any:
         lambda n: n * Decimal("1e400"),
     ],
 )
-def test_all_numbers_have_their_order(change: Callable[[int], Any]) -> None:
+def test_verdicts_are_the_same_for_every_numeric_type(change: Callable[[int], Any]) -> None:
     """Keys, values and bounds are mapped to other numbers in the same order."""
     verdicts: Counter[Any] = Counter()
     for seed in exploration.seeds(45):
-        ops = rows.generate(random.Random(seed), selects=True)
-        made = [replace(op, value=changed(op.value, change)) for op in ops]
+        ops = delete_select_oracle.generate(random.Random(seed), selects=True)
+        mapped = [replace(op, value=map_integers(op.value, change)) for op in ops]
         for level in ("strict-serializable", "repeatable-read", "causal"):
             expected = isolation.check(History(ops), level).valid
-            assert isolation.check(History(made), level).valid is expected, (seed, level)
+            assert isolation.check(History(mapped), level).valid is expected, (seed, level)
             verdicts[expected] += 1
     assert min(verdicts[True], verdicts[False]) > 5
 
 
-def crowded(seed: int) -> list[Op]:
+def contended_history(seed: int) -> list[Op]:
     """Return a history of 20 concurrent clients that run atomic transactions on a few rows."""
     rng, state, values = random.Random(seed), dict[int, int](), count(1)
     running: dict[int, list[Any] | None] = {}
@@ -171,62 +181,62 @@ def crowded(seed: int) -> list[Op]:
 @pytest.mark.parametrize("level", ["serializable", "snapshot-isolation", "causal"])
 def test_many_deletes_of_the_same_rows_are_decided(level: str) -> None:
     """Without the timestamps, there would be too many orders to search."""
-    assert isolation.check(History(crowded(1)), level).valid is True
+    assert isolation.check(History(contended_history(1)), level).valid is True
 
 
 def test_a_stale_read_of_a_missing_key_is_explained() -> None:
-    made = sessions([0, INSERT], [0, REMOVE], [0, ["w", 1, 6]], [1, ["r", 1, None]])
-    why = isolation.check(made, "strict-serializable").why
+    recorded = sequential_history([0, INSERT], [0, REMOVE], [0, ["w", 1, 6]], [1, ["r", 1, None]])
+    why = isolation.check(recorded, "strict-serializable").why
     assert "client 1 (event 6) did not find key 1, which client 0 (event 4) set to 6" in why
 
 
-def test_nobody_is_blamed_who_came_before() -> None:
-    its = [0, REMOVE, ["r", 1, None], ["select", {"values": [6, None]}, NONE]], [1, INSERT]
-    why = isolation.check(sessions(*its, [2, ["r", 1, None]]), "strict-serializable").why
+def test_an_explanation_does_not_blame_an_earlier_delete() -> None:
+    txns = [0, REMOVE, ["r", 1, None], ["select", {"values": [6, None]}, NONE]], [1, INSERT]
+    why = isolation.check(sequential_history(*txns, [2, ["r", 1, None]]), "strict-serializable").why
     assert "client 2 (event 4) did not find key 1, which client 1 (event 2) set to 5" in why
 
 
 @pytest.mark.parametrize("level", ["strict-serializable", "serializable", "causal"])
-def test_reads_that_no_order_explains_contradict_alone(level: str) -> None:
+def test_the_reported_reads_suffice_to_violate_the_level(level: str) -> None:
     """The oracle gets only the reported transactions, stripped of their other reads."""
     checked = 0
     for seed in seeds(400):
-        ops = rows.generate(random.Random(seed), selects=False)
+        ops = delete_select_oracle.generate(random.Random(seed), selects=False)
         levels = Levels(History(ops).pairs())
-        judged = levels.check_level(level) if levels.committed else None
-        if judged is None or not judged.reads:
+        result = levels.check_level(level) if levels.committed else None
+        if result is None or not result.reads:
             continue
-        told = [(read["operation"], read["key"], read["value"]) for read in judged.reads]
+        reported = [(read["operation"], read["key"], read["value"]) for read in result.reads]
         txns = [
-            t._replace(steps=[s for s in t.steps if s[0] != "r" or (t.begin, *s[1:]) in told])
-            for t in rows.transactions(ops)
-            if t.begin in judged.operations
+            t._replace(steps=[s for s in t.steps if s[0] != "r" or (t.begin, *s[1:]) in reported])
+            for t in delete_select_oracle.transactions(ops)
+            if t.begin in result.operations
         ]
-        assert not rows.holds(txns, level), seed
+        assert not delete_select_oracle.holds(txns, level), seed
         checked += 1
     assert checked > 2
 
 
-def test_a_reason_is_found_among_many_deletes() -> None:
+def test_a_stale_read_is_explained_among_many_deletes() -> None:
     deletes = [[6, ["delete", "y", None]] for _ in range(40)]
-    its = [3, ["w", "x", 1]], [1, ["r", "y", None], ["w", "x", 2]], [2, ["r", "x", 1]]
-    judged = Levels(sessions(*deletes, *its).pairs()).check_level("strict-serializable")
-    assert "client 2 (event 84) read 1 from x, which client 1 (event 82) had set" in judged.why
+    txns = [3, ["w", "x", 1]], [1, ["r", "y", None], ["w", "x", 2]], [2, ["r", "x", 1]]
+    result = Levels(sequential_history(*deletes, *txns).pairs()).check_level("strict-serializable")
+    assert "client 2 (event 84) read 1 from x, which client 1 (event 82) had set" in result.why
 
 
 def test_a_read_after_its_own_delete_is_explained() -> None:
-    why = isolation.check(sessions([0, INSERT, REMOVE, ["r", 1, 5]]), "serializable").why
+    why = isolation.check(sequential_history([0, INSERT, REMOVE, ["r", 1, 5]]), "serializable").why
     assert "read 5 from key 1 after it had deleted it" in why
 
 
-def test_no_initial_value_is_advised_where_none_can_be(
+def test_an_initial_value_is_not_suggested_for_histories_with_selects(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "a.json"
     for step, advised in ((["r", 1, 7], True), (["select", {}, [[1, 7]]], False)):
-        its = [{"type": kind, "process": 0, "f": "txn", "value": [step]}
+        events = [{"type": kind, "process": 0, "f": "txn", "value": [step]}
                for kind in ("invoke", "ok")]  # fmt: skip
-        path.write_text("\n".join(map(json.dumps, its)))
+        path.write_text("\n".join(map(json.dumps, events)))
         assert run_command(["check", str(path), "--model", "serializable"]) == 1
         assert ("--initial" in capsys.readouterr().out) is advised
 
@@ -248,38 +258,40 @@ def test_no_initial_value_is_advised_where_none_can_be(
         (["select", {}, {"3": 10}], "is not a valid select result"),
     ],
 )
-def test_a_malformed_step_is_named(
+def test_a_malformed_step_is_an_error(
     step: Any, error: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    made = sessions([0, step])
+    recorded = sequential_history([0, step])
     with pytest.raises(ValueError, match=error):
-        isolation.check(made, "serializable")
+        isolation.check(recorded, "serializable")
     path = tmp_path / "a.json"
-    kinds = [{"type": op.type, "process": 0, "f": "txn", "value": op.value} for op in made]
-    path.write_text("\n".join(map(json.dumps, kinds)))
+    events = [{"type": op.type, "process": 0, "f": "txn", "value": op.value} for op in recorded]
+    path.write_text("\n".join(map(json.dumps, events)))
     assert run_command(["check", str(path), "--model", "serializable"]) == 254
     assert error in capsys.readouterr().err
 
 
-def test_a_select_that_found_a_list_is_named() -> None:
-    made = sessions([0, ["append", 1, 3]], [1, ["select", {}, [[1, [3]]]]])
+def test_a_select_that_returns_a_list_is_an_error() -> None:
+    recorded = sequential_history([0, ["append", 1, 3]], [1, ["select", {}, [[1, [3]]]]])
     with pytest.raises(ValueError, match=r"returned the list 1, .* \(event 2\)"):
-        isolation.check(made, "serializable")
+        isolation.check(recorded, "serializable")
 
 
 @pytest.mark.parametrize("step", [["w", 1, None], REMOVE, ["select", {}, NONE]])
-def test_keys_that_begin_with_a_value_are_never_missing(step: Any) -> None:
+def test_deletes_and_selects_are_rejected_with_an_initial_value(step: Any) -> None:
     with pytest.raises(ValueError, match="not supported when keys have an initial value \\(0\\)"):
-        Levels(sessions([0, step]).pairs(), 0)
+        Levels(sequential_history([0, step]).pairs(), 0)
 
 
 @pytest.mark.parametrize("suffix", ["json", "edn"])
-def test_files_have_rows(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_deletes_and_selects_are_parsed_from_files(
+    suffix: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """A history gets the same verdict from a file as from objects in memory."""
     path = tmp_path / f"a.{suffix}"
     for seed in seeds(40):
-        ops = rows.generate(random.Random(seed), selects=True)
-        if not rows.has_evidence(ops):
+        ops = delete_select_oracle.generate(random.Random(seed), selects=True)
+        if not delete_select_oracle.has_evidence(ops):
             continue
         value = [{"type": op.type, "process": op.process, "f": "txn", "value": op.value}
                  for op in ops]  # fmt: skip
@@ -294,26 +306,26 @@ def test_files_have_rows(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixt
         assert code == {True: 0, False: 1, "unknown": 2}[expected], capsys.readouterr()
 
 
-def test_repeated_values_are_explained_by_an_order(tmp_path: Path) -> None:
+def test_rows_with_repeated_values_get_the_verdict_of_the_oracle(tmp_path: Path) -> None:
     """A row is often deleted and then inserted again with the same value."""
     path = tmp_path / "a.json"
     codes: Counter[tuple[bool, int]] = Counter()
     for seed in seeds(150):
-        ops = rows.generate(random.Random(seed), selects=True)
-        made = [replace(op, value=changed(op.value, lambda n: n if n < 2 else 2 + n // 5))
+        ops = delete_select_oracle.generate(random.Random(seed), selects=True)
+        mapped = [replace(op, value=map_integers(op.value, lambda n: n if n < 2 else 2 + n // 5))
                 for op in ops]  # fmt: skip
         value = [{"type": op.type, "process": op.process, "f": "txn", "value": op.value}
-                 for op in made]  # fmt: skip
+                 for op in mapped]  # fmt: skip
         path.write_text("\n".join(map(json.dumps, value)))
-        txns = rows.transactions(made)
-        if rows.has_evidence(made):
+        txns = delete_select_oracle.transactions(mapped)
+        if delete_select_oracle.has_evidence(mapped):
             code = run_command(["check", str(path), "--model", "strict-serializable"])
-            codes[rows.holds(txns, "strict-serializable"), code] += 1
+            codes[delete_select_oracle.holds(txns, "strict-serializable"), code] += 1
     assert {*codes} == {(True, 0), (False, 1)}, codes
     assert min(codes.values()) > 5
 
 
-def test_the_manual_shows_what_comes_out(
+def test_the_example_in_the_manual_matches_the_output(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     page = (ROOT / "docs/histories.md").read_text(encoding="utf-8")

@@ -13,11 +13,11 @@ from harness.checkers.isolation import checker
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.levels import LEVELS
 from harness.history.operations import History, Op
-from tests.checkers.isolation import runs, stores
+from tests.checkers.isolation import brute_force_levels, stores
 from tests.support.exploration import amount, seeds
 
 
-def hot_rows(count: int) -> History:
+def hot_rows_history(count: int) -> History:
     """Return the transactions of eight clients on a correct store, with many deletes."""
     rng, state = random.Random(1), dict[int, int]()
     events: list[tuple[str, int, list]] = []
@@ -30,11 +30,11 @@ def hot_rows(count: int) -> History:
             count -= 1
             steps: list[list] = []
             for _ in range(rng.randint(1, 4)):
-                key, what = rng.randrange(20), rng.random()
-                if what < 0.3:
+                key, roll = rng.randrange(20), rng.random()
+                if roll < 0.3:
                     steps.append(["delete", key, None])
                     state.pop(key, None)
-                elif what < 0.6:
+                elif roll < 0.6:
                     state[key] = 8 * len(events) + len(steps)
                     steps.append(["w", key, state[key]])
                 else:
@@ -45,38 +45,41 @@ def hot_rows(count: int) -> History:
 
 
 @pytest.mark.parametrize("level", ["causal", "read-atomic", "snapshot-isolation", "serializable"])
-def test_a_level_holds_where_a_stronger_one_is_shown_sooner(level: str) -> None:
-    levels = Levels(hot_rows(amount(600, 3000)).pairs())
+def test_a_level_holds_if_a_stronger_level_is_easier_to_prove(level: str) -> None:
+    levels = Levels(hot_rows_history(amount(600, 3000)).pairs())
     assert not levels._serial_levels
     assert levels.holds(level) is True
     assert levels.holds("strict-serializable") is True
 
 
-def test_the_order_of_time_helps_to_decide_levels_without_it(
+def test_real_time_order_helps_to_decide_untimed_levels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Transactions that contradict real-time order are exempt from that order.
 
     Violations of the level that remain are still found.
     """
-    decide, whole = checker._contradiction, set[int]()
+    decide, whole = checker._run_native_checker, set[int]()
 
     def limited(core: object, level: str, work: int) -> checker.Contradiction:
         if id(core) in whole and not LEVELS[level].timed:
             return checker.Contradiction(undecided="too much work")
         return decide(core, level, work)
 
-    monkeypatch.setattr(checker, "_contradiction", limited)
+    monkeypatch.setattr(checker, "_run_native_checker", limited)
     monkeypatch.setattr(Levels, "_serial_levels", ())
     monkeypatch.setattr(Levels, "_nearly_serial_levels", ())
-    monkeypatch.setattr(Levels, "_suspects", None)
+    monkeypatch.setattr(Levels, "_suspect_excerpt", None)
     found = Counter[object]()
     for seed in seeds(300):
-        made = History(stores.generate(random.Random(seed)))
-        levels = Levels(made.pairs())
+        history = History(stores.generate(random.Random(seed)))
+        levels = Levels(history.pairs())
         whole = {id(levels._core)}
         for level in () if levels.anomalies else ("serializable", "snapshot-isolation"):
             valid = levels.holds(level)
             found[valid] += 1
-            assert valid in (runs.holds(runs.transactions(made), level), "unknown"), (seed, level)
+            assert valid in (
+                brute_force_levels.holds(brute_force_levels.transactions(history), level),
+                "unknown",
+            ), (seed, level)
     assert min(found[True], found[False]) > 10

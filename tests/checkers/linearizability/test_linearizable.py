@@ -23,22 +23,22 @@ from harness.models.counter import Counter
 from harness.models.list_append import ListAppend
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
-from tests.support.brute_force import linearizable as brute_force
+from tests.support.brute_force import is_linearizable_by_brute_force as brute_force
 from tests.support.brute_force import random_history
 from tests.support.exploration import amount, random_for
-from tests.support.model_cases import CASES
+from tests.support.model_cases import MODEL_CASES
 
 BUDGET = Budget()
 HISTORIES = amount(200, 3000)  # per model
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", MODEL_CASES)
 def test_both_algorithms_agree_with_brute_force(name: str) -> None:
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(name)
     verdicts = {True: 0, False: 0}
     for _ in range(HISTORIES):
-        entries = random_history(model, ask, answer, rng, rng.randint(2, 8))
+        entries = random_history(model, random_request, random_reply, rng, rng.randint(2, 8))
         expected = brute_force(entries, model)
         verdicts[expected] += 1
         for zones in (True, False):
@@ -49,13 +49,13 @@ def test_both_algorithms_agree_with_brute_force(name: str) -> None:
     assert min(verdicts.values()) > HISTORIES // 50, verdicts
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", MODEL_CASES)
 def test_an_order_that_the_search_returns_is_a_linearization(name: str) -> None:
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(name + "!")
     checked = 0
     for _ in range(amount(100)):
-        entries = random_history(model, ask, answer, rng, 8)
+        entries = random_history(model, random_request, random_reply, rng, 8)
         outcome = decide_entries(entries, model, BUDGET, zones=False)
         if not outcome.valid:
             continue
@@ -96,11 +96,15 @@ def r(value, call, ret) -> Entry:
          "overwritten", "back-and-forth"],
 )  # fmt: skip
 @pytest.mark.parametrize("zones", [True, False])
-def test_small_registers(entries: list[Entry], valid: bool, zones: bool) -> None:
+def test_small_register_histories_get_the_expected_verdict(
+    entries: list[Entry], valid: bool, zones: bool
+) -> None:
     assert decide_entries(entries, Register(), BUDGET, zones=zones).valid is valid
 
 
-def busy_register(clients: int, operations: int, stale_at: int | None = None) -> list[Entry]:
+def concurrent_register_entries(
+    clients: int, operations: int, stale_at: int | None = None
+) -> list[Entry]:
     """Return operations on one register, with `clients` of them in flight at any time.
 
     They are linearizable, except that operation number `stale_at`, if set, is a stale read.
@@ -121,8 +125,12 @@ def busy_register(clients: int, operations: int, stale_at: int | None = None) ->
 
 @pytest.mark.parametrize(("clients", "zones"), [(5, True), (20, True), (100, True), (5, False)])
 def test_many_clients_on_one_key_are_decided(clients: int, zones: bool) -> None:
-    good = decide_entries(busy_register(clients, 4000), Register(), BUDGET, zones=zones)
-    bad = decide_entries(busy_register(clients, 4000, 3600), Register(), BUDGET, zones=zones)
+    good = decide_entries(
+        concurrent_register_entries(clients, 4000), Register(), BUDGET, zones=zones
+    )
+    bad = decide_entries(
+        concurrent_register_entries(clients, 4000, 3600), Register(), BUDGET, zones=zones
+    )
     assert good.valid is True
     assert bad.valid is False
     assert bad.configurations < 1_000_000
@@ -143,14 +151,14 @@ def hard_history() -> list[Entry]:
 
 
 @pytest.mark.parametrize("budget", [Budget(configurations=3), Budget(bytes=100)])
-def test_a_spent_budget_is_unknown_and_named(budget: Budget) -> None:
+def test_an_exhausted_budget_gives_unknown_and_names_the_limit(budget: Budget) -> None:
     outcome = decide_entries(hard_history(), CasRegister(), budget, zones=False)
     assert outcome.valid is None
     assert outcome.how in ("configurations", "memory")
     assert decide_entries(hard_history(), CasRegister(), BUDGET, zones=False).valid is False
 
 
-def endless_history() -> list[Entry]:
+def intractable_history() -> list[Entry]:
     """Return a history that the search cannot finish.
 
     It has 30 compare-and-sets and 40 writes, all concurrent, with no hint of their order. No order
@@ -173,7 +181,7 @@ def as_history(entries: list[Entry]) -> History:
     return history(*(event[1:] for event in events))
 
 
-class Looks(Meter):
+class CountdownMeter(Meter):
     """A meter that reports a timeout from the fifth poll on."""
 
     left = 5
@@ -183,10 +191,10 @@ class Looks(Meter):
         return "time" if self.left <= 0 else None
 
 
-def test_time_is_a_budget_too() -> None:
-    meter = Looks()
+def test_the_search_stops_at_the_time_limit() -> None:
+    meter = CountdownMeter()
     budget = Budget(configurations=1 << 60, meter=meter)
-    outcome = decide_entries(endless_history(), CasRegister(), budget, zones=False)
+    outcome = decide_entries(intractable_history(), CasRegister(), budget, zones=False)
     assert (outcome.valid, outcome.how) == (None, "time")
     assert meter.left > -100  # each state of the model polls the meter too
 
@@ -194,7 +202,7 @@ def test_time_is_a_budget_too() -> None:
 def test_the_time_budget_holds_for_many_hard_keys() -> None:
     """With enough keys, the search uses several threads, and all of them must stop."""
     budget = Budget(configurations=1 << 60, meter=Meter(0.3))
-    outcomes = decide_by_key({k: endless_history() for k in range(300)}, CasRegister(), budget)
+    outcomes = decide_by_key({k: intractable_history() for k in range(300)}, CasRegister(), budget)
     assert {o.how for o in outcomes.values()} == {"time"}
 
 
@@ -204,7 +212,7 @@ def test_a_counter_may_be_read_as_a_float() -> None:
     assert decide_by_key({1: entries}, Counter(), BUDGET)[1].valid is True
 
 
-def test_values_are_ranked_among_those_of_their_key() -> None:
+def test_priorities_are_compared_only_within_one_key() -> None:
     ops = []
     for key, value in (("a", 1), ("b", "x")):
         for f, result in (("insert", value), ("remove-min", value)):
@@ -221,7 +229,7 @@ def test_an_empty_list_that_was_written_can_be_read() -> None:
 
 def test_undecided_keys_are_described() -> None:
     verdict = check(
-        as_history(endless_history()), CasRegister(), budget=Budget(configurations=2000)
+        as_history(intractable_history()), CasRegister(), budget=Budget(configurations=2000)
     )
     assert verdict.valid == "unknown"
     (hard,) = verdict.evidence["hard"].values()
@@ -246,7 +254,7 @@ def history(*ops: tuple) -> History:
     return History(Op(i, i, *op) for i, op in enumerate(ops))
 
 
-def test_many_hard_keys_share_the_memory_and_are_decided_one_after_the_other() -> None:
+def test_many_hard_keys_are_decided_within_a_shared_memory_budget() -> None:
     keys = {
         k: [w(k % 5 + 1, i, 30_000 + (i * 7919) % 21_001) for i in range(300)] for k in range(20)
     }
@@ -316,18 +324,18 @@ def test_an_empty_history_is_unknown() -> None:
     assert check(History(), Register()).valid == "unknown"
 
 
-def test_unknown_kinds_of_operation_are_named() -> None:
+def test_an_unsupported_operation_is_an_error() -> None:
     with pytest.raises(ValueError, match="model register supports read and write, not 'pop'"):
         check(history(("invoke", 0, "pop", 1), ("ok", 0, "pop", 1)), Register())
 
 
-def test_values_without_a_key_are_named() -> None:
+def test_a_value_without_a_key_is_an_error() -> None:
     with pytest.raises(ValueError, match=r"operation 0 \(write\): 1 is not \[key, value\]"):
         check(history(("invoke", 0, "write", 1), ("ok", 0, "write", 1)), Register(),
               independent=True)  # fmt: skip
 
 
-def test_a_model_of_ten_lines_is_enough() -> None:
+def test_a_custom_model_needs_only_the_required_members() -> None:
     class Toggle:
         recurs = True
 
@@ -345,7 +353,7 @@ def test_a_model_of_ten_lines_is_enough() -> None:
 
 
 def test_a_growing_model_may_name_the_version_that_an_operation_requires() -> None:
-    class Named(ListAppend):
+    class VersionedAppend(ListAppend):
         def versions(self, f, value, known):
             if f == "append" and known and isinstance(value[1], tuple):
                 return value[1][:-1], value[1]
@@ -357,16 +365,16 @@ def test_a_growing_model_may_name_the_version_that_an_operation_requires() -> No
             return super().step(state, f, value, known)
 
     entries = [Entry("append", ("a", ("a",)), True, 0, 1), Entry("append", ("b", None), True, 2, 3)]
-    assert decide_entries(entries, Named(), BUDGET).valid is True
+    assert decide_entries(entries, VersionedAppend(), BUDGET).valid is True
 
 
-def test_a_model_that_raises_is_not_swallowed() -> None:
-    class Broken(ListAppend):
+def test_an_exception_from_the_model_propagates() -> None:
+    class RaisingModel(ListAppend):
         def step(self, state, f, value, known):
             raise RuntimeError("broken model")
 
     with pytest.raises(RuntimeError, match="broken model"):
-        decide_entries([Entry("append", (1, 1), True, 0, 1)], Broken(), BUDGET)
+        decide_entries([Entry("append", (1, 1), True, 0, 1)], RaisingModel(), BUDGET)
 
 
 def test_an_unknown_outcome_keeps_the_invocation_value() -> None:
@@ -377,13 +385,13 @@ def test_an_unknown_outcome_keeps_the_invocation_value() -> None:
 
 def test_equal_times_do_not_hide_the_order_of_the_history() -> None:
     """In virtual time an operation may complete and the next be invoked at one instant."""
-    made = history(
+    recorded = history(
         ("invoke", 0, "write", 1), ("ok", 0, "write", 1),
         ("invoke", 0, "read", None), ("ok", 0, "read", None),
     )  # fmt: skip
-    for op in made:
+    for op in recorded:
         op.time = 5
-    assert check(made, Register()).valid is False
+    assert check(recorded, Register()).valid is False
 
 
 def test_unread_open_appends_are_one_equivalence_class() -> None:

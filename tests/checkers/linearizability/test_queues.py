@@ -12,10 +12,10 @@ from harness.checkers.linearizability import deciders, queues
 from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide_by_key
 from harness.checkers.linearizability.outcome import Outcome
 from harness.models.list_queue import ListQueue
-from tests.support.brute_force import linearizable
+from tests.support.brute_force import is_linearizable_by_brute_force
 
 
-def recorded(rng: random.Random, clients: int, pushes: int, *, lengths: bool = True,
+def random_queue_entries(rng: random.Random, clients: int, pushes: int, *, lengths: bool = True,
              unknown: float = 0.0) -> list[Entry]:  # fmt: skip
     """Return the operations of continuously busy clients on a correct queue, and a final read.
 
@@ -23,7 +23,7 @@ def recorded(rng: random.Random, clients: int, pushes: int, *, lengths: bool = T
         lengths: Whether a push returns the new length of the queue.
         unknown: The probability that the outcome of an operation is unknown.
     """
-    inside: deque[int] = deque()
+    queue: deque[int] = deque()
     entries: list[Entry] = []
     busy: dict[int, int] = {}  # the invocation time of each client's pending operation
     now = pushed = 0
@@ -36,39 +36,39 @@ def recorded(rng: random.Random, clients: int, pushes: int, *, lengths: bool = T
             continue
         f, value = "pop", None
         if rng.random() < 0.5 and pushed < pushes:
-            inside.append(pushed)
-            f, value = "push", (pushed, len(inside)) if lengths else pushed
+            queue.append(pushed)
+            f, value = "push", (pushed, len(queue)) if lengths else pushed
             pushed += 1
-        elif inside:
-            value = inside.popleft()
+        elif queue:
+            value = queue.popleft()
         call, now = busy.pop(client), now + 1
         if rng.random() < unknown:
-            asked = None if f == "pop" else value[0] if lengths else value
-            entries.append(Entry(f, asked, False, call, OPEN))
+            argument = None if f == "pop" else value[0] if lengths else value
+            entries.append(Entry(f, argument, False, call, OPEN))
         else:  # the reply may be delayed
             entries.append(Entry(f, value, True, call, now + rng.randrange(3 * clients)))
     end = max((e.ret for e in entries if e.ret != OPEN), default=0) + now
-    entries.append(Entry("read", tuple(inside), True, end, end + 1))
+    entries.append(Entry("read", tuple(queue), True, end, end + 1))
     return sorted(entries, key=lambda e: e.call)
 
 
-def judged(entries: list[Entry]) -> Outcome:
+def decide_queue(entries: list[Entry]) -> Outcome:
     return decide_by_key({0: entries}, ListQueue(), Budget())[0]
 
 
 @pytest.mark.parametrize("clients", [50, 500])
 @pytest.mark.parametrize("lengths", [True, False])
 def test_many_clients_need_no_search(clients: int, lengths: bool) -> None:
-    entries = recorded(random.Random(clients), clients, 50, lengths=lengths)
-    found = judged(entries)
+    entries = random_queue_entries(random.Random(clients), clients, 50, lengths=lengths)
+    found = decide_queue(entries)
     assert (found.valid, found.configurations) == (True, 0)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_queue_that_the_first_guesses_do_not_explain_needs_no_search(seed: int) -> None:
+def test_a_queue_needs_no_search_even_if_the_first_guessed_order_fails(seed: int) -> None:
     """For some of these 30 queues, the first order that the algorithm tries is wrong."""
     rng = random.Random(seed)
-    keys = [recorded(rng, 100, 50) for _ in range(30)]
+    keys = [random_queue_entries(rng, 100, 50) for _ in range(30)]
     first = [queues.decide([entries])[0] for entries in keys]
     assert all(outcome is not None and outcome.valid for outcome in first)
 
@@ -76,31 +76,31 @@ def test_a_queue_that_the_first_guesses_do_not_explain_needs_no_search(seed: int
 def test_a_queue_without_a_final_read_needs_no_search() -> None:
     rng = random.Random(1)
     for _ in range(10):
-        found = judged(recorded(rng, 100, 50)[:-1])
+        found = decide_queue(random_queue_entries(rng, 100, 50)[:-1])
         assert (found.valid, found.how) == (True, "construction")
 
 
-def test_keys_that_take_a_search_share_a_short_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_that_need_a_search_share_a_small_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every key is searched, and reports that it ran out of configurations."""
     monkeypatch.setattr(queues, "decide", lambda keys: [None] * len(keys))
     shorter = [d._replace(work=50_000) if d.of is ListQueue else d for d in deciders.DECIDERS]
     monkeypatch.setattr(deciders, "DECIDERS", shorter)
     rng = random.Random(2)
-    keys = {k: recorded(rng, 200, 50) for k in range(5)}
+    keys = {k: random_queue_entries(rng, 200, 50) for k in range(5)}
     found = decide_by_key(keys, ListQueue(), Budget()).values()
     assert {(o.valid, o.how) for o in found} == {(None, "configurations")}
     assert all(o.configurations > 0 for o in found)
 
 
 def test_an_element_that_was_delivered_twice_is_found_without_a_search() -> None:
-    entries = recorded(random.Random(1), 100, 200, lengths=False)
+    entries = random_queue_entries(random.Random(1), 100, 200, lengths=False)
     popped = next(e for e in entries if e.f == "pop" and e.value is not None)
     again = replace(popped, call=entries[-1].call - 2, ret=entries[-1].call - 1)
-    found = judged([*entries[:-1], again, entries[-1]])
+    found = decide_queue([*entries[:-1], again, entries[-1]])
     assert (found.valid, found.configurations) == (False, 0)
 
 
-def wrong(e: Entry, rng: random.Random) -> object:
+def corrupted_value(e: Entry, rng: random.Random) -> object:
     """Return a randomly altered result for the entry."""
     if e.f == "push":
         return e.value[0], e.value[1] + rng.choice((-1, 1))
@@ -111,20 +111,20 @@ def test_small_queues_agree_with_brute_force() -> None:
     rng = random.Random(7)
     seen = set()
     for _ in range(400):
-        entries = recorded(rng, rng.randint(1, 4), rng.randint(1, 4), unknown=0.15)
+        entries = random_queue_entries(rng, rng.randint(1, 4), rng.randint(1, 4), unknown=0.15)
         changed = rng.randrange(len(entries))
         e = entries[changed]
         if rng.random() < 0.6 and e.known:
-            entries[changed] = replace(e, value=wrong(e, rng))
-        found = judged(entries)
-        assert found.valid is linearizable(entries, ListQueue()), entries
+            entries[changed] = replace(e, value=corrupted_value(e, rng))
+        found = decide_queue(entries)
+        assert found.valid is is_linearizable_by_brute_force(entries, ListQueue()), entries
         seen.add((found.valid, found.how))
     assert {(True, "construction"), (False, "fifo")} <= seen
 
 
 @pytest.mark.parametrize("length", [-5, 0, 2.5, 10**12, 2**70])
 def test_an_impossible_length_is_a_violation(length: float) -> None:
-    entries = recorded(random.Random(5), 2, 10)
+    entries = random_queue_entries(random.Random(5), 2, 10)
     first = next(i for i, e in enumerate(entries) if e.f == "push" and e.known)
     entries[first] = replace(entries[first], value=(entries[first].value[0], length))
     budget = Budget(configurations=500_000, bytes=1 << 26)
@@ -133,7 +133,7 @@ def test_an_impossible_length_is_a_violation(length: float) -> None:
 
 def test_a_wrong_length_is_found_in_little_memory() -> None:
     """Many orders of concurrent pushes lead to the same queue, and need not be tried one by one."""
-    entries = recorded(random.Random(5), 5, 60)
+    entries = random_queue_entries(random.Random(5), 5, 60)
     last = max(i for i, e in enumerate(entries) if e.f == "push")
     e = entries[last]
     entries[last] = replace(e, value=(e.value[0], e.value[1] + 1))

@@ -29,13 +29,13 @@ commands = st.one_of(
 )
 
 
-def executed(model: CommandModel, sent) -> list[Entry]:
+def executed(model: CommandModel, requests) -> list[Entry]:
     """Execute the commands and return entries with correct replies; each overlaps the next."""
     engine, entries = PythonEngine(), []
-    for i, (f, words) in enumerate(sent):
-        outcome = engine.execute(tuple(map(str.encode, words)), Context(0, random.Random(0)))
-        reply = freeze(model.reply_of(words, _decode_reply(to_resp2(outcome.reply))))
-        entries.append(Entry(f, (words, reply), True, 2 * i, 2 * i + 3))
+    for i, (f, arguments) in enumerate(requests):
+        outcome = engine.execute(tuple(map(str.encode, arguments)), Context(0, random.Random(0)))
+        reply = freeze(model.reply_of(arguments, _decode_reply(to_resp2(outcome.reply))))
+        entries.append(Entry(f, (arguments, reply), True, 2 * i, 2 * i + 3))
     return entries
 
 
@@ -52,33 +52,33 @@ def test_a_slice_of_a_right_history_is_right(sent) -> None:
         assert state is not INCONSISTENT
 
 
-def test_nothing_is_left_out_beside_a_script_that_may_use_any_key() -> None:
+def test_there_is_no_slice_if_a_script_may_use_any_key() -> None:
     model = CommandModel()
     entries = executed(model, [("script", ("EVAL", SCRIPT, "1", "a", "b")), ("read", ("GET", "c"))])
     assert backward_slice(entries[-1], entries, model, lambda e: True) is None
 
 
-def test_a_witness_has_nothing_of_other_keys() -> None:
+def test_a_witness_omits_commands_on_unrelated_keys() -> None:
     sent = [("write", ["SET", "a", "1"], "OK"), ("write", ["RENAME", "a", "b"], "OK")]
     for n in range(1, 100):
         sent += [("write", ["INCR", f"k{n % 7}"], (n + 6) // 7)]
     sent += [("write", ["APPEND", "a", "x"], 1), ("read", ["GET", "b"], None)]
     ops = []
-    for f, words, reply in sent:
-        ops.append(Op(len(ops), len(ops), "invoke", 0, f, [words, None]))
-        ops.append(Op(len(ops), len(ops), "ok", 0, f, [words, reply]))
+    for f, arguments, reply in sent:
+        ops.append(Op(len(ops), len(ops), "invoke", 0, f, [arguments, None]))
+        ops.append(Op(len(ops), len(ops), "ok", 0, f, [arguments, reply]))
     (witness,) = witnesses(check(History(ops), CommandModel()).evidence)
     assert list(witness.operations) == [0, 2, len(ops) - 2]
     assert witness.orders[0].next[0]["why"] == "the operation is impossible in the state b: 1"
 
 
-def test_a_key_is_the_same_however_an_operation_names_it() -> None:
+def test_every_kind_of_operation_reports_a_key_as_the_same_bytes() -> None:
     model = CommandModel()
     model.by_arguments = (SCRIPT,)
-    named = [
+    operations = [
         ("expire", ("é", 5)), ("write", (("SET", "é", "1"), None)),
         ("script", (("EVAL", SCRIPT, "1", "é", "é"), None)),
         ("watched", (("WATCH", "é", ("GET", "é"), ("DEL", "é")), None)),
     ]  # fmt: skip
-    assert {key for each in named for key in model.touched(*each)} == {"é".encode()}
+    assert {key for each in operations for key in model.touched(*each)} == {"é".encode()}
     assert not model.touched("write", (("WATCH", "a"), "OK"))

@@ -16,8 +16,8 @@ from harness.checkers.linearizability.checker import (
 )
 from harness.checkers.linearizability.diagnosis import Diagnoser
 from harness.checkers.linearizability.key_history import KeyHistory
-from harness.checkers.linearizability.prefixes import as_recorded, longest_prefixes
-from harness.checkers.linearizability.shrink import Core, beginning_with, shrink_to_core
+from harness.checkers.linearizability.prefixes import longest_prefixes, with_recorded_completion
+from harness.checkers.linearizability.shrink import Core, shrink_to_core, with_initial_state
 from harness.checkers.verdict import Verdict
 from harness.formats import FORMATS
 from harness.history import History, Op, Pair
@@ -30,30 +30,31 @@ from harness.models.text import Text
 from harness.models.transactions import Transactions
 from harness.registry import load
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
-from tests.support.brute_force import linearizable as brute_force
+from tests.support.brute_force import is_linearizable_by_brute_force as brute_force
 from tests.support.brute_force import random_history
 from tests.support.exploration import amount, random_for
-from tests.support.model_cases import CASES
+from tests.support.model_cases import MODEL_CASES
 
 
 def with_pairs(entries: list[Entry]) -> list[Entry]:
     """Return the entries with `pair` filled in, as if they came from a history."""
-    made = []
+    paired = []
     for i, e in enumerate(entries):
         value = list(e.value) if isinstance(e.value, tuple) else e.value
         done = None if e.ret == OPEN else Op(i, e.ret, "ok", i, e.f, value, node="n1")
-        made.append(replace(e, pair=Pair(Op(i, e.call, "invoke", i, e.f, value), done)))
-    return made
+        paired.append(replace(e, pair=Pair(Op(i, e.call, "invoke", i, e.f, value), done)))
+    return paired
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", MODEL_CASES)
 def test_a_witness_is_a_violation_and_none_of_its_reads_can_be_removed(name: str) -> None:
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"witness {name}")
     found = 0
     while found < amount(12, 150):
         entries = sorted(
-            with_pairs(random_history(model, ask, answer, rng, 8)), key=lambda e: e.call
+            with_pairs(random_history(model, random_request, random_reply, rng, 8)),
+            key=lambda e: e.call,
         )
         outcome = decide_entries(entries, model, Budget())
         if outcome.valid is not False:
@@ -76,13 +77,15 @@ def test_the_witness_of_a_counter_has_every_acknowledged_addition() -> None:
     assert [e.value[1] for e in shrink_to_core(entries, Counter(), outcome).entries] == answers
 
 
-@pytest.mark.parametrize("name", [n for n, (m, *_) in CASES.items() if isinstance(m, Projectable)])
+@pytest.mark.parametrize(
+    "name", [n for n, (m, *_) in MODEL_CASES.items() if isinstance(m, Projectable)]
+)
 def test_dropping_a_value_never_creates_a_violation(name: str) -> None:
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"projection {name}")
     checked = 0
     while checked < amount(70):
-        entries = random_history(model, ask, answer, rng, 7)
+        entries = random_history(model, random_request, random_reply, rng, 7)
         if not brute_force(entries, model):
             continue
         forgotten = [replace(e, value=model.forget(e.f, e.value, e.known)) for e in entries]
@@ -99,10 +102,10 @@ def test_dropping_a_value_never_creates_a_violation(name: str) -> None:
         checked += 1
 
 
-def operation(process: int, f: str, value, call: int, ret: int | None, node: str = "n1",
-              asked=None) -> list[Op]:  # fmt: skip
+def operation_events(process: int, f: str, value, call: int, ret: int | None, node: str = "n1",
+              read_argument=None) -> list[Op]:  # fmt: skip
     """Return the invocation of an operation on key "k" and, if `ret` is set, its completion."""
-    ops = [Op(0, call, "invoke", process, f, ["k", asked if f == "read" else value])]
+    ops = [Op(0, call, "invoke", process, f, ["k", read_argument if f == "read" else value])]
     if ret is not None:
         ops.append(Op(0, ret, "ok", process, f, ["k", value], node=node))
     return ops
@@ -122,12 +125,14 @@ SECOND = 1_000_000_000
 
 
 def test_a_read_value_that_is_missing_is_explained_in_a_sentence() -> None:
-    noise = [operation(p, "read", 1, i * 1000, i * 1000 + 500) for p, i in enumerate(range(1, 40))]
+    noise = [
+        operation_events(p, "read", 1, i * 1000, i * 1000 + 500) for p, i in enumerate(range(1, 40))
+    ]
     verdict = check(history(
-        operation(100, "write", 1, 0, 900), *noise,
-        operation(101, "write", 2, SECOND, None),
-        operation(102, "read", 2, 2 * SECOND, 2 * SECOND + 10, "n1"),
-        operation(103, "read", 1, 3 * SECOND, 3 * SECOND + 10, "n2"),
+        operation_events(100, "write", 1, 0, 900), *noise,
+        operation_events(101, "write", 2, SECOND, None),
+        operation_events(102, "read", 2, 2 * SECOND, 2 * SECOND + 10, "n1"),
+        operation_events(103, "read", 1, 3 * SECOND, 3 * SECOND + 10, "n2"),
     ), Register(), independent=True, of_reads=True)  # fmt: skip
     assert verdict.valid is False
     assert verdict.why == (
@@ -140,11 +145,16 @@ def test_a_read_value_that_is_missing_is_explained_in_a_sentence() -> None:
     assert [o["process"] for o in witness["operations"] if o["stuck"]] == [103]
 
 
-def test_a_lost_append_is_two_operations() -> None:
-    reads = [operation(p, "read", list(range(p)), p * 100 + 60, p * 100 + 90) for p in range(1, 30)]
-    appends = [operation(100 + p, "append", [p, p + 1], p * 100, p * 100 + 50) for p in range(30)]
+def test_the_witness_of_a_lost_append_has_two_operations() -> None:
+    reads = [
+        operation_events(p, "read", list(range(p)), p * 100 + 60, p * 100 + 90)
+        for p in range(1, 30)
+    ]
+    appends = [
+        operation_events(100 + p, "append", [p, p + 1], p * 100, p * 100 + 50) for p in range(30)
+    ]
     verdict = check(history(
-        *reads, *appends, operation(300, "read", [0, 1, 2], 9000, 9010, "n2"),
+        *reads, *appends, operation_events(300, "read", [0, 1, 2], 9000, 9010, "n2"),
     ), ListAppend(), independent=True)  # fmt: skip
     assert verdict.valid is False
     assert len(verdict.evidence["witnesses"][0]["operations"]) == 2
@@ -153,13 +163,13 @@ def test_a_lost_append_is_two_operations() -> None:
 
 
 def test_a_value_that_was_never_written_is_named() -> None:
-    verdict = check(history(operation(0, "read", 9, 0, 10)), Register(), independent=True)
+    verdict = check(history(operation_events(0, "read", 9, 0, 10)), Register(), independent=True)
     assert verdict.why == "key k: client 0 read 9 at n1 at event 0, a value that was never written"
 
 
 def test_a_failed_compare_and_set_is_explained() -> None:
     verdict = check(history(
-        operation(0, "write", 1, 0, 10), operation(1, "cas", [5, 6, 4], 20, 30),
+        operation_events(0, "write", 1, 0, 10), operation_events(1, "cas", [5, 6, 4], 20, 30),
     ), CasRegister(), independent=True)  # fmt: skip
     assert "client 1 compared with 5 and saw 4 at n1" in verdict.why
 
@@ -178,14 +188,14 @@ def test_a_witness_includes_the_writer_of_the_value() -> None:
     assert {e.value for e in core if e.f == "cas"} == {(1, 2, 1), (2, 3, 2), (2, 4, 2)}
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", MODEL_CASES)
 def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
     """A witness stays a violation if every omitted update is added with an unknown outcome."""
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"context {name}")
     found = 0
     while found < amount(12, 200):
-        history = with_pairs(random_history(model, ask, answer, rng, 8))
+        history = with_pairs(random_history(model, random_request, random_reply, rng, 8))
         entries = [
             replace(e, value=(*e.value[:2], rng.choice([e.value[0], e.value[2]])))
             if e.f == "cas" and e.known else e
@@ -213,14 +223,14 @@ def test_shrinking_a_large_violation_is_bounded() -> None:
 
 
 def test_registers_whose_values_are_lists_are_explained_as_registers() -> None:
-    ops = [operation(0, "write", [1], 0, 10), operation(1, "write", [], 20, 30),
-           operation(2, "read", [1], 40, 50)]  # fmt: skip
+    ops = [operation_events(0, "write", [1], 0, 10), operation_events(1, "write", [], 20, 30),
+           operation_events(2, "read", [1], 40, 50)]  # fmt: skip
     verdict = check(history(*ops), Register(), independent=True)
     assert verdict.valid is False
     assert ", without " not in verdict.why
 
 
-def test_the_witness_of_a_long_history_is_its_end_where_that_suffices() -> None:
+def test_the_witness_of_a_long_history_is_a_short_window_if_that_suffices() -> None:
     entries = []
     for i in range(3000):
         entries.append(Entry("write", i % 5, True, 4 * i, 4 * i + 1))
@@ -233,7 +243,7 @@ def test_the_witness_of_a_long_history_is_its_end_where_that_suffices() -> None:
     assert core.initial is not None
     assert [(e.f, e.value) for e in core.entries] == [("write", 4), ("read", 0)]
     for state in core.initial:
-        assert not brute_force(core.entries, beginning_with(Register(), state))
+        assert not brute_force(core.entries, with_initial_state(Register(), state))
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex", "lock",
@@ -243,11 +253,13 @@ def test_a_linearizable_history_has_no_refuted_window(
 ) -> None:
     """A window is refuted only if it is a violation from every initial state."""
     monkeypatch.setattr(shrink, "WINDOW_SIZES", (2, 4, 6))
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"window {name}")
     checked = refuted = 0
     while checked < 400:
-        entries = sorted(random_history(model, ask, answer, rng, 9), key=lambda e: e.call)
+        entries = sorted(
+            random_history(model, random_request, random_reply, rng, 9), key=lambda e: e.call
+        )
         ends = [e.ret for e in entries if e.ret != OPEN]
         if not ends:
             continue
@@ -261,7 +273,7 @@ def test_a_linearizable_history_has_no_refuted_window(
 
 
 @pytest.mark.skipif(not SHARED_HISTORIES.exists(), reason=NO_PUBLIC_HISTORIES)
-def test_the_history_that_porcupine_does_not_explain() -> None:
+def test_porcupines_c50_bad_history_gets_minimal_witnesses() -> None:
     path = SHARED_HISTORIES / "porcupine/test_data/kv/c50-bad.txt"
     recorded, _ = FORMATS["kv"].read(path, False, True)
     verdict = check(recorded, Text(), independent=True, witnesses=10)
@@ -272,7 +284,7 @@ def test_the_history_that_porcupine_does_not_explain() -> None:
         assert witness["prefixes"]
 
 
-def most_completed(entries: list[Entry], model: Model, state: object) -> int:
+def longest_prefix_length(entries: list[Entry], model: Model, state: object) -> int:
     """Return how many completed operations a linearizable prefix can have, by trying all orders."""
     most = 0
     for e in entries:
@@ -280,25 +292,27 @@ def most_completed(entries: list[Entry], model: Model, state: object) -> int:
         if all(other.ret >= e.call for other in left):
             after = model.step(state, e.f, e.value, e.known)
             if after is not INCONSISTENT:
-                most = max(most, (e.ret != OPEN) + most_completed(left, model, after))
+                most = max(most, (e.ret != OPEN) + longest_prefix_length(left, model, after))
     return most
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", MODEL_CASES)
 def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> None:
-    model, ask, answer = CASES[name]
+    model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"prefix {name}")
     found = 0
     while found < amount(8, 100):
-        entries = with_pairs(sorted(random_history(model, ask, answer, rng, 8),
+        entries = with_pairs(sorted(random_history(model, random_request, random_reply, rng, 8),
                                     key=lambda e: e.call))  # fmt: skip
         outcome = decide_entries(entries, model, Budget())
         if outcome.valid is not False:
             continue
         found += 1
         core = shrink_to_core(entries, model, outcome)
-        recorded = [as_recorded(e) for e in core.entries]
-        most = most_completed(recorded, model, model.init()) if core.initial is None else None
+        recorded = [with_recorded_completion(e) for e in core.entries]
+        most = (
+            longest_prefix_length(recorded, model, model.init()) if core.initial is None else None
+        )
         for prefix in longest_prefixes(core, model):
             assert most in (None, sum(e.ret != OPEN for e in prefix.order))
             assert prefix.rejected
@@ -311,10 +325,10 @@ def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> No
                 assert why
 
 
-def test_a_prefix_names_why_it_can_not_be_extended() -> None:
+def test_a_prefix_explains_why_it_cannot_be_extended() -> None:
     verdict = check(history(
-        operation(0, "write", 1, 0, 10), operation(1, "write", 2, 20, 30),
-        operation(2, "read", 1, 40, 50),
+        operation_events(0, "write", 1, 0, 10), operation_events(1, "write", 2, 20, 30),
+        operation_events(2, "read", 1, 40, 50),
     ), Register(), independent=True)  # fmt: skip
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
     assert prefix["words"] == (
@@ -323,16 +337,16 @@ def test_a_prefix_names_why_it_can_not_be_extended() -> None:
     )
 
 
-def judged(model: Model, *operations: tuple) -> Verdict:
+def check_sequential(model: Model, *operations: tuple) -> Verdict:
     """Return the verdict on consecutive (f, value) operations of one client."""
     events = []
     for f, value in operations:
         at = 2 * len(events)
         events += [Op(at, at, "invoke", 0, f, value), Op(at + 1, at + 1, "ok", 0, f, value)]
-    made = History(events)
-    for index, op in enumerate(made):
+    recorded = History(events)
+    for index, op in enumerate(recorded):
         op.index = op.time = index
-    return check(made, model)
+    return check(recorded, model)
 
 
 def test_a_window_of_transactions_is_a_witness() -> None:
@@ -340,26 +354,28 @@ def test_a_window_of_transactions_is_a_witness() -> None:
     writes = [("txn", [["w", 0, i], ["w", 1, i], ["w", 2, i]]) for i in range(40)]
     read = "read", [["r", 0, 38], ["r", 1, 38], ["r", 2, 38]]
     last = "txn", [["w", 0, 1], ["r", 1, 7]]
-    verdict = judged(Transactions(registers=range(3)), *writes, read, last)
+    verdict = check_sequential(Transactions(registers=range(3)), *writes, read, last)
     assert verdict.valid is False
     assert verdict.evidence["witnesses"]
 
 
 def test_elements_may_be_lists() -> None:
-    verdict = judged(ListAppend(), ("append", [[1, 2], None]), ("append", [[3, 4], None]),
+    verdict = check_sequential(ListAppend(), ("append", [[1, 2], None]), ("append", [[3, 4], None]),
                    ("read", [[3, 4]]))  # fmt: skip
     assert verdict.valid is False
     assert "without [1, 2], although" in verdict.why
 
 
 def test_nil_in_a_read_of_a_set_has_a_counterexample() -> None:
-    verdict = judged(Set(), ("add", [1, True]), ("contains", [1, True]), ("read", [None, 1]))
+    verdict = check_sequential(
+        Set(), ("add", [1, True]), ("contains", [1, True]), ("read", [None, 1])
+    )
     assert verdict.valid is False
     assert verdict.evidence["witnesses"]
 
 
 def test_a_window_of_a_set_does_not_begin_empty() -> None:
-    verdict = judged(
+    verdict = check_sequential(
         Set(), ("add", 1), ("contains", [1, True]), ("add", 2), ("remove", 2), ("add", 2),
         *[("read", [1, 2])] * 40, ("read", [1]),
     )  # fmt: skip
@@ -383,7 +399,7 @@ def test_the_witness_of_a_counter_keeps_updates_that_may_explain_it() -> None:
     assert not brute_force([*core.entries, *left_out], Counter())
 
 
-class Odd:
+class ModelWithOtherValueShapes:
     """A user's model with the built-in operation names, but differently shaped values."""
 
     recurs = True
@@ -397,13 +413,13 @@ class Odd:
 
 @pytest.mark.parametrize(("f", "value"), [("append", [5]), ("add", []), ("cas", 5), ("cas", [1])])
 def test_values_of_other_shapes_have_a_witness(f: str, value: object) -> None:
-    verdict = judged(Odd(), (f, value), ("read", 9))
+    verdict = check_sequential(ModelWithOtherValueShapes(), (f, value), ("read", 9))
     assert verdict.valid is False
     assert "extracting a counterexample failed" not in verdict.why
     assert f in "".join(verdict.evidence["witnesses"][0]["words"]) or verdict.why
 
 
-class Register5:
+class MinimalRegister:
     """The register of docs/checking.md, which has only the required members."""
 
     recurs = True
@@ -418,33 +434,33 @@ class Register5:
 
 
 def test_a_model_without_optional_members_has_a_witness_in_few_steps() -> None:
-    model = Register5()
+    model = MinimalRegister()
     writes = [("write", i) for i in range(2000)]
-    verdict = judged(model, *writes, ("read", 7))
+    verdict = check_sequential(model, *writes, ("read", 7))
     assert verdict.valid is False
     assert len(verdict.evidence["witnesses"][0]["words"]) < 100
     assert model.steps < 40 * len(writes)  # naive shrinking takes hundreds per operation
 
 
 def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) -> None:
-    def broken(*_: object, **__: object) -> None:
+    def raise_error(*_: object, **__: object) -> None:
         raise TypeError("a broken model")
 
-    monkeypatch.setattr(shrink, "shrink_to_core", broken)
+    monkeypatch.setattr(shrink, "shrink_to_core", raise_error)
     caplog.set_level("DEBUG")
-    verdict = judged(Register(), ("write", 1), ("read", 2))
+    verdict = check_sequential(Register(), ("write", 1), ("read", 2))
     assert verdict.valid is False
     assert verdict.why == "not linearizable; no counterexample could be extracted"
     assert "TypeError: a broken model" in caplog.text
 
 
-def sentence(core: list[Entry], model: Model) -> str:
+def explain_core(core: list[Entry], model: Model) -> str:
     """Return the explanation of a counterexample that consists of the whole history."""
-    of_key = KeyHistory(core, {e.call: e.pair for e in core}, model)
-    return Diagnoser(Core(core, None, minimal=False), None, of_key).diagnose(core[-1])[1]
+    key_history = KeyHistory(core, {e.call: e.pair for e in core}, model)
+    return Diagnoser(Core(core, None, minimal=False), None, key_history).diagnose(core[-1])[1]
 
 
-def test_different_replies_to_commands_are_no_lost_value() -> None:
+def test_reads_of_different_keys_are_not_explained_as_a_lost_value() -> None:
     """The commands belong to one object, but read different keys."""
     model = load("harness.models", "redis")()
     entries = with_pairs([
@@ -452,9 +468,9 @@ def test_different_replies_to_commands_are_no_lost_value() -> None:
         Entry("read", (("GET", "a"), "1"), True, 2, 3),
         Entry("read", (("GET", "b"), "3"), True, 4, 5),
     ])  # fmt: skip
-    told = sentence(entries, model)
-    assert "GET b" in told
-    assert "GET a" not in told
+    explanation = explain_core(entries, model)
+    assert "GET b" in explanation
+    assert "GET a" not in explanation
 
 
 def test_a_value_that_may_have_been_written_again_is_not_called_lost() -> None:
@@ -463,12 +479,12 @@ def test_a_value_that_may_have_been_written_again_is_not_called_lost() -> None:
         Entry("write", 4, False, 6, OPEN), Entry("read", 4, True, 7, 8),
     ])  # fmt: skip
     for core, lost in ((entries, False), ([*entries[:3], entries[4]], True)):
-        told = sentence(core, Register())
-        assert ("a value that was read is missing" in told) is lost
+        explanation = explain_core(core, Register())
+        assert ("a value that was read is missing" in explanation) is lost
 
 
 @pytest.mark.parametrize("count", [200, 2000, 3000])
-def test_a_stale_read_at_the_end_is_shown_by_two_operations(count: int) -> None:
+def test_a_stale_read_at_the_end_has_a_witness_of_two_operations(count: int) -> None:
     """If shrinking gives up before the read, the witness keeps a tenth of all operations."""
     entries = []
     for i in range(count):
@@ -480,6 +496,6 @@ def test_a_stale_read_at_the_end_is_shown_by_two_operations(count: int) -> None:
     assert (len(core.entries), core.minimal) == (2, True)
 
 
-def test_a_result_without_a_return_still_counts() -> None:
+def test_the_result_of_an_operation_without_a_return_time_is_checked() -> None:
     added, read = Entry("add", (2, False), True, 0, OPEN), Entry("read", (2,), True, 1, 2)
     assert decide_by_key({"k": [added, read]}, Set(), Budget())["k"].valid is False

@@ -14,15 +14,15 @@ from math import inf
 from typing import Any
 
 from harness.history.operations import Pair
-from tests.checkers.recorded import servers
-from tests.checkers.recorded.servers import Server
+from tests.checkers.recorded import model_servers
+from tests.checkers.recorded.model_servers import Server
 
 Moment = tuple[float, float]  # time in ns, and position in the history to break ties
 NEVER: Moment = (inf, inf)
 MS = 1_000_000
-CLOCK_NS = 10 * MS  # of one reading of the target's clock
-ERROR_NS = 2 * CLOCK_NS
-ROUNDED_NS = MS  # of a time that is reported in ms
+MAX_CLOCK_ERROR_NS = 10 * MS  # of one reading of the target's clock
+MAX_INTERVAL_ERROR_NS = 2 * MAX_CLOCK_ERROR_NS
+ROUNDING_ERROR_NS = MS  # of a time that is reported in ms
 LEASE_NS = 150 * MS
 KEYS = 3  # per bank, or per group of registers or lists
 
@@ -37,8 +37,8 @@ class Step:
     """
 
     f: str
-    asked: Any
-    answer: Any
+    request: Any
+    reply: Any
     call: Moment
     ret: Moment
     known: bool = True
@@ -47,21 +47,24 @@ class Step:
 
 def step_of(pair: Pair) -> Step:
     known = pair.type == "ok"
-    asked = pair.invoke.how if pair.invoke.f == "pop" else pair.invoke.value[1]
-    return Step(pair.invoke.f, asked, pair.value[1] if known else None,
-                (pair.invoke.time, pair.invoke.index), returned(pair), known)  # fmt: skip
+    request = pair.invoke.how if pair.invoke.f == "pop" else pair.invoke.value[1]
+    return Step(pair.invoke.f, request, pair.value[1] if known else None,
+                (pair.invoke.time, pair.invoke.index), return_moment(pair), known)  # fmt: skip
 
 
-def returned(pair: Pair) -> Moment:
+def return_moment(pair: Pair) -> Moment:
     return (pair.done.time, pair.done.index) if pair.done and pair.type == "ok" else NEVER
 
 
-def any_state(last: Any) -> bool:
+def accept_any_state(last: Any) -> bool:
     return True
 
 
-def in_some_order(
-    steps: Sequence[Step], state: Any, serve: Server, accepts: Callable[[Any], bool] = any_state
+def is_linearizable(
+    steps: Sequence[Step],
+    state: Any,
+    serve: Server,
+    accepts: Callable[[Any], bool] = accept_any_state,
 ) -> bool:
     """Whether the server returns every recorded reply in some order that respects real time.
 
@@ -72,38 +75,38 @@ def in_some_order(
     """
     steps = sorted_steps(steps)
     all_known = sum(1 << i for i, step in enumerate(steps) if step.ret != NEVER)
-    tried, left = set(), [(0, state)]
-    while left:
-        place = left.pop()
-        if place in tried:
+    tried, stack = set(), [(0, state)]
+    while stack:
+        configuration = stack.pop()
+        if configuration in tried:
             continue
-        tried.add(place)
-        done, state = place
+        tried.add(configuration)
+        done, state = configuration
         if done & all_known == all_known and accepts(state):
             return True
         found = []
-        for i in reversed(_next(steps, done)):
+        for i in reversed(_next_candidates(steps, done)):
             step = steps[i]
-            answer, after = serve(state, step.f, step.asked, step.answer)
-            if step.known and answer == step.answer and after == state:
+            reply, after = serve(state, step.f, step.request, step.reply)
+            if step.known and reply == step.reply and after == state:
                 # A matching step that changes no state can safely go first, so no alternative is
                 # tried.
                 found = [(done | 1 << i, after)]
                 break
-            if not step.known or answer == step.answer:
+            if not step.known or reply == step.reply:
                 found.append((done | 1 << i, after))
-        left += found
+        stack += found
     return False
 
 
 def sorted_steps(steps: Sequence[Step]) -> list[Step]:
     """Return the steps sorted by invocation, with `after` adjusted to the new indexes."""
     order = sorted(range(len(steps)), key=lambda i: steps[i].call)
-    places = {-1: -1, **{i: place for place, i in enumerate(order)}}
-    return [Step(**{**vars(steps[i]), "after": places[steps[i].after]}) for i in order]
+    new_index = {-1: -1, **{i: position for position, i in enumerate(order)}}
+    return [Step(**{**vars(steps[i]), "after": new_index[steps[i].after]}) for i in order]
 
 
-def _next(steps: Sequence[Step], done: int) -> list[int]:
+def _next_candidates(steps: Sequence[Step], done: int) -> list[int]:
     """Return the steps that may run next: those invoked before any remaining step returned.
 
     Args:
@@ -123,14 +126,14 @@ def _next(steps: Sequence[Step], done: int) -> list[int]:
 # --- workloads
 
 
-def ordered(server: Server, state: Any) -> Callable[[Sequence[Pair]], bool]:
+def linearizability_oracle(server: Server, state: Any) -> Callable[[Sequence[Pair]], bool]:
     def explains(pairs: Sequence[Pair]) -> bool:
-        return in_some_order([step_of(p) for p in pairs], state, server)
+        return is_linearizable([step_of(p) for p in pairs], state, server)
 
     return explains
 
 
-def in_and_out(server: Server) -> Callable[[Sequence[Pair]], bool]:
+def queue_oracle(server: Server) -> Callable[[Sequence[Pair]], bool]:
     """Return an oracle for a queue.
 
     If an element is popped before the pop of another element is invoked, it must have been pushed
@@ -142,34 +145,43 @@ def in_and_out(server: Server) -> Callable[[Sequence[Pair]], bool]:
         leaves: dict[Any, tuple[Moment, Moment]] = {}
         for step in steps:
             if step.f == "read" and step.known:
-                leaves |= {v: ((inf, i), (inf, i)) for i, v in enumerate(step.answer)}
-        leaves |= {step.answer: (step.call, step.ret)
-                   for step in steps if step.f == "pop" and step.answer is not None}  # fmt: skip
+                leaves |= {v: ((inf, i), (inf, i)) for i, v in enumerate(step.reply)}
+        leaves |= {step.reply: (step.call, step.ret)
+                   for step in steps if step.f == "pop" and step.reply is not None}  # fmt: skip
 
-        def serve(state: Any, f: str, asked: Any, seen: Any) -> tuple[Any, Any]:
-            if f == "push" and asked in leaves:
-                until = leaves[asked][1]
+        def serve(state: Any, f: str, request: Any, recorded_reply: Any) -> tuple[Any, Any]:
+            if f == "push" and request in leaves:
+                until = leaves[request][1]
                 if any(until < leaves[v][0] for v in state[0] if v in leaves):
                     return "overtaken", state
-            return server(state, f, asked, seen)
+            return server(state, f, request, recorded_reply)
 
-        return in_some_order(steps, ((), ()), serve)
+        return is_linearizable(steps, ((), ()), serve)
 
     return explains
 
 
-def leases(pairs: Sequence[Pair]) -> bool:
+def is_valid_lock_history(pairs: Sequence[Pair]) -> bool:
     """Check a lock whose holder loses it when the lease expires, unless it releases it first."""
     steps = [step_of(p) for p in pairs]
     for i, step in enumerate(list(steps)):
-        if step.f == "acquire" and (not step.known or step.answer[1] is not None):
+        if step.f == "acquire" and (not step.known or step.reply[1] is not None):
             begins, ends = step.call[0] + LEASE_NS, step.ret[0] + LEASE_NS
-            steps.append(Step("release", step.asked[0], None, (begins - ERROR_NS, -1),
-                              (ends + ERROR_NS, inf), known=False, after=i))  # fmt: skip
-    return in_some_order(steps, (None, 0), servers.lock)
+            steps.append(
+                Step(
+                    "release",
+                    step.request[0],
+                    None,
+                    (begins - MAX_INTERVAL_ERROR_NS, -1),
+                    (ends + MAX_INTERVAL_ERROR_NS, inf),
+                    known=False,
+                    after=i,
+                )
+            )
+    return is_linearizable(steps, (None, 0), model_servers.lock)
 
 
-def times_to_live(pairs: Sequence[Pair]) -> bool:
+def is_valid_ttl_history(pairs: Sequence[Pair]) -> bool:
     """Check a key that is set once, and expires when a clock reaches its expiry time.
 
     Each clock reading may be off by up to `MAX_CLOCK_ERROR_NS`.
@@ -177,62 +189,75 @@ def times_to_live(pairs: Sequence[Pair]) -> bool:
     reads = [step_of(p) for p in pairs if p.invoke.f != "set" and p.type == "ok"]
     sets = [step_of(p) for p in pairs if p.invoke.f == "set"]
     if not sets:
-        return all(read.answer is None for read in reads)
-    (asked,) = sets
-    if any(read.f != "left" and read.answer not in (None, pairs[0].invoke.value[0])
+        return all(read.reply is None for read in reads)
+    (set_step,) = sets
+    if any(read.f != "left" and read.reply not in (None, pairs[0].invoke.value[0])
            for read in reads):  # fmt: skip
         return False  # the value of a key is its own number
-    ttl = asked.asked * MS
+    ttl = set_step.request * MS
     ends = {moment[0] for read in reads for moment in (read.call, read.ret)}
-    told = {end + read.answer * MS for read in reads if read.f == "left" and read.answer
+    reported_expiries = {end + read.reply * MS for read in reads if read.f == "left" and read.reply
             for end in (read.call[0], read.ret[0])}  # fmt: skip
-    errors = {by + rounded for by in (-ERROR_NS, 0, ERROR_NS) for rounded in (0, ROUNDED_NS)}
-    near = {end - ttl + by for end in ends | told for by in errors}
-    for begins in sorted({asked.call[0], asked.ret[0], *ends, *near}):
-        if asked.call[0] <= begins <= asked.ret[0]:
-            last = {begins + ttl + ERROR_NS, *(end + by for end in told for by in errors)}
-            near_end = [gone for gone in last | ends if abs(gone - begins - ttl) <= ERROR_NS]
-            if any(_lives(reads, begins, gone, begins + ttl) for gone in near_end):
+    errors = {
+        by + rounded
+        for by in (-MAX_INTERVAL_ERROR_NS, 0, MAX_INTERVAL_ERROR_NS)
+        for rounded in (0, ROUNDING_ERROR_NS)
+    }
+    near = {end - ttl + by for end in ends | reported_expiries for by in errors}
+    for begins in sorted({set_step.call[0], set_step.ret[0], *ends, *near}):
+        if set_step.call[0] <= begins <= set_step.ret[0]:
+            last = {
+                begins + ttl + MAX_INTERVAL_ERROR_NS,
+                *(end + by for end in reported_expiries for by in errors),
+            }
+            near_end = [
+                gone for gone in last | ends if abs(gone - begins - ttl) <= MAX_INTERVAL_ERROR_NS
+            ]
+            if any(
+                _lifetime_explains_reads(reads, begins, gone, begins + ttl) for gone in near_end
+            ):
                 return True
             if begins == inf:  # the set never took effect
-                return all(read.answer is None for read in reads)
+                return all(read.reply is None for read in reads)
     return False
 
 
-def _lives(reads: Sequence[Step], begins: float, gone: float, ends: float) -> bool:
+def _lifetime_explains_reads(
+    reads: Sequence[Step], begins: float, gone: float, ends: float
+) -> bool:
     """Whether the reads are consistent with a key that existed from `begins` until `gone`.
 
     Args:
         ends: The key's expiry time if all clocks are exact.
     """
-    earliest, latest = max(ends, gone) - CLOCK_NS, min(ends, gone) + CLOCK_NS
+    earliest, latest = max(ends, gone) - MAX_CLOCK_ERROR_NS, min(ends, gone) + MAX_CLOCK_ERROR_NS
     for read in reads:
         first, last = max(read.call[0], begins), min(read.ret[0], gone)
-        if read.answer is None:
+        if read.reply is None:
             if read.call[0] > begins and read.ret[0] < gone:
                 return False
         elif first > last:
             return False
         elif read.f == "left":
-            earliest = max(earliest, first + read.answer * MS - CLOCK_NS)
-            latest = min(latest, last + read.answer * MS + ROUNDED_NS + CLOCK_NS)
+            earliest = max(earliest, first + read.reply * MS - MAX_CLOCK_ERROR_NS)
+            latest = min(latest, last + read.reply * MS + ROUNDING_ERROR_NS + MAX_CLOCK_ERROR_NS)
     return earliest <= latest
 
 
-def lists_of_nodes(pairs: Sequence[Pair]) -> bool:
+def is_valid_replicated_list_history(pairs: Sequence[Pair]) -> bool:
     """Check lists on a primary, of which each replica shows a growing prefix.
 
     An element that WAIT confirmed on every replica must be in every later read.
     """
-    asked_for = [p for p in pairs if p.invoke.node is None or p.done.role == "primary"]
+    at_primary = [p for p in pairs if p.invoke.node is None or p.done.role == "primary"]
     at_nodes = [p for p in pairs if p.invoke.node is not None and p.type == "ok"]
     appended = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "append"}
-    kept = [p for p in appended.values() if p.done is not None and p.done.everywhere]
+    replicated = [p for p in appended.values() if p.done is not None and p.done.everywhere]
 
     def is_prefix(read: Pair, log: tuple) -> bool:
-        seen = tuple(read.value[1])
-        return seen == log[: len(seen)] and all(
-            appended[v].invoke.index < read.done.index for v in seen
+        recorded_reply = tuple(read.value[1])
+        return recorded_reply == log[: len(recorded_reply)] and all(
+            appended[v].invoke.index < read.done.index for v in recorded_reply
         )
 
     for read in at_nodes:
@@ -241,15 +266,15 @@ def lists_of_nodes(pairs: Sequence[Pair]) -> bool:
         if any(len(p.value[1]) > len(read.value[1]) for p in earlier):
             return False
         if any(p.done.index < read.invoke.index and p.invoke.value[1] not in read.value[1]
-               for p in kept):  # fmt: skip
+               for p in replicated):  # fmt: skip
             return False
-    return in_some_order(
-        [step_of(p) for p in asked_for], (), servers.growing_list,
+    return is_linearizable(
+        [step_of(p) for p in at_primary], (), model_servers.growing_list,
         lambda log: all(is_prefix(read, log) for read in at_nodes),
     )  # fmt: skip
 
 
-def registers_of_nodes(pairs: Sequence[Pair]) -> bool:
+def is_valid_replicated_register_history(pairs: Sequence[Pair]) -> bool:
     """Check registers on a primary with replicas.
 
     A replica may be stale, but must not return a value older than a write that WAIT confirmed on
@@ -258,35 +283,37 @@ def registers_of_nodes(pairs: Sequence[Pair]) -> bool:
     writes = [p for p in pairs if p.invoke.f == "write" and p.type == "ok"]
     at_nodes = [p for p in pairs if p.invoke.node is not None and p.type == "ok"]
     for read in at_nodes:
-        seen = next((p for p in writes if p.value[1] == read.value[1]), None)
-        for kept in writes:
-            if not kept.done.everywhere or kept.done.index > read.invoke.index:
+        recorded_reply = next((p for p in writes if p.value[1] == read.value[1]), None)
+        for write in writes:
+            if not write.done.everywhere or write.done.index > read.invoke.index:
                 continue
-            if read.value[1] is None or (seen and seen.done.index < kept.invoke.index):
+            if read.value[1] is None or (
+                recorded_reply and recorded_reply.done.index < write.invoke.index
+            ):
                 return False
     at_primary = [p for p in pairs if p.invoke.node is None]
-    return in_some_order([step_of(p) for p in at_primary], None, servers.register)
+    return is_linearizable([step_of(p) for p in at_primary], None, model_servers.register)
 
 
 ORACLES: dict[str, Callable[[Sequence[Pair]], bool]] = {
-    "bank": ordered(servers.bank, ((10,) * KEYS, ())),
-    "counter": ordered(servers.counter, 0),
-    "keyspace": ordered(servers.keyspace, frozenset()),
-    "list-append": ordered(servers.transactions, ((),) * KEYS),
-    "lock": leases,
-    "queue": in_and_out(servers.queue),
-    "register": ordered(servers.register, None),
-    "replica-reads": lists_of_nodes,
-    "rw-register": ordered(servers.transactions, (None,) * KEYS),
-    "sessions": lists_of_nodes,
-    "set": ordered(servers.elements, frozenset()),
-    "stream": in_and_out(servers.stream),
-    "ttl": times_to_live,
-    "wait": registers_of_nodes,
+    "bank": linearizability_oracle(model_servers.bank, ((10,) * KEYS, ())),
+    "counter": linearizability_oracle(model_servers.counter, 0),
+    "keyspace": linearizability_oracle(model_servers.keyspace, frozenset()),
+    "list-append": linearizability_oracle(model_servers.transactions, ((),) * KEYS),
+    "lock": is_valid_lock_history,
+    "queue": queue_oracle(model_servers.queue),
+    "register": linearizability_oracle(model_servers.register, None),
+    "replica-reads": is_valid_replicated_list_history,
+    "rw-register": linearizability_oracle(model_servers.transactions, (None,) * KEYS),
+    "sessions": is_valid_replicated_list_history,
+    "set": linearizability_oracle(model_servers.grow_only_set, frozenset()),
+    "stream": queue_oracle(model_servers.stream),
+    "ttl": is_valid_ttl_history,
+    "wait": is_valid_replicated_register_history,
 }
 
 
-def explained(workload: str, pairs: Sequence[Pair], right: Sequence[Pair]) -> bool:
+def is_valid_history(workload: str, pairs: Sequence[Pair], original: Sequence[Pair]) -> bool:
     """Whether a correct server could have returned these replies, for every key.
 
     Args:
@@ -294,8 +321,8 @@ def explained(workload: str, pairs: Sequence[Pair], right: Sequence[Pair]) -> bo
             sequentially, so only the original replies are correct.
     """
     if workload == "commands":
-        answers = {p.invoke.index: p.value for p in right}
-        return all(p.value == answers[p.invoke.index] for p in pairs if p.type == "ok")
+        replies = {p.invoke.index: p.value for p in original}
+        return all(p.value == replies[p.invoke.index] for p in pairs if p.type == "ok")
     by_key: dict[Any, list[Pair]] = {}
     for p in pairs:
         if p.type != "fail" and p.invoke.f not in ("waiting", "next"):

@@ -12,7 +12,9 @@ from harness.history.recorded import Recorded
 @pytest.mark.parametrize(
     ("events", "judged"), [(["compared"], True), (["traffic", "compared"], False)]
 )
-def test_only_an_application_may_leave_nothing_to_compare(events: list[str], judged: bool) -> None:
+def test_an_empty_comparison_is_excused_only_for_application_traffic(
+    events: list[str], judged: bool
+) -> None:
     values = {"traffic": {"commands": 2}, "compared": {"keys": 2, "held": 0, "replicas": ["n2"]}}
     history = History()
     for i, name in enumerate(events):

@@ -20,9 +20,9 @@ Row = tuple[str, str | None, list[int], int, int]  # kind, node, value, call, re
 def history(*rows: tuple, final_at: int | None = None) -> Recorded:
     ops = []
     for process, (f, node, value, call, ret) in enumerate(rows):
-        asked = [0, value[0] if f == "append" else None]
+        request = [0, value[0] if f == "append" else None]
         role = None if f == "append" else ("primary" if node in (None, "n1") else "replica")
-        ops.append(Op(0, call, "invoke", process, f, asked, node=node))
+        ops.append(Op(0, call, "invoke", process, f, request, node=node))
         ops.append(Op(0, ret, "ok", process, f, [0, value], node=node or "n1", role=role))
     if final_at is not None:
         for f in ("heal", "settle", "final"):
@@ -41,150 +41,163 @@ def append(value, length, call, ret=None):
     return "append", None, [value, length], call, ret or call + 1
 
 
-def prefixes(*rows, judged=True):
+def check_prefixes(*rows, judged=True):
     return GrowingPrefixes(judged=judged).check(history(*rows))
 
 
 def test_growing_reads_of_each_node_are_valid_even_if_nodes_differ() -> None:
     assert (
-        prefixes(read("n2", [1], 0), read("n3", [1, 2, 3], 2), read("n2", [1, 2], 4)).valid is True
+        check_prefixes(read("n2", [1], 0), read("n3", [1, 2, 3], 2), read("n2", [1, 2], 4)).valid
+        is True
     )
 
 
-def test_a_read_that_shrinks_is_a_violation_with_what_was_lost() -> None:
-    verdict = prefixes(read("n2", [1, 2, 3], 0), read("n2", [1], 5))
+def test_a_read_that_shrinks_is_a_violation_that_counts_the_lost_values() -> None:
+    verdict = check_prefixes(read("n2", [1, 2, 3], 0), read("n2", [1], 5))
     assert verdict.valid is False
     assert "n2 went back in time: it returned a list of 3 values" in verdict.why
     assert "without 2 of the earlier values" in verdict.why
-    (told,) = verdict.evidence["findings"]
-    assert len(told["rows"]) == 2
+    (finding,) = verdict.evidence["findings"]
+    assert len(finding["rows"]) == 2
 
 
 def test_a_read_that_diverges_is_a_violation_even_when_longer() -> None:
-    assert prefixes(read("n2", [1, 2], 0), read("n2", [1, 3, 4], 5)).valid is False
+    assert check_prefixes(read("n2", [1, 2], 0), read("n2", [1, 3, 4], 5)).valid is False
 
 
 def test_overlapping_reads_may_come_in_either_order_but_must_be_prefixes() -> None:
-    assert prefixes(read("n2", [1, 2], 0, 10), read("n2", [1], 5, 20)).valid is True
-    assert prefixes(read("n2", [1, 2], 0, 10), read("n2", [1, 3], 5, 20)).valid is False
+    assert check_prefixes(read("n2", [1, 2], 0, 10), read("n2", [1], 5, 20)).valid is True
+    assert check_prefixes(read("n2", [1, 2], 0, 10), read("n2", [1, 3], 5, 20)).valid is False
 
 
 def test_a_property_that_is_not_guaranteed_is_only_measured() -> None:
-    verdict = prefixes(read("n2", [1, 2], 0), read("n2", [1], 5), judged=False)
+    verdict = check_prefixes(read("n2", [1, 2], 0), read("n2", [1], 5), judged=False)
     assert (verdict.valid, verdict.judged) == (False, False)
 
 
 def test_a_history_without_reads_is_unknown() -> None:
-    assert prefixes(append(1, 1, 0)).valid == "unknown"
+    assert check_prefixes(append(1, 1, 0)).valid == "unknown"
 
 
-def converged(*rows, final_at=100):
+def check_convergence(*rows, final_at=100):
     return Converged(["n1", "n2"]).check(history(*rows, final_at=final_at))
 
 
 def test_equal_final_reads_are_convergence_whatever_earlier_reads_returned() -> None:
-    assert converged(read("n2", [9], 0), read("n1", [1], 101), read("n2", [1], 103)).valid is True
+    assert (
+        check_convergence(read("n2", [9], 0), read("n1", [1], 101), read("n2", [1], 103)).valid
+        is True
+    )
 
 
-LATE = 31 * 10**9  # past the time limit for convergence
+AFTER_BOUND_NS = 31 * 10**9  # past the time limit for convergence
 
 
 def test_only_the_last_final_read_of_a_node_counts() -> None:
-    rows = [read("n1", [1, 2], LATE), read("n2", [1], LATE + 3)]
-    assert converged(*rows).valid is False
-    assert converged(read("n1", [1, 2], 101), read("n2", [1], 103), read("n2", [1, 2], 200)).valid
+    rows = [read("n1", [1, 2], AFTER_BOUND_NS), read("n2", [1], AFTER_BOUND_NS + 3)]
+    assert check_convergence(*rows).valid is False
+    assert check_convergence(
+        read("n1", [1, 2], 101), read("n2", [1], 103), read("n2", [1, 2], 200)
+    ).valid
 
 
 def test_a_difference_within_the_bound_is_unknown() -> None:
-    verdict = converged(read("n1", [1, 2], 101), read("n2", [1], 103))
+    verdict = check_convergence(read("n1", [1, 2], 101), read("n2", [1], 103))
     assert verdict.valid == "unknown"
     assert "but were not read again after the" in verdict.why
 
 
 def test_convergence_is_unknown_if_a_node_was_not_read_at_the_end() -> None:
-    assert converged(read("n1", [1], 101)).valid == "unknown"
-    assert converged(read("n1", [1], 1), final_at=None).valid == "unknown"
+    assert check_convergence(read("n1", [1], 101)).valid == "unknown"
+    assert check_convergence(read("n1", [1], 1), final_at=None).valid == "unknown"
 
 
 def test_a_difference_is_found_even_if_another_read_is_missing() -> None:
-    made = history(read("n1", [1], LATE), read("n2", [2], LATE + 3), final_at=100).history
-    made.append(Op(len(made), LATE + 9, "invoke", 9, "read", [1, None], node="n1"))
-    assert Converged(["n1", "n2"]).check(Recorded(made)).valid is False
+    built = history(
+        read("n1", [1], AFTER_BOUND_NS), read("n2", [2], AFTER_BOUND_NS + 3), final_at=100
+    ).history
+    built.append(Op(len(built), AFTER_BOUND_NS + 9, "invoke", 9, "read", [1, None], node="n1"))
+    assert Converged(["n1", "n2"]).check(Recorded(built)).valid is False
 
 
-def test_convergence_is_unknown_if_no_node_answered_for_a_key() -> None:
-    made = history(read("n1", [1], 101), read("n2", [1], 103), final_at=100).history
-    made.append(Op(len(made), 200, "invoke", 9, "read", [1, None], node="n1"))
-    assert Converged(["n1", "n2"]).check(Recorded(made)).valid == "unknown"
+def test_convergence_is_unknown_if_no_node_replied_for_a_key() -> None:
+    built = history(read("n1", [1], 101), read("n2", [1], 103), final_at=100).history
+    built.append(Op(len(built), 200, "invoke", 9, "read", [1, None], node="n1"))
+    assert Converged(["n1", "n2"]).check(Recorded(built)).valid == "unknown"
 
 
-def test_nodes_that_agree_have_converged_however_late_they_were_asked() -> None:
-    assert converged(read("n1", [1], 40 * 10**9), read("n2", [1], 41 * 10**9)).valid is True
+def test_nodes_that_agree_have_converged_however_late_they_were_read() -> None:
+    assert check_convergence(read("n1", [1], 40 * 10**9), read("n2", [1], 41 * 10**9)).valid is True
 
 
-def test_convergence_on_nothing_is_unknown() -> None:
-    assert converged(read("n1", [], 101), read("n2", [], 103)).valid == "unknown"
+def test_convergence_on_empty_lists_is_unknown() -> None:
+    assert check_convergence(read("n1", [], 101), read("n2", [], 103)).valid == "unknown"
 
 
-def values(*rows):
+def check_read_values(*rows):
     return NodeReadValues().check(history(*rows))
 
 
-def test_nodes_return_only_values_that_were_appended_and_once() -> None:
-    assert values(append(1, 1, 0), read("n2", [1], 5)).valid is True
-    assert values(append(1, 1, 0, 10), read("n2", [1], 5)).valid is True
-    assert values(read("n2", [1], 5), append(1, 1, 7)).valid is False
-    assert values(append(1, 1, 0), read("n2", [1, 1], 5)).valid is False
-    assert values(append(1, 1, 0), read("n2", [2], 5)).valid is False
-    assert values(append(1, 1, 0), read("n2", [], 5)).valid == "unknown"
+def test_reads_must_contain_only_appended_values_without_duplicates() -> None:
+    assert check_read_values(append(1, 1, 0), read("n2", [1], 5)).valid is True
+    assert check_read_values(append(1, 1, 0, 10), read("n2", [1], 5)).valid is True
+    assert check_read_values(read("n2", [1], 5), append(1, 1, 7)).valid is False
+    assert check_read_values(append(1, 1, 0), read("n2", [1, 1], 5)).valid is False
+    assert check_read_values(append(1, 1, 0), read("n2", [2], 5)).valid is False
+    assert check_read_values(append(1, 1, 0), read("n2", [], 5)).valid == "unknown"
     failed = history(append(1, 1, 0), read("n2", [1], 5))
     failed.history[1].type = "fail"
     assert NodeReadValues().check(failed).valid is False
 
 
-def test_nodes_that_return_two_values_in_either_order_are_found() -> None:
+def test_nodes_that_disagree_on_the_order_of_two_values_are_detected() -> None:
     appends = append(1, 1, 0), append(2, 2, 2), append(3, 3, 4)
-    assert values(*appends, read("n1", [1, 2, 3], 6), read("n2", [1, 3], 8)).valid is True  # lost 2
-    turned = values(*appends, read("n1", [1, 2, 3], 6), read("n2", [2, 1], 8))
-    assert turned.valid is False
-    assert "n2 returned 2 before 1" in turned.why
-    assert "n1 returned 1 before 2" in turned.why
+    assert (
+        check_read_values(*appends, read("n1", [1, 2, 3], 6), read("n2", [1, 3], 8)).valid is True
+    )  # lost 2
+    reordered = check_read_values(*appends, read("n1", [1, 2, 3], 6), read("n2", [2, 1], 8))
+    assert reordered.valid is False
+    assert "n2 returned 2 before 1" in reordered.why
+    assert "n1 returned 1 before 2" in reordered.why
 
 
-def by_name(*rows):
+def check_including_node_reads(*rows):
     """Check linearizability, including the reads that addressed a node by its name."""
     return Linearizable(ListAppend(), by_name=True).check(history(*rows))
 
 
 def test_a_read_of_the_only_primary_by_its_name_must_not_be_stale() -> None:
     stale = append(1, 1, 0), append(2, 2, 2), read("n1", [1], 5)
-    assert by_name(*stale).valid is False
-    assert by_name(append(1, 1, 0), append(2, 2, 2), read("n2", [1], 5)).valid is not False
+    assert check_including_node_reads(*stale).valid is False
+    assert (
+        check_including_node_reads(append(1, 1, 0), append(2, 2, 2), read("n2", [1], 5)).valid
+        is not False
+    )
     assert Linearizable(ListAppend()).check(history(*stale)).valid is not False
 
 
 def test_a_read_of_an_old_primary_by_its_name_may_be_stale() -> None:
-    made = history(append(1, 1, 0), append(2, 2, 2), read(None, [1, 2], 4), read("n1", [1], 6))
-    for op in made.history:
+    built = history(append(1, 1, 0), append(2, 2, 2), read(None, [1, 2], 4), read("n1", [1], 6))
+    for op in built.history:
         if op.type == "ok" and op.time < 6:
             op.node = "n2"
-    assert Linearizable(ListAppend(), by_name=True).check(made).valid is True
+    assert Linearizable(ListAppend(), by_name=True).check(built).valid is True
 
 
 def test_convergence_is_unknown_if_the_nodes_did_not_settle() -> None:
-    made = history(read("n1", [1], 101), read("n2", [2], 103), final_at=100).history
-    settle = next(op for op in made if op.f == "settle" and op.type == "info")
+    built = history(read("n1", [1], 101), read("n2", [2], 103), final_at=100).history
+    settle = next(op for op in built if op.f == "settle" and op.type == "info")
     settle.error = "n2 is not up"
-    assert Converged(["n1", "n2"]).check(Recorded(made)).valid == "unknown"
+    assert Converged(["n1", "n2"]).check(Recorded(built)).valid == "unknown"
 
 
-def test_a_read_long_ago_still_counts_after_many_that_overlap() -> None:
+def test_an_old_read_still_counts_after_many_overlapping_reads() -> None:
     many = [read("n2", [1], 10 + i, 2000 + i) for i in range(200)]
     rows = [read("n2", [1, 2, 3], 0, 500), *many, read("n2", [1], 600)]
-    assert prefixes(*rows).valid is False
+    assert check_prefixes(*rows).valid is False
 
 
-def test_seen_then_gone_counts_values_and_where_they_were_seen_first() -> None:
+def test_lost_reads_are_counted_with_where_they_were_first_seen() -> None:
     verdict = LostReads().check(history(
         append(1, 1, 0), append(2, 2, 2), read("n2", [1, 2], 5), read(None, [1, 2], 7),
         read("n1", [1, 2], 15), read("n2", [1], 20), read(None, [1], 22), final_at=19,
@@ -195,7 +208,7 @@ def test_seen_then_gone_counts_values_and_where_they_were_seen_first() -> None:
     assert verdict.evidence["acknowledged"] == 1
 
 
-def test_staleness_is_from_the_first_missed_acknowledgement() -> None:
+def test_staleness_is_measured_from_the_first_missed_acknowledgement() -> None:
     ms = 1_000_000
     verdict = Staleness().check(history(
         append(1, 1, 0, 1 * ms), append(2, 2, 2 * ms, 3 * ms), append(3, 3, 4 * ms, 5 * ms),
@@ -208,11 +221,11 @@ def test_staleness_is_from_the_first_missed_acknowledgement() -> None:
 
 def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     ms = 1_000_000
-    made = history(
+    built = history(
         append(1, 1, 0), append(2, 2, 2), read("n2", [1], 50 * ms), read(None, [1], 100 * ms),
         final_at=60 * ms,
     )  # fmt: skip
-    verdict = Staleness().check(made)
+    verdict = Staleness().check(built)
     assert verdict.evidence["n2"]["versions"]["max"] == 0
     assert (
         verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted as staleness"

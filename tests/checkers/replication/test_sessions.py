@@ -5,30 +5,32 @@ from __future__ import annotations
 import pytest
 
 from harness.checkers.datatypes.transactions import StrongestLevel
-from harness.checkers.durability.wait import LOST, WaitDurability
+from harness.checkers.durability.wait_durability import REPLICATED_WRITE_LOST, WaitDurability
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 
 
-def recorded(*operations: tuple) -> Recorded:
+def sequential_history(*operations: tuple) -> Recorded:
     """Return a sequential history from tuples (process, f, node or None, value).
 
     A fifth element marks a write that WAIT confirmed on every replica.
     """
     ops = History()
     for process, f, node, value, *everywhere in operations:
-        asked = [0, value if f == "append" else None]
-        ops.append(Op(len(ops), len(ops), "invoke", process, f, asked, node=node))
-        answer = [value, None] if f == "append" else value
-        ops.append(Op(len(ops), len(ops), "ok", process, f, [0, answer], None, node or "n1",
+        request = [0, value if f == "append" else None]
+        ops.append(Op(len(ops), len(ops), "invoke", process, f, request, node=node))
+        reply = [value, None] if f == "append" else value
+        ops.append(Op(len(ops), len(ops), "ok", process, f, [0, reply], None, node or "n1",
                       everywhere=bool(everywhere)))  # fmt: skip
     return Recorded(ops)
 
 
-def ladder(*operations: tuple, prefixes: bool = False) -> dict[str, tuple[list[str], list[str]]]:
+def models_by_node(
+    *operations: tuple, prefixes: bool = False
+) -> dict[str, tuple[list[str], list[str]]]:
     """Return (satisfied models, violated models) for each node or group of nodes."""
-    verdict = ModelsByNode(prefixes=prefixes).check(recorded(*operations))
+    verdict = ModelsByNode(prefixes=prefixes).check(sequential_history(*operations))
     return {p["where"]: (p["held"], list(p["broke"])) for p in verdict.evidence["ladder"]}
 
 
@@ -37,18 +39,20 @@ APPENDS = (0, "append", None, 1), (0, "append", None, 2), (9, "read", None, [1, 
 
 
 def test_a_lagging_replica_violates_read_your_writes() -> None:
-    found = ladder(*APPENDS, (0, "read", "n2", [1]), (1, "read", "n2", [1, 2]))
+    found = models_by_node(*APPENDS, (0, "read", "n2", [1]), (1, "read", "n2", [1, 2]))
     assert found["primary"] == (["linearizable"], [])
-    held, broke = found["n2"]
+    held, violated = found["n2"]
     assert held == GUARANTEES[1:]
     strong = ["linearizable", "sequential", "causal-convergence", "causal-memory", "causal"]
-    assert broke == [*strong, "read-your-writes"]
-    told = ModelsByNode(prefixes=False).check(recorded(*APPENDS, (0, "read", "n2", [1]))).why
-    assert "monotonic-writes and writes-follow-reads but violate causal consistency and " in told
+    assert violated == [*strong, "read-your-writes"]
+    why = (
+        ModelsByNode(prefixes=False).check(sequential_history(*APPENDS, (0, "read", "n2", [1]))).why
+    )
+    assert "monotonic-writes and writes-follow-reads but violate causal consistency and " in why
 
 
-def test_a_client_that_goes_from_one_replica_to_another_reads_backwards() -> None:
-    found = ladder(*APPENDS, (1, "read", "n2", [1, 2]), (1, "read", "n3", [1]))
+def test_switching_replicas_can_violate_monotonic_reads() -> None:
+    found = models_by_node(*APPENDS, (1, "read", "n2", [1, 2]), (1, "read", "n3", [1]))
     assert found["n2"][0] == ["linearizable"]
     assert found["n3"] == (["sequential"], ["linearizable"])
     assert "monotonic-reads" in found["any node"][1]
@@ -56,15 +60,19 @@ def test_a_client_that_goes_from_one_replica_to_another_reads_backwards() -> Non
 
 def test_a_value_returned_to_one_client_is_returned_to_all_later_readers() -> None:
     reads = (1, "read", "n2", [1, 2]), (2, "read", "n2", [1])
-    promised = ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads))
+    promised = ModelsByNode(prefixes=True).check(sequential_history(*APPENDS, *reads))
     assert promised.valid is False
     assert "reads on n2 went back in time: key 0 had 2 values" in promised.why
-    assert ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads[::-1])).valid is True
-    assert ModelsByNode(prefixes=False).check(recorded(*APPENDS, *reads)).valid is True
+    assert (
+        ModelsByNode(prefixes=True).check(sequential_history(*APPENDS, *reads[::-1])).valid is True
+    )
+    assert ModelsByNode(prefixes=False).check(sequential_history(*APPENDS, *reads)).valid is True
 
 
 def test_after_wait_a_client_finds_its_writes_at_any_node() -> None:
-    waited = ladder((0, "append", None, 1, True), (0, "append", None, 2), (0, "read", "n2", [1]))
+    waited = models_by_node(
+        (0, "append", None, 1, True), (0, "append", None, 2), (0, "read", "n2", [1])
+    )
     assert "read-your-writes" in waited["any node"][1]
     assert "read-your-writes" not in waited["any node, after WAIT"][1]
 
@@ -72,29 +80,29 @@ def test_after_wait_a_client_finds_its_writes_at_any_node() -> None:
 def test_guaranteed_models_decide_the_verdict() -> None:
     backwards = (*APPENDS, (1, "read", "n2", [1, 2]), (1, "read", "n2", [1]))
     for prefixes in (True, False):
-        verdict = ModelsByNode(prefixes=prefixes).check(recorded(*backwards))
+        verdict = ModelsByNode(prefixes=prefixes).check(sequential_history(*backwards))
         assert verdict.judged is prefixes
         assert verdict.valid is not prefixes
     assert "reads on n2 violate monotonic-reads: client 1 read [1]" in ModelsByNode(
-        prefixes=True).check(recorded(*backwards)).why  # fmt: skip
+        prefixes=True).check(sequential_history(*backwards)).why  # fmt: skip
 
 
 def test_an_undecided_guarantee_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.checkers.consistency.sessions.MAX_WRITES", 1)
     rows = (*APPENDS, (2, "read", "n2", [1]), (0, "read", "n2", [1]))
-    assert ModelsByNode(prefixes=True).check(recorded(*rows)).valid == "unknown"
+    assert ModelsByNode(prefixes=True).check(sequential_history(*rows)).valid == "unknown"
 
 
-def test_without_a_read_of_a_node_it_is_unknown() -> None:
-    assert ModelsByNode(prefixes=True).check(recorded(*APPENDS)).valid == "unknown"
+def test_the_verdict_is_unknown_without_reads_of_specific_nodes() -> None:
+    assert ModelsByNode(prefixes=True).check(sequential_history(*APPENDS)).valid == "unknown"
 
 
-def test_an_element_that_every_replica_had_must_stay() -> None:
+def test_an_element_that_every_replica_acknowledged_must_not_be_lost() -> None:
     rows = (0, "append", None, 1, True), (1, "read", "n2", [1]), (1, "read", "n3", [])
-    verdict = WaitDurability([]).check(recorded(*rows))
+    verdict = WaitDurability([]).check(sequential_history(*rows))
     assert verdict.valid is False
-    assert verdict.evidence["violations"] == {LOST: 1}
-    assert WaitDurability([]).check(recorded(*rows[:2])).valid is True
+    assert verdict.evidence["violations"] == {REPLICATED_WRITE_LOST: 1}
+    assert WaitDurability([]).check(sequential_history(*rows[:2])).valid is True
 
 
 def test_the_strongest_level_of_isolation_is_measured() -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.preload import control, power
-from harness.environments.preload.control import STATE_DIR, Counters, Machine
+from harness.environments.preload.control import STATE_DIR, Counters, DiskClockController
 from harness.environments.shell import LocalShell
 
 
@@ -30,12 +30,14 @@ class PreloadedDisk:
         self.data = folder
         self.bypassed: tuple[str, ...] = ()  # bypasses reported at the last power loss
         folder.mkdir()
-        self.machine = Machine(shell=LocalShell(), library=str(control.library()), data=str(folder))
+        self.machine = DiskClockController(
+            shell=LocalShell(), library=str(control.library_path()), data=str(folder)
+        )
         self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}
 
     def order(self, order: str = "tell", value: int = 0) -> Counters:
         """Send a control command to the library, and return its counters."""
-        return asyncio.run(self.machine.order(order, value))
+        return asyncio.run(self.machine.send_command(order, value))
 
     def run(self, *argv: str) -> str:
         done = subprocess.run(argv, env=self.env, cwd=self.data, capture_output=True, text=True,
@@ -52,7 +54,7 @@ class PreloadedDisk:
         cache, files = power.parse_inspection(
             asyncio.run(shell.run(power.inspect_script(data))), renames_write=ext4
         )
-        loss = power.loss(data, cache, files, rng or DropUnsynced())
+        loss = power.plan_power_loss(data, cache, files, rng or DropUnsynced())
         asyncio.run(shell.run(loss.script))
         self.bypassed = loss.bypassed
         return self.files()

@@ -18,16 +18,16 @@ from pathlib import Path
 import pytest
 
 from harness.environments.preload import power
-from harness.environments.preload.audit import UNWATCHED
-from harness.environments.preload.machines import Preloading
-from harness.environments.processes import Processes
+from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
+from harness.environments.preload.disk_clock_faults import Preloading
+from harness.environments.processes import ProcessManager
 from harness.environments.protocol import EnvironmentOptions
-from tests.conftest import require
+from tests.conftest import skip_unless_available
 from tests.environments.preload.conftest import DropUnsynced, PreloadedDisk
 from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
-BEFORE = {"a": b"aaaa", "b": b"bbb"}
+INITIAL_FILES = {"a": b"aaaa", "b": b"bbb"}
 OPENS = ["open", "open-fortified", "openat-fortified", "syscall-openat", "syscall-openat2", "creat"]
 DUPS = ["dup", "dup2", "dup3", "dupfd", "dupfd-cloexec", "syscall-dup", "exec"]
 WRITES = [
@@ -36,13 +36,20 @@ WRITES = [
     "syscall-pwritev2", "syscall-ftruncate",
 ]  # fmt: skip
 SYNCS = ["fsync", "syscall-fdatasync", "syscall-syncfs"]
-NAMES = ["link", "remove", "move-out", "syscall-unlink", "syscall-rename", "syscall-exchange"]
-UNSYNCED = [
+DIRECTORY_CHANGES = [
+    "link",
+    "remove",
+    "move-out",
+    "syscall-unlink",
+    "syscall-rename",
+    "syscall-exchange",
+]
+UNSYNCED_PROGRAMS = [
     *(f"{how} write" for how in OPENS),
     *(f"open {how} write" for how in DUPS),
     *(f"open {how}" for how in WRITES),
     *(f"fopen {how}" for how in ("fwrite", "fputs", "fputc", "fprintf")),
-    *NAMES,
+    *DIRECTORY_CHANGES,
     "freopen fwrite",
     "open fdopen fputs",
     "open-append clear-append pwrite",
@@ -54,14 +61,14 @@ UNSYNCED = [
 
 @pytest.fixture(scope="module", params=["cc", "musl-gcc"])
 def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
-    require(shutil.which(request.param) is not None, f"{request.param} is missing")
+    skip_unless_available(shutil.which(request.param) is not None, f"{request.param} is missing")
     path, source = tmp_path_factory.mktemp("calls") / "calls", Path(__file__).with_name("calls.c")
     flags = ["-O1", "-D_FORTIFY_SOURCE=2", "-D_FILE_OFFSET_BITS=64"]
     subprocess.run([request.param, *flags, source, "-o", path], check=True)
     return str(path)
 
 
-def cut_after(
+def run_then_lose_power(
     bench: PreloadedDisk, program: str, steps: str
 ) -> tuple[dict[str, bytes], dict[str, bytes], str]:
     """Run the program's steps on fresh data files, then simulate a power loss.
@@ -71,7 +78,7 @@ def cut_after(
     """
     shutil.rmtree(bench.data)
     bench.data.mkdir()
-    for name, content in BEFORE.items():
+    for name, content in INITIAL_FILES.items():
         (bench.data / name).write_bytes(content)
         # Backdate the file: a write within the same clock tick would not change its mtime.
         os.utime(bench.data / name, (1, 1))
@@ -80,41 +87,48 @@ def cut_after(
 
 
 def test_a_change_without_a_sync_is_undone(bench: PreloadedDisk, program: str) -> None:
-    for steps in UNSYNCED:
-        changed, left, bypassed = cut_after(bench, program, f"listen {steps}")
-        assert changed != BEFORE, steps
-        assert (left, bypassed) == (BEFORE, ""), steps
+    for steps in UNSYNCED_PROGRAMS:
+        changed, surviving, bypassed = run_then_lose_power(bench, program, f"listen {steps}")
+        assert changed != INITIAL_FILES, steps
+        assert (surviving, bypassed) == (INITIAL_FILES, ""), steps
 
 
-def test_random_calls_keep_what_was_synced_last(bench: PreloadedDisk, program: str) -> None:
+def test_random_call_sequences_revert_to_the_last_sync(bench: PreloadedDisk, program: str) -> None:
     for rng in map(random.Random, seeds(6)):
         steps = [rng.choice(OPENS), rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(SYNCS)]
-        synced, left, bypassed = cut_after(bench, program, " ".join(["listen", *steps]))
-        assert (left, bypassed) == (synced, ""), steps
-        steps += [rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(NAMES)]
-        assert cut_after(bench, program, " ".join(["listen", *steps]))[1:] == (synced, ""), steps
+        synced, surviving, bypassed = run_then_lose_power(
+            bench, program, " ".join(["listen", *steps])
+        )
+        assert (surviving, bypassed) == (synced, ""), steps
+        steps += [rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(DIRECTORY_CHANGES)]
+        assert run_then_lose_power(bench, program, " ".join(["listen", *steps]))[1:] == (
+            synced,
+            "",
+        ), steps
 
 
-def test_synced_changes_stay(bench: PreloadedDisk, program: str) -> None:
+def test_synced_changes_survive_power_loss(bench: PreloadedDisk, program: str) -> None:
     for steps in (
         "open-dsync write",
         "tmpfile write link-temporary fsync",
-        *(f"{how} sync-folder" for how in NAMES),
+        *(f"{how} sync-folder" for how in DIRECTORY_CHANGES),
     ):
-        changed, left, bypassed = cut_after(bench, program, f"listen {steps}")
-        assert (left, bypassed) == (changed, ""), steps
+        changed, surviving, bypassed = run_then_lose_power(bench, program, f"listen {steps}")
+        assert (surviving, bypassed) == (changed, ""), steps
 
 
 def test_a_stream_that_seeks_back_overwrites(bench: PreloadedDisk, program: str) -> None:
     for how in ("fseek", "rewind", "fsetpos"):
-        left = cut_after(bench, program, f"fopen-anew fgetpos fwrite fsync {how} fprintf")[1]
-        assert left["a"] == b"XY", how
+        surviving = run_then_lose_power(
+            bench, program, f"fopen-anew fgetpos fwrite fsync {how} fprintf"
+        )[1]
+        assert surviving["a"] == b"XY", how
 
 
-def test_a_temporary_file_loses_what_it_has_not_synced(bench: PreloadedDisk, program: str) -> None:
+def test_a_temporary_file_loses_its_unsynced_data(bench: PreloadedDisk, program: str) -> None:
     for how in ("mkstemp", "mkostemp", "mkstemps", "mkostemps"):
-        found = cut_after(bench, program, f"{how} write rename-temporary sync-folder")
-        assert found[1:] == (BEFORE | {"a": b""}, ""), how
+        found = run_then_lose_power(bench, program, f"{how} write rename-temporary sync-folder")
+        assert found[1:] == (INITIAL_FILES | {"a": b""}, ""), how
 
 
 BYPASSES = {
@@ -139,9 +153,9 @@ def test_after_a_bypass_nothing_is_undone_and_the_reason_is_given(
     bench: PreloadedDisk, program: str
 ) -> None:
     for steps, reason in BYPASSES.items():
-        changed, left, bypassed = cut_after(bench, program, steps)
+        changed, surviving, bypassed = run_then_lose_power(bench, program, steps)
         assert reason in bypassed, steps
-        assert left == changed, steps
+        assert surviving == changed, steps
 
 
 def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(
@@ -149,62 +163,65 @@ def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(
 ) -> None:
     if bench.run(program, "ring-epoll_ctl"):
         pytest.skip("this kernel refuses io_uring")
-    assert cut_after(bench, program, "ring-epoll_ctl listen open write")[1:] == (BEFORE, "")
+    assert run_then_lose_power(bench, program, "ring-epoll_ctl listen open write")[1:] == (
+        INITIAL_FILES,
+        "",
+    )
     for steps in ("ring-fsync", "raw-ring listen", "listen raw-ring"):
-        assert "io_uring" in cut_after(bench, program, steps)[2], steps
+        assert "io_uring" in run_then_lose_power(bench, program, steps)[2], steps
 
 
 def test_a_direct_sync_is_remembered_after_a_power_loss(bench: PreloadedDisk, program: str) -> None:
-    cut_after(bench, program, "listen open raw-fsync")
+    run_then_lose_power(bench, program, "listen open raw-fsync")
     # the direct sync comes before any `listen` step
     bench.run(program, "open-append", "write", "raw-fsync")
     assert bench.cut()["a"] == b"aaaaXY"
     assert bench.bypassed
 
 
-def test_a_renamed_folder_is_no_bypass(bench: PreloadedDisk) -> None:
+def test_renaming_a_directory_is_not_a_bypass(bench: PreloadedDisk) -> None:
     (bench.data / "old").mkdir()
     (bench.data / "old" / "a").write_bytes(b"a")
     bench.python("os.rename('old/', 'new')\nopen('new/a', 'ab', 0).write(b'lost')")
     assert (bench.cut(), bench.bypassed) == ({"new/a": b"a"}, ())
 
 
-def test_a_file_that_was_open_before_the_run_began_is_no_bypass(bench: PreloadedDisk) -> None:
+def test_writing_to_a_file_opened_before_the_run_is_not_a_bypass(bench: PreloadedDisk) -> None:
     begin = bench.machine.script("begin")
     bench.python(f"f = open('a', 'ab', 0)\nf.write(b'a')\nos.system({begin!r})\nf.write(b'lost')")
     assert (bench.cut(), bench.bypassed) == ({"a": b"a"}, ())
 
 
-def test_a_bit_that_a_fault_flips_is_no_bypass(tmp_path: Path) -> None:
+def test_an_injected_bit_flip_is_not_a_bypass(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     bench = PreloadedDisk(tmp_path / "data" / "az1")
     (bench.data / "a").write_bytes(b"aaaa")
     os.utime(bench.data / "a", (1, 1))
     bench.python("")
-    assert Processes(tmp_path, [], lambda: 0).damage("az1", 0.5) == "a"
+    assert ProcessManager(tmp_path, [], lambda: 0).damage("az1", 0.5) == "a"
     assert bench.cut() != {"a": b"aaaa"}
     assert not bench.bypassed
 
 
-def test_a_file_that_the_harness_writes_is_no_bypass(bench: PreloadedDisk) -> None:
+def test_a_file_written_by_the_harness_is_not_a_bypass(bench: PreloadedDisk) -> None:
     bench.python("")
     (bench.data / "password.conf").write_bytes(b"x")
     data = str(bench.data)
     listed = subprocess.check_output(["sh", "-c", power.inspect_script(data)], text=True)
-    assert power.loss(data, *power.parse_inspection(listed), DropUnsynced()).bypassed
-    assert not power.loss(
+    assert power.plan_power_loss(data, *power.parse_inspection(listed), DropUnsynced()).bypassed
+    assert not power.plan_power_loss(
         data, *power.parse_inspection(listed), DropUnsynced(), {"password.conf"}
     ).bypassed
 
 
-def test_without_the_filter_a_server_that_never_syncs_is_suspected(
+def test_without_seccomp_a_server_that_never_syncs_counts_as_a_bypass(
     bench: PreloadedDisk, program: str
 ) -> None:
     """Without a seccomp filter, direct system calls are invisible, so syncs may have been
     missed."""
     env = Preloading()
     env.given = EnvironmentOptions(nodes=1, run_dir=bench.data)
-    for steps, bypassed in (("write", (UNWATCHED,)), ("write fsync write", ())):
+    for steps, bypassed in (("write", (UNOBSERVED_SYNCS_REASON,)), ("write fsync write", ())):
         (bench.data / "a").write_bytes(b"a")
         bench.run(program, "forbid-seccomp", "listen", "open-append", *steps.split())
         assert asyncio.run(env._discard_unsynced("n1", bench.machine)).bypassed == bypassed

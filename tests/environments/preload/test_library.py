@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from harness.redis.binaries import find_server
-from tests.conftest import require, server
+from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments.conftest import harness
 from tests.environments.preload.conftest import PreloadedDisk
-from tests.support.live import Redis, redis_server
+from tests.support.live_redis import Redis, redis_server
 
 HOUR_NS = 3600 * 10**9
 PROGRAM = r"""
@@ -47,13 +47,13 @@ int main(void) {
 
 @pytest.fixture(params=["cc", "musl-gcc"])
 def program(request: pytest.FixtureRequest, tmp_path: Path) -> str:
-    require(shutil.which(request.param) is not None, f"{request.param} is missing")
+    skip_unless_available(shutil.which(request.param) is not None, f"{request.param} is missing")
     argv = [request.param, "-xc", "-", "-o", str(tmp_path / "program")]
     subprocess.run(argv, input=PROGRAM, text=True, check=True)
     return argv[-1]
 
 
-def test_one_library_serves_glibc_and_musl(bench: PreloadedDisk, program: str) -> None:
+def test_the_same_library_works_with_glibc_and_musl(bench: PreloadedDisk, program: str) -> None:
     (bench.data / "old").write_bytes(b"x" * 50)
     bench.order("jump", 24 * HOUR_NS)
     read, error, now, written = map(int, bench.run(program).split())
@@ -85,7 +85,7 @@ for grows in (lambda: os.write(fd, b'zz'), lambda: os.pwrite(fd, b'z', 3), lambd
     assert bench.files() == {"f": b"xyc"}
 
 
-def test_a_sync_that_stalls_ends_with_the_fault(bench: PreloadedDisk) -> None:
+def test_a_stalled_sync_returns_when_the_fault_is_healed(bench: PreloadedDisk) -> None:
     bench.order("slow", 600_000)
     argv = [sys.executable, "-c", "import os; os.fsync(os.open('f', os.O_RDWR | os.O_CREAT))"]
     with subprocess.Popen(argv, env=bench.env, cwd=bench.data) as process:
@@ -97,22 +97,24 @@ def test_a_sync_that_stalls_ends_with_the_fault(bench: PreloadedDisk) -> None:
         assert process.wait(30) == 0
 
 
-def ahead(bench: PreloadedDisk) -> tuple[float, float]:
+def clock_offsets_s(bench: PreloadedDisk) -> tuple[float, float]:
     """Return lower bounds on how far a process' wall and monotonic clocks are ahead, in seconds."""
     wall, monotonic = json.loads(bench.python("print([time.time(), time.monotonic()])"))
     return wall - time.time_ns() / 1e9, monotonic - time.monotonic()
 
 
-def test_the_wall_clock_jumps_alone_and_both_drift(bench: PreloadedDisk) -> None:
+def test_a_jump_moves_only_the_wall_clock_and_drift_moves_both_clocks(bench: PreloadedDisk) -> None:
     bench.order("jump", -HOUR_NS)
-    assert ahead(bench) == (pytest.approx(-3600, abs=30), pytest.approx(0, abs=30))
+    assert clock_offsets_s(bench) == (pytest.approx(-3600, abs=30), pytest.approx(0, abs=30))
     bench.order("drift", 10**10)
     time.sleep(0.1)
-    told = bench.order("drift", 0)
-    assert told.monotonic_ns > 1000 * 10**9
-    assert told.wall_ns == told.monotonic_ns - HOUR_NS
-    assert ahead(bench) == pytest.approx((told.wall_ns / 1e9, told.monotonic_ns / 1e9), abs=30)
-    assert bench.order("calm")[-2:] == (0, told.monotonic_ns)
+    counters = bench.order("drift", 0)
+    assert counters.monotonic_ns > 1000 * 10**9
+    assert counters.wall_ns == counters.monotonic_ns - HOUR_NS
+    assert clock_offsets_s(bench) == pytest.approx(
+        (counters.wall_ns / 1e9, counters.monotonic_ns / 1e9), abs=30
+    )
+    assert bench.order("calm")[-2:] == (0, counters.monotonic_ns)
     # These waits would hang if their deadlines were interpreted on the real clock.
     bench.python("import threading\ntime.sleep(0.01)\nthreading.Event().wait(0.01)")
 
@@ -138,24 +140,28 @@ print(back)
 
 
 @pytest.mark.real
-def test_a_server_that_does_not_load_it_is_refused_before_the_run(tmp_path: Path) -> None:
+def test_a_server_that_does_not_load_the_library_is_rejected_before_the_run(tmp_path: Path) -> None:
     command = f"env -u LD_PRELOAD {find_server('redis')} --port {{port}} --bind {{host}}"
-    ran = harness(tmp_path, "--command", command, "--nodes", "1", "--nemesis", "power")
-    assert ran.code == 254
-    assert "n1 does not use the library" in ran.complaints()[0]
+    result = harness(tmp_path, "--command", command, "--nodes", "1", "--nemesis", "power")
+    assert result.code == 254
+    assert "n1 does not use the library" in result.error_lines()[0]
     assert not list(tmp_path.glob("*/*/history.jsonl"))
 
 
 @pytest.mark.real
 @pytest.mark.parametrize(("appendfsync", "code"), [("always", 0), ("everysec", 1)])
-def test_redis_keeps_what_it_syncs(tmp_path: Path, appendfsync: str, code: int) -> None:
+def test_redis_survives_power_loss_only_with_appendfsync_always(
+    tmp_path: Path, appendfsync: str, code: int
+) -> None:
     folder = tmp_path / "a folder: with more"
     folder.mkdir()
-    ran = harness(folder, "--workload", "set", "--nemesis", "rewrite,power-all", "--option",
+    result = harness(folder, "--workload", "set", "--nemesis", "rewrite,power-all", "--option",
                   "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "5",
                   "--interval", "0.8", "--rate", "200", "--seed", "1")  # fmt: skip
-    assert ran.code == code, ran.out + ran.err
-    assert ("guarantee under power-all faults is: with appendfsync always" in ran.out) == bool(code)
+    assert result.code == code, result.out + result.err
+    assert ("guarantee under power-all faults is: with appendfsync always" in result.out) == bool(
+        code
+    )
 
 
 SYNC_WITHOUT_LIBC = r"""
@@ -186,25 +192,45 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
         f'#!/bin/sh\nLD_PRELOAD="{shim} $LD_PRELOAD" exec {find_server("redis")} "$@"\n'
     )
     binary.chmod(0o700)
-    ran = harness(tmp_path, "--nodes", "1", "--binary", str(binary), "--workload", "set",
+    result = harness(tmp_path, "--nodes", "1", "--binary", str(binary), "--workload", "set",
                   "--nemesis", "power", "--option", "appendonly=yes", "--option",
                   "appendfsync=always", "--time-limit", "3", "--interval", "0.5",
                   "--seed", "1")  # fmt: skip
-    assert ran.code == code, ran.out + ran.err
-    assert ("n1: the server synced a file with a direct system call" in ran.results["why"]) == bool(
-        code
-    )
+    assert result.code == code, result.out + result.err
+    assert (
+        "n1: the server synced a file with a direct system call" in result.results["why"]
+    ) == bool(code)
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", ["redis-7.0", "valkey-9.1"])
-def test_a_monotonic_clock_that_faults_can_not_reach_is_reported(tmp_path: Path, name: str) -> None:
+def test_a_monotonic_clock_that_faults_cannot_affect_causes_a_warning(
+    tmp_path: Path, name: str
+) -> None:
     """Some builds read the CPU's counter instead of the POSIX clock, which bypasses libc."""
     with redis_server(tmp_path, version=name) as port, contextlib.closing(Redis(port)) as redis:
         reads_counter = b"monotonic_clock:POSIX" not in redis.call("INFO", "server")
-    ran = harness(tmp_path, "--nodes", "1", "--binary", str(server(name)), "--nemesis",
-                  "clock-drift", "--workload", "ttl", "--time-limit", "2", "--interval", "0.5",
-                  "--seed", "1")  # fmt: skip
+    result = harness(
+        tmp_path,
+        "--nodes",
+        "1",
+        "--binary",
+        str(require_server_binary(name)),
+        "--nemesis",
+        "clock-drift",
+        "--workload",
+        "ttl",
+        "--time-limit",
+        "2",
+        "--interval",
+        "0.5",
+        "--seed",
+        "1",
+    )
     warning = "clock-drift affected only the wall clock of n1"
-    for text in (ran.out, str(ran.results["warnings"]), (ran.folder / "report.html").read_text()):
+    for text in (
+        result.out,
+        str(result.results["warnings"]),
+        (result.folder / "report.html").read_text(),
+    ):
         assert (warning in re.sub(r"<[^>]*>", "", " ".join(text.split()))) == reads_counter

@@ -25,16 +25,16 @@ CALLS = st.one_of(
 )
 
 
-class File:
+class ModelFile:
     """The expected state of one file: its current content, and the content at its last sync."""
 
     def __init__(self) -> None:
-        self.now = self.synced = b""
-        self.had = [b""]  # every content that the file has had since its last sync
+        self.content = self.synced = b""
+        self.versions = [b""]  # every content that the file has had since its last sync
 
-    def becomes(self, content: bytes) -> None:
-        self.now = content
-        self.had.append(content)
+    def set_content(self, content: bytes) -> None:
+        self.content = content
+        self.versions.append(content)
 
 
 class Model:
@@ -48,19 +48,19 @@ class Model:
     """
 
     def __init__(self) -> None:
-        self.names: list[dict[str, File]] = [{}]
-        self.changed: list[File | None] = [None]
+        self.names: list[dict[str, ModelFile]] = [{}]
+        self.changed: list[ModelFile | None] = [None]
         self.lines: list[str] = []
 
     def rename(self, old: str | None, new: str | None) -> None:
         """Record a directory change: a rename, a creation (`old` is None) or a removal (`new` is
         None)."""
         names = dict(self.names[-1])
-        file = File() if old is None else names.pop(old)
+        file = ModelFile() if old is None else names.pop(old)
         self.names.append(names | ({} if new is None else {new: file}))
         self.changed.append(None if new is None else file)
 
-    def settle(self, upto: int) -> None:
+    def make_durable(self, upto: int) -> None:
         """Make the directory state at index `upto` durable, by dropping all earlier states."""
         del self.names[:upto], self.changed[:upto]
         self.changed[0] = None
@@ -78,25 +78,27 @@ class Model:
             self.lines.append(f"open({name!r}, 'ab').close()")
         file, fill = self.names[-1][name], bytes([65 + len(self.lines) % 26])
         if what == "append":
-            file.becomes(file.now + fill * other)
+            file.set_content(file.content + fill * other)
             self.lines.append(f"open({name!r}, 'ab', 0).write({fill} * {other})")
         elif what == "overwrite":
-            file.becomes(fill * other + file.now[other:])
+            file.set_content(fill * other + file.content[other:])
             self.lines.append(f"open({name!r}, 'r+b', 0).write({fill} * {other})")
         elif what == "anew":
-            file.becomes(b"")
-            file.becomes(fill * other)
+            file.set_content(b"")
+            file.set_content(fill * other)
             self.lines.append(f"open({name!r}, 'wb', 0).write({fill} * {other})")
         elif what == "cut":
-            file.becomes(file.now[:other])
-            self.lines.append(f"os.truncate({name!r}, {len(file.now)})")
+            file.set_content(file.content[:other])
+            self.lines.append(f"os.truncate({name!r}, {len(file.content)})")
         elif what == "sync":
-            file.synced, file.had = file.now, [file.now]
+            file.synced, file.versions = file.content, [file.content]
             # Syncing a file also persists the directory changes up to the one that named the file.
-            self.settle(max(i for i, its in enumerate(self.changed) if not i or its is file))
+            self.make_durable(
+                max(i for i, candidate in enumerate(self.changed) if not i or candidate is file)
+            )
             self.lines.append(f"os.fdatasync(os.open({name!r}, os.O_RDONLY))")
         elif what == "sync-folder":
-            self.settle(len(self.names) - 1)
+            self.make_durable(len(self.names) - 1)
             self.lines.append("os.fsync(os.open('.', os.O_RDONLY))")
         elif what == "remove":
             self.rename(name, None)
@@ -106,16 +108,17 @@ class Model:
             self.lines.append(f"os.rename({name!r}, {other!r})")
 
 
-def is_valid_after_power_loss(content: bytes, file: File) -> bool:
+def is_valid_after_power_loss(content: bytes, file: ModelFile) -> bool:
     """Return whether a power loss may leave this content in the file.
 
     Each byte must equal the byte at that offset in some version since the last sync, and the
     content must be at least as long as the shortest of those versions.
     """
     had = (
-        any(its[i : i + 1] == content[i : i + 1] for its in file.had) for i in range(len(content))
+        any(candidate[i : i + 1] == content[i : i + 1] for candidate in file.versions)
+        for i in range(len(content))
     )
-    return all(had) and len(content) >= min(map(len, file.had))
+    return all(had) and len(content) >= min(map(len, file.versions))
 
 
 @settings(max_examples=amount(25, 300))
@@ -191,7 +194,7 @@ os.fsync(fd)
 """
 
 
-def test_sync_after_a_failed_sync_falsely_succeeds(bench: PreloadedDisk) -> None:
+def test_sync_after_a_failed_sync_succeeds_although_data_is_lost(bench: PreloadedDisk) -> None:
     bench.order("sync", 1)
     assert bench.python(SYNCS_TWICE) == "Input/output error\n"
     assert bench.files() == {"log": b"a" * 5000 + b"b" * 100}
@@ -209,12 +212,12 @@ def test_sync_after_a_failed_sync_falsely_succeeds(bench: PreloadedDisk) -> None
         "mmap.mmap(os.open('f', os.O_RDWR), 4).flush()",
     ],
 )
-def test_what_is_synced_in_other_ways_stays(bench: PreloadedDisk, code: str) -> None:
+def test_data_synced_without_fsync_survives_power_loss(bench: PreloadedDisk, code: str) -> None:
     bench.python(code)
     assert bench.cut() == {"f": b"kept"}
 
 
-def test_a_file_comes_back_with_its_folder(bench: PreloadedDisk) -> None:
+def test_power_loss_restores_a_removed_file_and_its_directory(bench: PreloadedDisk) -> None:
     (bench.data / "old").mkdir()
     (bench.data / "old" / "a").write_bytes(b"a")
     bench.python("os.remove('old/a')\nos.rmdir('old')")
@@ -229,14 +232,14 @@ def test_data_written_before_the_run_survives_power_loss(bench: PreloadedDisk) -
     assert bench.cut() == {"f": b"from a backup"}
 
 
-def test_files_elsewhere_are_left_alone(bench: PreloadedDisk) -> None:
-    beside = Path(f"{bench.data}-beside")
+def test_files_outside_the_data_directory_are_not_affected(bench: PreloadedDisk) -> None:
+    outside = Path(f"{bench.data}-beside")
     bench.order("write", 1)
-    bench.python(f"open({str(beside)!r}, 'wb', 0).write(b'mine')")
+    bench.python(f"open({str(outside)!r}, 'wb', 0).write(b'mine')")
     bench.cut()
-    assert beside.read_bytes() == b"mine"
+    assert outside.read_bytes() == b"mine"
 
 
-def test_a_journal_that_can_not_be_written_is_noticed(bench: PreloadedDisk) -> None:
+def test_an_unwritable_journal_is_reported(bench: PreloadedDisk) -> None:
     bench.python("os.remove('.harness/journal')\nos.fsync(os.open('f', os.O_RDWR | os.O_CREAT))")
     assert bench.order().unrecorded

@@ -32,7 +32,7 @@ from harness.running.phases import recording_phases
 from harness.running.resolving import workload_of
 from harness.spec import Spec
 from harness.testing.controller import FaultController
-from tests.conftest import server
+from tests.conftest import require_server_binary
 from tests.redis.application.write_examples import (
     DATABASES,
     EXAMPLES,
@@ -45,13 +45,17 @@ pytestmark = pytest.mark.real
 
 Outcome = Literal["lost", "not checkable", "passed"]
 OUTCOMES = get_args(Outcome)
-MAX_NOT_CHECKABLE = 0.05
+MAX_NOT_CHECKABLE_FRACTION = 0.05
 # FLUSHALL overwrites the other lost writes, and all libraries count as one key, so these commands
 # need failovers of their own.
-SEPARATE = (("FLUSHALL", "FUNCTION|FLUSH"), ("FUNCTION|DELETE",), ("FUNCTION|RESTORE",))
+SEPARATE_FAILOVER_GROUPS = (
+    ("FLUSHALL", "FUNCTION|FLUSH"),
+    ("FUNCTION|DELETE",),
+    ("FUNCTION|RESTORE",),
+)
 
 
-class Client:
+class RawClient:
     """A connection that returns replies as they are, and never retries."""
 
     def __init__(self, port: int) -> None:
@@ -65,7 +69,7 @@ class Client:
         self._connection.disconnect()
 
 
-class Examples:
+class WriteExamples:
     """The example write commands that one server binary supports.
 
     Attributes:
@@ -75,7 +79,7 @@ class Examples:
     def __init__(self, binary: Path, port: int) -> None:
         """Query a running server of this binary on `port`. It is also the target of MIGRATE."""
         self.binary = binary
-        with contextlib.closing(Client(port)) as client:
+        with contextlib.closing(RawClient(port)) as client:
             commands = client("COMMAND")
             client("SET", "dumped", "x")
             client("FUNCTION", "LOAD", *shlex.split(RESTORED_LIBRARY))
@@ -88,13 +92,13 @@ class Examples:
         writes = {command[0].decode().upper() for command in commands if b"write" in command[2]}
         self.names = sorted((writes | {"EVAL", "EVALSHA", "FCALL"}) - WITHOUT_EXAMPLE.keys())
 
-    def send(self, client: Client, names: Sequence[str], part: slice) -> None:
+    def send(self, client: RawClient, names: Sequence[str], part: slice) -> None:
         """Send the slice `part` of the commands of each named example."""
         for name in names:
             values = {**self._values, "K": key_of(name), "S": f"{key_of(name)}:second"}
             client("SELECT", DATABASES.get(name, 0))
             for command in EXAMPLES[name].split(";")[part]:
-                client(*(values.get(word, word) for word in shlex.split(command)))
+                client(*(values.get(argument, argument) for argument in shlex.split(command)))
 
 
 def key_of(name: str) -> str:
@@ -102,15 +106,15 @@ def key_of(name: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def examples(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Examples]:
-    binary = Path(os.environ.get("HARNESS_REDIS_SERVER") or server("redis-7.0"))
+def examples(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WriteExamples]:
+    binary = Path(os.environ.get("HARNESS_REDIS_SERVER") or require_server_binary("redis-7.0"))
     with contextlib.closing(Servers(tmp_path_factory.mktemp("auxiliary"), binary)) as servers:
         servers.start(port := servers.ports.take())
-        yield Examples(binary, port)
+        yield WriteExamples(binary, port)
 
 
-def fail_over(
-    examples: Examples, names: Sequence[str], folder: Path, *, lossy: bool = True
+def run_examples_with_failover(
+    examples: WriteExamples, names: Sequence[str], folder: Path, *, lossy: bool = True
 ) -> Recorded:
     """Run the named examples and then a failover, and return the history.
 
@@ -118,7 +122,7 @@ def fail_over(
     lost.
     """
 
-    def replicate(client: Client) -> None:
+    def replicate(client: RawClient) -> None:
         # WAIT covers only writes that are replicated, so end with a write that always is.
         client("SET", "replicated", 1)
         assert client("WAIT", 1, 100_000) == 1
@@ -127,7 +131,7 @@ def fail_over(
         env = environment_of(run)
         async with recorded(run, env):
             database = FaultController(run)
-            with contextlib.closing(Client(env.public_address("n1")[1])) as client:
+            with contextlib.closing(RawClient(env.public_address("n1")[1])) as client:
                 await asyncio.to_thread(examples.send, client, names, slice(-1))
                 await asyncio.to_thread(replicate, client)
                 if lossy:
@@ -145,7 +149,7 @@ def fail_over(
     return Recorded(read_history(run.history)[0], run.read_record())
 
 
-def reported(recorded: Recorded, names: Sequence[str]) -> dict[str, Outcome]:
+def reported_outcomes(recorded: Recorded, names: Sequence[str]) -> dict[str, Outcome]:
     """Check a history, and return how it reports the write of each example."""
     assert recorded.record is not None
     checks = workload_of(recorded.record).claims()
@@ -155,17 +159,21 @@ def reported(recorded: Recorded, names: Sequence[str]) -> dict[str, Outcome]:
     assert losses.valid is False or not lost
     assert coverage.valid == UNKNOWN or not unchecked
 
-    def has(entries: Sequence[Any], name: str) -> bool:
+    def mentions_example(entries: Sequence[Any], name: str) -> bool:
         command = "EVALSHA" if name == "EVAL" else name.partition("|")[0]
         return any(each["command"] == command and key_of(name) in each["keys"] for each in entries)
 
     return {
-        name: "lost" if has(lost, name) else "not checkable" if has(unchecked, name) else "passed"
+        name: "lost"
+        if mentions_example(lost, name)
+        else "not checkable"
+        if mentions_example(unchecked, name)
+        else "passed"
         for name in names
     }
 
 
-class OneExample(Recorded):
+class SingleExampleHistory(Recorded):
     """The part of a history that concerns one example.
 
     In the whole history, one key proves that the failover lost writes, and the checker infers the
@@ -178,14 +186,19 @@ class OneExample(Recorded):
         self.pairs = [pair for pair in whole.pairs if key_of(name) in str(pair.invoke.value[0])]
 
 
-def lose(examples: Examples, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
+def lose_writes_and_check(
+    examples: WriteExamples, names: Sequence[str], folder: Path
+) -> dict[str, Outcome]:
     """Lose the writes of the named examples in one failover, and return how each is reported.
 
     Each example is checked both within the whole history and alone. The worse outcome counts.
     """
-    recorded = fail_over(examples, names, folder)
-    together = reported(recorded, names)
-    alone = {name: reported(OneExample(recorded, name), [name])[name] for name in names}
+    recorded = run_examples_with_failover(examples, names, folder)
+    together = reported_outcomes(recorded, names)
+    alone = {
+        name: reported_outcomes(SingleExampleHistory(recorded, name), [name])[name]
+        for name in names
+    }
     return {name: max(together[name], alone[name], key=OUTCOMES.index) for name in names}
 
 
@@ -194,36 +207,42 @@ def assert_reported(outcomes: Mapping[str, Outcome]) -> None:
     lost, not_checkable, passed = by_outcome.values()
     print(f"{len(lost)} lost, not checkable: {not_checkable}, passed: {passed}")
     assert not passed
-    assert len(not_checkable) <= MAX_NOT_CHECKABLE * len(outcomes), not_checkable
+    assert len(not_checkable) <= MAX_NOT_CHECKABLE_FRACTION * len(outcomes), not_checkable
 
 
-def main_examples(examples: Examples) -> list[str]:
-    return [name for name in examples.names if not any(name in each for each in SEPARATE)]
+def main_examples(examples: WriteExamples) -> list[str]:
+    return [
+        name
+        for name in examples.names
+        if not any(name in each for each in SEPARATE_FAILOVER_GROUPS)
+    ]
 
 
-def test_every_write_command_has_an_example(examples: Examples) -> None:
+def test_every_write_command_has_an_example(examples: WriteExamples) -> None:
     assert set(examples.names) <= EXAMPLES.keys()
 
 
-def test_the_loss_of_any_write_is_reported(examples: Examples, tmp_path: Path) -> None:
-    assert_reported(lose(examples, main_examples(examples), tmp_path / "run"))
+def test_the_loss_of_any_write_is_reported(examples: WriteExamples, tmp_path: Path) -> None:
+    assert_reported(lose_writes_and_check(examples, main_examples(examples), tmp_path / "run"))
 
 
 @pytest.mark.soak
-def test_including_the_writes_that_need_their_own_failover(
-    examples: Examples, tmp_path: Path
+def test_losses_are_also_reported_for_writes_that_need_a_separate_failover(
+    examples: WriteExamples, tmp_path: Path
 ) -> None:
     outcomes: dict[str, Outcome] = {}
-    for number, names in enumerate((main_examples(examples), *SEPARATE)):
-        outcomes |= lose(examples, names, tmp_path / str(number))
+    for number, names in enumerate((main_examples(examples), *SEPARATE_FAILOVER_GROUPS)):
+        outcomes |= lose_writes_and_check(examples, names, tmp_path / str(number))
     assert sorted(outcomes) == examples.names
     assert_reported(outcomes)
 
 
 @pytest.mark.soak
-def test_a_lossless_failover_is_not_invalid(examples: Examples, tmp_path: Path) -> None:
-    recorded = fail_over(examples, main_examples(examples), tmp_path / "run", lossy=False)
-    outcomes = reported(recorded, main_examples(examples))
+def test_a_lossless_failover_is_not_invalid(examples: WriteExamples, tmp_path: Path) -> None:
+    recorded = run_examples_with_failover(
+        examples, main_examples(examples), tmp_path / "run", lossy=False
+    )
+    outcomes = reported_outcomes(recorded, main_examples(examples))
     assert "lost" not in outcomes.values()
     assert outcomes["XGROUP|DELCONSUMER"] == "passed"
     assert pipeline.judge(Run(tmp_path / "run")).results.valid is not False

@@ -28,7 +28,7 @@ _SCRIPT: Final = "\"return redis.call('INCR', KEYS[1])\""
 _SCRIPT_SHA: Final = "61636018f4e6b5817b89791bbed242f93fa089e3"
 
 
-def _library(name: str) -> str:
+def _function_library_source(name: str) -> str:
     function = "function(keys) return redis.call('INCR', keys[1]) end"
     return f"\"#!lua name={name}\nredis.register_function('{name}', {function})\""
 
@@ -172,11 +172,13 @@ EXAMPLES: Final = {
     # Scripts, which COMMAND does not flag as writes
     "EVAL": f"{_STRING}; EVAL {_SCRIPT} 1 K",
     "EVALSHA": f"{_STRING}; SCRIPT LOAD {_SCRIPT}; EVALSHA {_SCRIPT_SHA} 1 K",
-    "FCALL": f"{_STRING}; FUNCTION LOAD {_library('called')}; FCALL called 1 K",
+    "FCALL": f"{_STRING}; FUNCTION LOAD {_function_library_source('called')}; FCALL called 1 K",
     # Functions
-    "FUNCTION|DELETE": f"FUNCTION LOAD {_library('deleted')}; FUNCTION DELETE deleted",
-    "FUNCTION|FLUSH": f"FUNCTION LOAD {_library('flushed')}; FUNCTION FLUSH",
-    "FUNCTION|LOAD": f"FUNCTION LOAD {_library('loaded')}",
+    "FUNCTION|DELETE": (
+        f"FUNCTION LOAD {_function_library_source('deleted')}; FUNCTION DELETE deleted"
+    ),
+    "FUNCTION|FLUSH": f"FUNCTION LOAD {_function_library_source('flushed')}; FUNCTION FLUSH",
+    "FUNCTION|LOAD": f"FUNCTION LOAD {_function_library_source('loaded')}",
     "FUNCTION|RESTORE": "FUNCTION RESTORE LIBRARIES",
     # Whole databases
     "FLUSHALL": f"{_STRING}; FLUSHALL",
@@ -184,7 +186,7 @@ EXAMPLES: Final = {
     "SWAPDB": f"{_STRING}; SWAPDB 2 3",
 }
 DATABASES: Final = {"FLUSHDB": 1, "SWAPDB": 2}  # the other examples use database 0
-RESTORED_LIBRARY: Final = _library("restored")
+RESTORED_LIBRARY: Final = _function_library_source("restored")
 WITHOUT_EXAMPLE: Final = {
     "CLUSTER|FLUSHSLOT": "an administrative command that only a cluster accepts",
     "PFDEBUG": "a debugging command that changes the encoding of a value, not its content",

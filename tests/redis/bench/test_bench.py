@@ -29,10 +29,10 @@ from harness.redis.bench.measure import (
 )
 from harness.redis.bench.page import render
 from harness.redis.bench.paper_comparison import compare_with_paper
-from tests.cli.test_command_line import heed_ctrl_c
-from tests.conftest import processes_of, server
+from tests.cli.test_command_line import restore_signal_handlers
+from tests.conftest import processes_using_folder, require_server_binary
 from tests.support.conditions import wait_until
-from tests.support.live import Redis, redis_server
+from tests.support.live_redis import Redis, redis_server
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def port(tmp_path: Path) -> Iterator[int]:
         yield number
 
 
-def counted(port: int, command: str) -> int:
+def command_call_count(port: int, command: str) -> int:
     redis = Redis(port)
     info = redis.call("INFO", "commandstats").decode()
     redis.close()
@@ -52,13 +52,13 @@ def counted(port: int, command: str) -> int:
 @pytest.mark.real
 def test_every_request_is_sent_answered_and_counted(port: int) -> None:
     for clients, percent in ((1, 100), (7, 0), (20, 80)):
-        before = counted(port, "get"), counted(port, "set")
+        before = command_call_count(port, "get"), command_call_count(port, "set")
         began = time.monotonic()
         took_s, reads, writes, slices, errors, _ = _core.load(
             "127.0.0.1", port, clients, 0.5, percent, 100, 1000, 0.0, 1
         )
         elapsed_s = time.monotonic() - began
-        after = counted(port, "get"), counted(port, "set")
+        after = command_call_count(port, "get"), command_call_count(port, "set")
         assert (reads[0], writes[0]) == (after[0] - before[0], after[1] - before[1])
         assert sum(count for count, _ in slices) == reads[0] + writes[0] >= clients
         assert errors == 0
@@ -82,7 +82,7 @@ def test_latency_at_a_fixed_rate_includes_a_stall_of_the_server(tmp_path: Path) 
         redis.close()
 
         def stall() -> None:
-            wait_until(lambda: counted(port, "get") > 10)
+            wait_until(lambda: command_call_count(port, "get") > 10)
             os.kill(pid, signal.SIGSTOP)
             time.sleep(0.4)
             os.kill(pid, signal.SIGCONT)
@@ -122,14 +122,14 @@ def test_a_server_that_does_not_listen_or_shuts_down_is_an_error(tmp_path: Path)
         redis = Redis(port)
 
         def shut_down() -> None:
-            wait_until(lambda: counted(port, "set") > 10)
+            wait_until(lambda: command_call_count(port, "set") > 10)
             redis.send("SHUTDOWN", "NOSAVE")
 
-        ending = threading.Thread(target=shut_down)
-        ending.start()
+        shutdown_thread = threading.Thread(target=shut_down)
+        shutdown_thread.start()
         with pytest.raises(RuntimeError, match=r"closed a connection|broke"):
             _core.load("127.0.0.1", port, 4, 60.0, 0, 10, 10, 0.0, 1)
-        ending.join()
+        shutdown_thread.join()
         redis.close()
     with pytest.raises(ValueError, match="more than 0"):
         _core.load("127.0.0.1", 1, 0, 1.0, 0, 1, 1, 0.0, 1)
@@ -149,7 +149,9 @@ def point(server: str, mix: str, rate: float, p50: float) -> Point:
                  writes=writes)  # fmt: skip
 
 
-def away(round_trip_ms: float, write: float, clean: float, hot: float) -> RemoteLogPoint:
+def remote_log_point(
+    round_trip_ms: float, write: float, clean: float, hot: float
+) -> RemoteLogPoint:
     """Return a measurement with a remote log. `write`, `clean` and `hot` are median latencies.
 
     `hot` is for reads of keys with a pending write, and `clean` for other reads.
@@ -158,15 +160,15 @@ def away(round_trip_ms: float, write: float, clean: float, hot: float) -> Remote
                 reads=latency(clean), hot=latency(hot))  # fmt: skip
 
 
-def spike(server: str, longest_ms: float, fork_ms: float | None) -> SnapshotLatencies:
+def snapshot_latencies(server: str, longest_ms: float, fork_ms: float | None) -> SnapshotLatencies:
     slices = [(i * 0.05, longest_ms if i == 60 else 2.0) for i in range(120)]
     return SnapshotLatencies(
         server=server, memory_mb=1000, begins_s=2.9, ends_s=4.0, longest=slices, fork_ms=fork_ms
     )
 
 
-def results(**changed: object) -> Results:
-    made = Results(
+def sample_results(**changed: object) -> Results:
+    defaults = Results(
         plan=Plan(servers=["memorydb", "redis"], clients=[10], sizes=[100], keys=10, seconds=1.0,
                   spike_mb=1),
         machine="a machine",
@@ -176,14 +178,14 @@ def results(**changed: object) -> Results:
             point("memorydb", "SET", 60_000, 2.0), point("redis", "SET", 100_000, 0.1),
             point("memorydb", "80:20", 60_000, 2.0), point("redis", "80:20", 100_000, 0.1),
         ],
-        spikes=[spike("memorydb", 2.5, None), spike("redis", 30.0, 28.0)],
-        away=[away(0, 2.0, 0.1, 2.0), away(20, 22.5, 0.1, 21.0)],
+        spikes=[snapshot_latencies("memorydb", 2.5, None), snapshot_latencies("redis", 30.0, 28.0)],
+        away=[remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.5, 0.1, 21.0)],
     )  # fmt: skip
-    return msgspec.structs.replace(made, **changed)
+    return msgspec.structs.replace(defaults, **changed)
 
 
-def test_the_shapes_of_the_memorydb_paper_are_found() -> None:
-    found = compare_with_paper(results())
+def test_results_like_those_of_the_memorydb_paper_pass_every_comparison() -> None:
+    found = compare_with_paper(sample_results())
     assert len(found) == 10
     assert all(shape.holds for shape in found), [s for s in found if not s.holds]
 
@@ -191,24 +193,29 @@ def test_the_shapes_of_the_memorydb_paper_are_found() -> None:
 @pytest.mark.parametrize(
     ("changed", "what"),
     [
-        ({"spikes": [spike("memorydb", 30.0, None)]}, "off-box"),
-        ({"spikes": [spike("redis", 3.0, 28.0)]}, "BGSAVE"),
-        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 2.5, 0.1, 21.0)]}, "one round trip"),
-        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 22.0, 20.0, 21.0)]}, "does not wait for"),
-        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 22.0, 0.1, 0.2)]}, "pending write waits"),
+        ({"spikes": [snapshot_latencies("memorydb", 30.0, None)]}, "off-box"),
+        ({"spikes": [snapshot_latencies("redis", 3.0, 28.0)]}, "BGSAVE"),
+        ({"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 2.5, 0.1, 21.0)]},
+         "one round trip"),
+        ({"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.0, 20.0, 21.0)]},
+         "does not wait for"),
+        ({"away": [remote_log_point(0, 2.0, 0.1, 2.0), remote_log_point(20, 22.0, 0.1, 0.2)]},
+         "pending write waits"),
         ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
           + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Peak reads"),
         ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
           + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Write latency"),
     ],
 )  # fmt: skip
-def test_a_shape_that_the_results_lack_does_not_hold(changed: dict[str, object], what: str) -> None:
-    found = {shape.what: shape.holds for shape in compare_with_paper(results(**changed))}
+def test_results_that_differ_from_the_paper_fail_the_matching_comparison(
+    changed: dict[str, object], what: str
+) -> None:
+    found = {shape.what: shape.holds for shape in compare_with_paper(sample_results(**changed))}
     assert [holds for name, holds in found.items() if what in name] == [False]
 
 
 def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_path: Path) -> None:
-    html = render(results())
+    html = render(sample_results())
     assert "Redis &lt;7&gt;" in html
     assert "://" not in html.replace("http://www.w3.org", "")
     (tmp_path / "bench.html").write_text(html)
@@ -221,29 +228,29 @@ def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_p
 
 
 @pytest.mark.real
-def test_a_small_benchmark(
+def test_a_small_benchmark_writes_its_results_and_page(
     tmp_path: Path, nothing_left: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    server("redis-7.0")
-    for what, seconds in (
+    require_server_binary("redis-7.0")
+    for constant, seconds in (
         ("WARM_UP_S", 0.1),
         ("REMOTE_LOG_DURATION_S", 1.0),
         ("SNAPSHOT_MARGIN_S", 1.0),
     ):
-        monkeypatch.setattr(measure, what, seconds)
+        monkeypatch.setattr(measure, constant, seconds)
     code = run_command(
         ["bench", "--servers", "memorydb,redis", "--clients", "4", "--sizes", "100", "--keys",
          "2000", "--seconds", "0.2", "--snapshot-mb", "5", "--results", str(tmp_path / "r")]
     )  # fmt: skip
     assert code == 0
-    (made,) = (tmp_path / "r" / "bench").iterdir()
-    saved = msgspec.json.decode((made / "bench.json").read_bytes(), type=Results)
+    (output_folder,) = (tmp_path / "r" / "bench").iterdir()
+    saved = msgspec.json.decode((output_folder / "bench.json").read_bytes(), type=Results)
     assert len(saved.points) == 2 * 3
     assert all(p.rate > 0 for p in saved.points)
     assert {s.server for s in saved.spikes} == {"memorydb", "redis"}
     assert [a.round_trip_ms for a in saved.away] == [0, 5, 20]
     assert saved.away[-1].writes.p50 > 20
-    assert (made / "bench.html").exists()
+    assert (output_folder / "bench.html").exists()
 
 
 @pytest.mark.parametrize(
@@ -255,7 +262,7 @@ def test_a_small_benchmark(
         (["--sizes", "0"], "--sizes 0: expected positive integers"),
     ],
 )
-def test_wrong_options_are_one_line_of_error(
+def test_invalid_options_print_a_one_line_error(
     options: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["bench", *options]) == 254
@@ -264,28 +271,28 @@ def test_wrong_options_are_one_line_of_error(
     assert err.count("\n") == 1
 
 
-def started(folder: Path, *words: str) -> subprocess.Popen[str]:
+def start_benchmark(folder: Path, *options: str) -> subprocess.Popen[str]:
     """Start a benchmark with its data in a folder, and wait until it measures reads."""
     process = subprocess.Popen(
         [sys.executable, "-m", "harness", "bench", "--servers", "redis", "--clients", "1",
          "--sizes", "10", "--keys", "10", "--snapshot-mb", "0", "--results", str(folder / "r"),
-         *words],
+         *options],
         env=os.environ | {"TMPDIR": str(folder)}, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, preexec_fn=heed_ctrl_c,
+        stdout=subprocess.PIPE, stderr=subprocess.PIPE, preexec_fn=restore_signal_handlers,
     )  # fmt: skip
     assert process.stdout is not None
     assert "10 keys" in process.stdout.readline()
-    (listener,) = [p for p in processes_of(folder) if "redis-server" in p]
-    wait_until(lambda: counted(int(listener.rpartition(":")[2].split()[0]), "get"))
+    (listener,) = [p for p in processes_using_folder(folder) if "redis-server" in p]
+    wait_until(lambda: command_call_count(int(listener.rpartition(":")[2].split()[0]), "get"))
     return process
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_ends_it_at_once_and_nothing_is_left(
+def test_a_signal_stops_the_benchmark_promptly_and_cleans_up(
     nothing_left: Path, sent: signal.Signals
 ) -> None:
-    process = started(nothing_left, "--seconds", "60")
+    process = start_benchmark(nothing_left, "--seconds", "60")
     process.send_signal(sent)
     # Without the signal, each of several loads would run for 60 s.
     _, err = process.communicate(timeout=60)
@@ -294,9 +301,9 @@ def test_a_signal_ends_it_at_once_and_nothing_is_left(
 
 
 @pytest.mark.real
-def test_a_server_that_dies_is_one_line_of_error(nothing_left: Path) -> None:
-    process = started(nothing_left, "--seconds", "60")
-    (server_process,) = [p for p in processes_of(nothing_left) if "redis-server" in p]
+def test_a_server_crash_prints_a_one_line_error(nothing_left: Path) -> None:
+    process = start_benchmark(nothing_left, "--seconds", "60")
+    (server_process,) = [p for p in processes_using_folder(nothing_left) if "redis-server" in p]
     os.kill(int(server_process.split()[0]), signal.SIGKILL)
     _, err = process.communicate(timeout=60)
     assert process.returncode == 255

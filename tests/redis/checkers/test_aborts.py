@@ -7,7 +7,7 @@ import pytest
 from harness.history.events import Primaries, operations
 from harness.history.operations import History, Op, OpType
 from harness.history.recorded import Recorded
-from harness.redis.checkers.watch_aborts import NEEDLESS, JustifiedAborts
+from harness.redis.checkers.watch_aborts import NEEDLESS_ABORT, JustifiedAborts
 
 ERROR = "WATCH abort"
 
@@ -24,7 +24,7 @@ ERROR = "WATCH abort"
         (1, 2, 3, "ok", False),  # a write to a key that was not watched
     ],
 )
-def test_only_a_write_of_a_watched_key_is_a_reason(
+def test_only_a_write_to_a_watched_key_justifies_an_abort(
     key: int, call: int, end: int, type: OpType, valid: bool
 ) -> None:
     watched, written = [7, [["r", 0, None], ["w", 1, 5]]], [7, [["w", key, 4]]]
@@ -40,7 +40,7 @@ def test_only_a_write_of_a_watched_key_is_a_reason(
         ops.append(op)
     verdict = JustifiedAborts(ERROR).check(Recorded(ops))
     assert verdict.valid is valid
-    assert verdict.evidence.get("violations") == (None if valid else {NEEDLESS: 1})
+    assert verdict.evidence.get("violations") == (None if valid else {NEEDLESS_ABORT: 1})
 
 
 @pytest.mark.parametrize(("replaced_at", "valid"), [(5, "unknown"), (20, False)])

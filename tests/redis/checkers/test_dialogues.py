@@ -15,22 +15,22 @@ from harness.history.dialogues import HANG_UP, REFUSED, Step, StepResult, Transc
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
-from harness.redis.checkers.dialogues import (
+from harness.redis.checkers.multi_connection_scenarios import (
     CONTRADICTION,
     REPLY_AFTER_CLUSTERDOWN,
     LinearizableScenarios,
 )
 from harness.redis.workloads.server_info import model_of
-from tests.support.claims import MS, record
+from tests.support.history_builders import MS, make_run_record
 
-BEGIN, TOOK = 1000 * MS, 1000 * MS
-SLOW = FaultBegan(fault="slow-disk", did={"fsync_ms": 50})
-CUT = FaultBegan(fault="partition", did={})
-MOVE = FaultBegan(fault="move-slots", did={})
+BEGIN, DURATION = 1000 * MS, 1000 * MS
+SLOW_DISK = FaultBegan(fault="slow-disk", did={"fsync_ms": 50})
+PARTITION = FaultBegan(fault="partition", did={})
+SLOT_MIGRATION = FaultBegan(fault="move-slots", did={})
 _STEP = re.compile(r"(\w) (\d+)-(\d*) (.*?)(?: => (.*))?")
 
 
-def reply_of(text: str | None) -> Any:
+def parse_reply(text: str | None) -> Any:
     """Parse a reply in the notation of these tests.
 
     `!CODE` is an error, `:1` an integer, `[a,b]` an array, and `<a;b>` the replies of a
@@ -39,38 +39,42 @@ def reply_of(text: str | None) -> Any:
     if text is None or text == "nil":
         return None
     if text[0] == "<":
-        return {"of": [reply_of(each) for each in text[1:-1].split(";")]}
+        return {"of": [parse_reply(each) for each in text[1:-1].split(";")]}
     if text[0] == "[":
-        return [reply_of(each) for each in text[1:-1].split(",")]
+        return [parse_reply(each) for each in text[1:-1].split(",")]
     if text[0] == "!":
         return [["error", text[1:]]]
     return int(text[1:]) if text[0] == ":" else text
 
 
-def dialogue(number: int, text: str, **more: Any) -> list[Op]:
+def scenario_operations(number: int, text: str, **more: Any) -> list[Op]:
     """Return the invocation and the completion of the scenario that `text` describes.
 
     Each line is `CONNECTION SENT-REPLIED COMMAND => REPLY`, with times in ms. For example: `a 0-1
     SET k 1 => OK`.
     """
-    steps, heard = [], []
+    steps, step_results = [], []
     for line in text.strip().splitlines():
-        name, sent, answered, words, reply = _STEP.fullmatch(line.strip()).groups()
-        script = "declared" if words.startswith("EVAL ") else ""
-        said = [words] if words == HANG_UP else words.removeprefix("EVAL ").split()
-        steps.append(Step(name, [said], script=script))
-        heard.append(StepResult(int(sent) * 1000, int(answered) * 1000 if answered else None,
-                           reply_of(reply)))  # fmt: skip
+        name, sent, answered, command, reply = _STEP.fullmatch(line.strip()).groups()
+        script = "declared" if command.startswith("EVAL ") else ""
+        arguments = [command] if command == HANG_UP else command.removeprefix("EVAL ").split()
+        steps.append(Step(name, [arguments], script=script))
+        step_results.append(StepResult(int(sent) * 1000, int(answered) * 1000 if answered else None,
+                           parse_reply(reply)))  # fmt: skip
     nodes = {step.line: "n1" for step in steps}
-    transcript = Transcript(heard=heard, nodes=nodes, began_ms=10**12, took=TOOK // 1000, **more)
-    asked, told = (msgspec.json.decode(msgspec.json.encode(each)) for each in (steps, transcript))
+    transcript = Transcript(
+        heard=step_results, nodes=nodes, began_ms=10**12, took=DURATION // 1000, **more
+    )
+    steps_json, transcript_json = (
+        msgspec.json.decode(msgspec.json.encode(each)) for each in (steps, transcript)
+    )
     return [
-        Op(0, BEGIN, "invoke", number, "dialogue", [number, asked]),
-        Op(0, BEGIN + TOOK, "ok", number, "dialogue", [number, told], node="n1"),
+        Op(0, BEGIN, "invoke", number, "dialogue", [number, steps_json]),
+        Op(0, BEGIN + DURATION, "ok", number, "dialogue", [number, transcript_json], node="n1"),
     ]
 
 
-def judged(
+def check_scenarios(
     *texts: str,
     fault: FaultBegan | None = None,
     fault_at: int = 0,
@@ -80,23 +84,25 @@ def judged(
     closes: bool = False,
     **more,
 ) -> Verdict:
-    ops = [op for number, text in enumerate(texts) for op in dialogue(number, text, **more)]
+    ops = [
+        op for number, text in enumerate(texts) for op in scenario_operations(number, text, **more)
+    ]
     if fault is not None:
         ops += events.operations(fault, None, 0, fault_at)
-        ops += events.operations(FaultEnded(fault=fault.fault), None, 0, 3 * TOOK)
-    ops += events.operations(events.Ended(), None, 0, 4 * TOOK)
+        ops += events.operations(FaultEnded(fault=fault.fault), None, 0, 3 * DURATION)
+    ops += events.operations(events.Ended(), None, 0, 4 * DURATION)
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
     claim = LinearizableScenarios(model_of(server), logged=logged, closes=closes)
-    run = record(clock_error_ms=1)
+    run = make_run_record(clock_error_ms=1)
     if simulated:
         environment = EnvironmentInfo(environment="simulated", simulated=True)
         run = msgspec.structs.replace(run, environment=environment)
     return claim.check(Recorded(History(ops), run))
 
 
-def kinds(verdict: Verdict) -> list[str]:
+def violation_types(verdict: Verdict) -> list[str]:
     return list(verdict.evidence.get("violations", ()))
 
 
@@ -160,12 +166,14 @@ CASES = {
 
 
 @pytest.mark.parametrize(("text", "right", "wrong"), CASES.values(), ids=CASES)
-def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
+def test_possible_replies_are_accepted_and_impossible_replies_are_rejected(
+    text: str, right: list[str], wrong: list[str]
+) -> None:
     for reply in right:
-        verdict = judged(text.format(reply))
+        verdict = check_scenarios(text.format(reply))
         assert verdict.valid is True, verdict.why
     for reply in wrong:
-        assert kinds(judged(text.format(reply))) == [CONTRADICTION], reply
+        assert violation_types(check_scenarios(text.format(reply))) == [CONTRADICTION], reply
 
 
 @pytest.mark.parametrize(
@@ -179,26 +187,30 @@ def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
         "b 0-{} BLPOP k 1 => [k,w]\na 1-70 RPUSH k w => :1",
     ],
 )
-def test_nothing_shows_a_write_before_a_disk_can_have_it(text: str) -> None:
-    assert kinds(judged(text.format(5), fault=SLOW)) == [VISIBLE_BEFORE_DURABLE]
-    assert judged(text.format(52), fault=SLOW).valid is True
-    assert judged(text.format(5)).valid is True, "without the fault, the fsync time is unknown"
-    assert judged(text.format(5), fault=SLOW, logged=False).valid is True
+def test_a_write_must_not_be_visible_before_it_can_be_durable(text: str) -> None:
+    assert violation_types(check_scenarios(text.format(5), fault=SLOW_DISK)) == [
+        VISIBLE_BEFORE_DURABLE
+    ]
+    assert check_scenarios(text.format(52), fault=SLOW_DISK).valid is True
+    assert check_scenarios(text.format(5)).valid is True, (
+        "without the fault, the fsync time is unknown"
+    )
+    assert check_scenarios(text.format(5), fault=SLOW_DISK, logged=False).valid is True
 
 
-def test_each_slow_time_counts_until_the_disks_are_set_anew() -> None:
+def test_each_fsync_delay_applies_until_the_next_slow_disk_event() -> None:
     def slow(number: int, ms: int) -> FaultBegan:
         return FaultBegan(fault="slow-disk", number=number, did={"fsync_ms": ms})
 
-    def over(number: int) -> FaultEnded:
+    def ended(number: int) -> FaultEnded:
         return FaultEnded(fault="slow-disk", number=number)
 
-    told = [(0, slow(0, 10)), (100, over(0)), (100, slow(1, 20)), (200, slow(2, 5)),
-            (300, over(1)), (400, over(2))]  # fmt: skip
+    fault_events = [(0, slow(0, 10)), (100, ended(0)), (100, slow(1, 20)), (200, slow(2, 5)),
+            (300, ended(1)), (400, ended(2))]  # fmt: skip
     ops = [
         op
-        for n, (ms, what) in enumerate(told)
-        for op in events.operations(what, None, 2 * n, ms * MS)
+        for n, (ms, event) in enumerate(fault_events)
+        for op in events.operations(event, None, 2 * n, ms * MS)
     ]
     syncs = SlowFsyncIntervals(Recorded(History(ops)))
     times = [syncs.earliest_durable_time(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
@@ -229,22 +241,26 @@ def test_only_a_command_that_reads_an_expired_key_exposes_its_deletion(
     durable when the commands return."""
     lines = ["a 0-1 SET s 1 => OK", "a 0-1 SET k 1 PX 200 => OK"]
     text = "\n".join([*lines, *(f"b 210-221 {command}" for command in commands)])
-    slow = {"fault": SLOW, "fault_at": BEGIN + 100 * MS}
-    assert kinds(judged(text, **slow)) == ([VISIBLE_BEFORE_DURABLE] if is_exposed else [])
+    slow = {"fault": SLOW_DISK, "fault_at": BEGIN + 100 * MS}
+    assert violation_types(check_scenarios(text, **slow)) == (
+        [VISIBLE_BEFORE_DURABLE] if is_exposed else []
+    )
     if not is_exposed:
-        assert kinds(judged(f"{text}\nb 400-401 GET k => 1", **slow)) == [CONTRADICTION]
+        assert violation_types(check_scenarios(f"{text}\nb 400-401 GET k => 1", **slow)) == [
+            CONTRADICTION
+        ]
 
 
-def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
+def test_watch_may_treat_a_key_as_expired_before_its_deletion_is_durable() -> None:
     text = """a 0-60 SET k 1 PX 70 => OK\nb 80-81 WATCH k => OK\nb 82-130 GET k => nil
         b 131-132 MULTI => OK\nb 131-132 GET k => QUEUED\nb 131-132 EXEC => <nil>"""
-    assert judged(text, fault=SLOW).valid is True
+    assert check_scenarios(text, fault=SLOW_DISK).valid is True
 
 
 @pytest.mark.parametrize(
     ("text", "fault"),
     [
-        ("b 0-400 BLPOP k 0.4 => nil\na {0}-{0} RPUSH k w => :1", MOVE),
+        ("b 0-400 BLPOP k 0.4 => nil\na {0}-{0} RPUSH k w => :1", SLOT_MIGRATION),
         ("r 0-400 XREAD BLOCK 400 STREAMS k 0-0 => nil\na {0}-{0} XADD k 1-1 f w => 1-1", None),
     ],
     ids=["its slot moves", "at a replica"],
@@ -252,56 +268,62 @@ def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
 def test_a_blocked_client_must_be_woken_if_delays_are_bounded(
     text: str, fault: FaultBegan | None
 ) -> None:
-    assert kinds(judged(text.format(200), fault=fault, simulated=True)) == [CONTRADICTION]
-    assert judged(text.format(380), fault=fault, simulated=True).valid is True
-    assert judged(text.format(200), fault=CUT, simulated=True).valid is True
-    assert judged(text.format(200), fault=fault).valid is True
+    assert violation_types(check_scenarios(text.format(200), fault=fault, simulated=True)) == [
+        CONTRADICTION
+    ]
+    assert check_scenarios(text.format(380), fault=fault, simulated=True).valid is True
+    assert check_scenarios(text.format(200), fault=PARTITION, simulated=True).valid is True
+    assert check_scenarios(text.format(200), fault=fault).valid is True
 
 
 def test_a_disconnected_client_pops_nothing() -> None:
     text = "q 0- BLPOP k 0.4\nq 3- hang up\na {0}-{0} RPUSH k w => :1\na 90-91 LLEN k => :{1}"
-    assert kinds(judged(text.format(40, 0), simulated=True)) == [CONTRADICTION]
-    assert judged(text.format(40, 1), simulated=True).valid is True
-    assert judged(text.format(5, 0), simulated=True).valid is True, "the close may be in flight"
-    assert judged(text.format(40, 0), simulated=True, fault=CUT).valid is True
-    assert judged(text.format(40, 0)).valid is True
+    assert violation_types(check_scenarios(text.format(40, 0), simulated=True)) == [CONTRADICTION]
+    assert check_scenarios(text.format(40, 1), simulated=True).valid is True
+    assert check_scenarios(text.format(5, 0), simulated=True).valid is True, (
+        "the close may be in flight"
+    )
+    assert check_scenarios(text.format(40, 0), simulated=True, fault=PARTITION).valid is True
+    assert check_scenarios(text.format(40, 0)).valid is True
 
 
 def test_no_reply_follows_clusterdown_if_the_target_guarantees_that() -> None:
     text = f"a 0-1 SET k 1 => OK\nb 2-3 GET k => !{REFUSED}\nb 2-3 MULTI => OK"
-    assert kinds(judged(text, outlived=2, closes=True)) == [REPLY_AFTER_CLUSTERDOWN]
-    assert judged(text, outlived=2).valid is True
+    assert violation_types(check_scenarios(text, outlived=2, closes=True)) == [
+        REPLY_AFTER_CLUSTERDOWN
+    ]
+    assert check_scenarios(text, outlived=2).valid is True
 
 
 def test_a_fault_may_make_a_transaction_fail() -> None:
     text = WATCHED.format("a 4-5 GET k => 1", NIL)
-    assert judged(text, fault=CUT).valid is True
-    assert judged(text, fault=SLOW, logged=False).valid is False
+    assert check_scenarios(text, fault=PARTITION).valid is True
+    assert check_scenarios(text, fault=SLOW_DISK, logged=False).valid is False
 
 
-def test_flushall_of_another_dialogue_explains_what_is_gone_since() -> None:
+def test_flushall_in_another_scenario_explains_keys_missing_afterwards() -> None:
     gone = "a 0-1 SET k 1 => OK\na 20-21 GET k => nil"
-    assert judged(gone, "a 10-11 FLUSHALL => OK").valid is True
-    assert judged(gone, "a 10- FLUSHALL").valid is True
-    assert judged(gone, "a 30-31 FLUSHALL => OK").valid is False
+    assert check_scenarios(gone, "a 10-11 FLUSHALL => OK").valid is True
+    assert check_scenarios(gone, "a 10- FLUSHALL").valid is True
+    assert check_scenarios(gone, "a 30-31 FLUSHALL => OK").valid is False
     queued = "a 0-1 MULTI => OK\na 0-1 FLUSHALL => QUEUED\na {} EXEC => <OK>"
-    assert judged(gone, queued.format("10-11")).valid is True
-    assert judged(gone, queued.format("30-31")).valid is False
+    assert check_scenarios(gone, queued.format("10-11")).valid is True
+    assert check_scenarios(gone, queued.format("30-31")).valid is False
 
 
 def test_flushall_may_have_gone_to_another_shard() -> None:
     text = "a 0-1 SET k 1 => OK\nb 2-3 FLUSHALL => OK\na 4-5 GET k => 1"
-    assert judged(text).valid is False
-    assert judged(text, several=True).valid is True
+    assert check_scenarios(text).valid is False
+    assert check_scenarios(text, several=True).valid is True
 
 
-def test_many_flushes_without_an_answer_do_not_make_the_search_hard() -> None:
+def test_many_flushes_without_a_reply_do_not_exhaust_the_search() -> None:
     wrong = "a 0-1 SET k 1 => OK\na 20-21 GET k => 2"
-    assert kinds(judged(wrong, *["a 10- FLUSHALL"] * 30)) == [CONTRADICTION]
+    assert violation_types(check_scenarios(wrong, *["a 10- FLUSHALL"] * 30)) == [CONTRADICTION]
 
 
-def test_without_a_write_nothing_is_proven() -> None:
-    assert judged(f"a 0-1 SET k 1 => !{REFUSED}\na 2-3 GET k => nil").valid == UNKNOWN
+def test_the_verdict_is_unknown_without_a_successful_write() -> None:
+    assert check_scenarios(f"a 0-1 SET k 1 => !{REFUSED}\na 2-3 GET k => nil").valid == UNKNOWN
 
 
 @pytest.mark.parametrize(
@@ -313,17 +335,17 @@ def test_without_a_write_nothing_is_proven() -> None:
         "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # `unlike-the-model` reports this reply
     ],
 )
-def test_replies_that_a_real_server_may_return_unlike_the_model(text: str) -> None:
-    assert judged(text, server="redis 6.2").valid is True
-    assert judged(text).valid is False
+def test_only_real_servers_may_deviate_from_the_model_in_known_ways(text: str) -> None:
+    assert check_scenarios(text, server="redis 6.2").valid is True
+    assert check_scenarios(text).valid is False
 
 
-def test_a_node_that_was_demoted_need_not_know() -> None:
-    assert judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => nil", demoted=True).valid == UNKNOWN
+def test_a_stale_read_on_a_demoted_node_gives_an_unknown_verdict() -> None:
+    assert check_scenarios("a 0-1 SET k 1 => OK\nb 2-3 GET k => nil", demoted=True).valid == UNKNOWN
 
 
 def test_the_first_wrong_reply_is_reported_with_the_preceding_steps() -> None:
-    verdict = judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => 7\nb 4-5 GET k => 8")
+    verdict = check_scenarios("a 0-1 SET k 1 => OK\nb 2-3 GET k => 7\nb 4-5 GET k => 8")
     (finding,) = verdict.evidence["findings"]
     assert finding["sentence"] == (
         "n1 replied to GET k with 7 at 1.003 s, which contradicts the earlier commands and "

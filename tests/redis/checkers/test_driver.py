@@ -27,26 +27,30 @@ from harness.workloads.base import WorkloadOptions
 
 MS = 1_000_000
 BEGAN_MS = 1_800_000_000_000
-NONE = "no answer"
+NO_REPLY = "no answer"
 ADD, PUSH = ["SADD", "k", "7"], ["RPUSH", "k", "7"]
-COUNT = ["INCRBY", "k", "7"]
+INCREMENT = ["INCRBY", "k", "7"]
 SCRIPTS = {
     hashlib.sha1(text.encode()).hexdigest(): text for text in (POP_JOB_SCRIPT, ACQUIRE, RELEASE)
 }
-TAKES, LOCK, FREE = (
+POP_JOB, LOCK, UNLOCK = (
     ["EVALSHA", sha, "1", "k", *words]
     for sha, words in zip(SCRIPTS, (["7"], ["7", "500"], ["7"]), strict=True)
 )
-OTHER = [*LOCK[:4], "8", "500"]
+LOCK_BY_OTHER_OWNER = [*LOCK[:4], "8", "500"]
 READS = {"SMEMBERS", "LRANGE", "GET"}
 
 
-def call(words: list[str], value: Any = None, error: str | None = None) -> DriverCall:
-    asked = ["EVAL", SCRIPTS[words[1]], *words[2:]] if words[0] == "EVALSHA" else words
-    return DriverCall(3, 0, asked, 50 * MS, value, error)
+def driver_call(arguments: list[str], value: Any = None, error: str | None = None) -> DriverCall:
+    command = (
+        ["EVAL", SCRIPTS[arguments[1]], *arguments[2:]] if arguments[0] == "EVALSHA" else arguments
+    )
+    return DriverCall(3, 0, command, 50 * MS, value, error)
 
 
-def recorded(sent: list[tuple[list[str], Any]], *calls: DriverCall, whole: bool = True) -> Recorded:
+def build_run(
+    sent: list[tuple[list[str], Any]], *calls: DriverCall, whole: bool = True
+) -> Recorded:
     """Return a run with the commands that reached the server and the calls of the driver.
 
     Args:
@@ -59,79 +63,125 @@ def recorded(sent: list[tuple[list[str], Any]], *calls: DriverCall, whole: bool 
         history.append(Op(len(history), time * MS, kind, process, f, value, node="n1"))
         history[-1].node = None if kind == "invoke" else "n1"
 
-    for number, (words, reply) in enumerate(sent, 1):
-        f = "read" if words[0] in READS else "write"
-        f = "script" if words[0] == "EVALSHA" else f
+    for number, (arguments, reply) in enumerate(sent, 1):
+        f = "read" if arguments[0] in READS else "write"
+        f = "script" if arguments[0] == "EVALSHA" else f
         began = BEGAN_MS + number
-        add(number, "invoke", number, f, ["k", [words, None, began, None]])
-        if reply == NONE:
-            open_ops.append((number, f, words))
+        add(number, "invoke", number, f, ["k", [arguments, None, began, None]])
+        if reply == NO_REPLY:
+            open_ops.append((number, f, arguments))
         else:
-            add(number, "ok", number, f, ["k", [words, reply, began, began + 1]])
-    for number, f, words in open_ops:
-        add(len(sent) + 1, "info", number, f, ["k", [words, None, BEGAN_MS + number, None]])
+            add(number, "ok", number, f, ["k", [arguments, reply, began, began + 1]])
+    for number, f, arguments in open_ops:
+        add(len(sent) + 1, "info", number, f, ["k", [arguments, None, BEGAN_MS + number, None]])
     seen = TrafficSeen(scripts=SCRIPTS, empty=True, whole=whole)
-    for what in (FinalBegan(), seen, DriverCalled(calls=list(calls))):
-        history += events.operations(what, None, len(history), 100 * MS)
+    for event in (FinalBegan(), seen, DriverCalled(calls=list(calls))):
+        history += events.operations(event, None, len(history), 100 * MS)
     return Recorded(history)
 
 
-def judged(history: Recorded, workload: str = "counter") -> Verdict:
-    made = DriverWorkload(
+def check_driver(history: Recorded, workload: str = "counter") -> Verdict:
+    driver_workload = DriverWorkload(
         workload, WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15")
     )
-    return made.claims()["driver"].check(history)
+    return driver_workload.claims()["driver"].check(history)
 
 
 @pytest.mark.parametrize(
     ("sent", "made", "expected"),
     [
         # The command was sent once, or its retry had no further effect.
-        ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
-        ([(COUNT, NONE), (["GET", "k"], "7")], call(COUNT, error="it is gone"), True),
-        ([(ADD, 1), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 1), True),
+        ([(INCREMENT, 7), (["GET", "k"], "7")], driver_call(INCREMENT, 7), True),
+        (
+            [(INCREMENT, NO_REPLY), (["GET", "k"], "7")],
+            driver_call(INCREMENT, error="it is gone"),
+            True,
+        ),
+        ([(ADD, 1), (ADD, 0), (["SMEMBERS", "k"], ["7"])], driver_call(ADD, 1), True),
         # The command was sent twice. The later value of the key shows whether it was applied twice.
-        ([(COUNT, 7), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), APPLIED_TWICE),
-        ([(COUNT, NONE), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), APPLIED_TWICE),
-        ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "14")], call(COUNT, 7), APPLIED_TWICE),
-        ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
+        (
+            [(INCREMENT, 7), (INCREMENT, 14), (["GET", "k"], "14")],
+            driver_call(INCREMENT, 14),
+            APPLIED_TWICE,
+        ),
+        (
+            [(INCREMENT, NO_REPLY), (INCREMENT, 14), (["GET", "k"], "14")],
+            driver_call(INCREMENT, 14),
+            APPLIED_TWICE,
+        ),
+        (
+            [(INCREMENT, NO_REPLY), (INCREMENT, 7), (["GET", "k"], "14")],
+            driver_call(INCREMENT, 7),
+            APPLIED_TWICE,
+        ),
+        (
+            [(INCREMENT, NO_REPLY), (INCREMENT, 7), (["GET", "k"], "7")],
+            driver_call(INCREMENT, 7),
+            True,
+        ),
         # Ambiguous: the command was applied twice, or the two other unanswered commands were
         # applied.
         (
             [
-                (["INCRBY", "k", "3"], NONE),
-                (["INCRBY", "k", "4"], NONE),
-                (COUNT, NONE),
-                (COUNT, 14),
+                (["INCRBY", "k", "3"], NO_REPLY),
+                (["INCRBY", "k", "4"], NO_REPLY),
+                (INCREMENT, NO_REPLY),
+                (INCREMENT, 14),
                 (["GET", "k"], "14"),
             ],
-            call(COUNT, 14),
+            driver_call(INCREMENT, 14),
             UNKNOWN,
         ),
         (
-            [(PUSH, NONE), (PUSH, 2), (["LRANGE", "k", "0", "-1"], ["7", "7"])],
-            call(PUSH, 2),
+            [(PUSH, NO_REPLY), (PUSH, 2), (["LRANGE", "k", "0", "-1"], ["7", "7"])],
+            driver_call(PUSH, 2),
             APPLIED_TWICE,
         ),
-        ([(PUSH, NONE), (PUSH, 1), (["LRANGE", "k", "0", "-1"], ["7"])], call(PUSH, 1), True),
+        (
+            [(PUSH, NO_REPLY), (PUSH, 1), (["LRANGE", "k", "0", "-1"], ["7"])],
+            driver_call(PUSH, 1),
+            True,
+        ),
         # The first attempt took effect, so the reply to the retry reports no effect.
-        ([(ADD, NONE), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 0), EFFECT_DENIED),
-        ([(LOCK, 1), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), EFFECT_DENIED),
-        ([(LOCK, NONE), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), EFFECT_DENIED),
+        (
+            [(ADD, NO_REPLY), (ADD, 0), (["SMEMBERS", "k"], ["7"])],
+            driver_call(ADD, 0),
+            EFFECT_DENIED,
+        ),
+        ([(LOCK, 1), (LOCK, -7), (["GET", "k"], "7")], driver_call(LOCK, -7), EFFECT_DENIED),
+        ([(LOCK, NO_REPLY), (LOCK, -7), (["GET", "k"], "7")], driver_call(LOCK, -7), EFFECT_DENIED),
         # Another client is refused the lock: a violation after the owner's release, but not before.
-        ([(LOCK, NONE), (LOCK, 1), (FREE, 1), (OTHER, -7)], call(LOCK, 1), APPLIED_TWICE),
-        ([(LOCK, NONE), (LOCK, 1), (OTHER, -7), (FREE, 1), (OTHER, 1)], call(LOCK, 1), True),
+        (
+            [(LOCK, NO_REPLY), (LOCK, 1), (UNLOCK, 1), (LOCK_BY_OTHER_OWNER, -7)],
+            driver_call(LOCK, 1),
+            APPLIED_TWICE,
+        ),
+        (
+            [
+                (LOCK, NO_REPLY),
+                (LOCK, 1),
+                (LOCK_BY_OTHER_OWNER, -7),
+                (UNLOCK, 1),
+                (LOCK_BY_OTHER_OWNER, 1),
+            ],
+            driver_call(LOCK, 1),
+            True,
+        ),
         # The replies are recorded in a different order than the increments were applied.
-        ([(["INCRBY", "k", "2"], 9), (COUNT, 7), (["GET", "k"], "9")], call(COUNT, 7), True),
+        (
+            [(["INCRBY", "k", "2"], 9), (INCREMENT, 7), (["GET", "k"], "9")],
+            driver_call(INCREMENT, 7),
+            True,
+        ),
         # The driver returns a reply that no server sent.
-        ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 8), REPLY_INVENTED),
-        ([], call(ADD, 1), REPLY_INVENTED),
+        ([(INCREMENT, 7), (["GET", "k"], "7")], driver_call(INCREMENT, 8), REPLY_INVENTED),
+        ([], driver_call(ADD, 1), REPLY_INVENTED),
     ],
 )
 def test_a_call_takes_effect_once_and_returns_its_actual_reply(
     sent: list[tuple[list[str], Any]], made: DriverCall, expected: Any
 ) -> None:
-    verdict = judged(recorded(sent, made))
+    verdict = check_driver(build_run(sent, made))
     assert verdict.valid is (expected if expected in (True, UNKNOWN) else False), verdict.why
     if verdict.valid is False:
         assert verdict.evidence["violations"] == {expected: 1}
@@ -139,51 +189,71 @@ def test_a_call_takes_effect_once_and_returns_its_actual_reply(
 
 def test_a_job_popped_but_never_returned_shows_a_duplicated_call() -> None:
     pushes = [(["RPUSH", "k", n], i) for i, n in enumerate(("1", "2"), 1)]
-    left = (["LRANGE", "k", "0", "-1"], [])
-    made = [call(words, reply) for words, reply in pushes]
-    for first, expected in (("1", False), (NONE, False)):
-        sent = [*pushes, (TAKES, first), (TAKES, "2"), left]
-        assert judged(recorded(sent, *made, call(TAKES, "2"))).valid is expected
-    kept = [*pushes, (TAKES, NONE), (TAKES, "1"), (left[0], ["2"])]
-    assert judged(recorded(kept, *made, call(TAKES, "1"))).valid is True
+    read_empty_queue = (["LRANGE", "k", "0", "-1"], [])
+    push_calls = [driver_call(arguments, reply) for arguments, reply in pushes]
+    for first, expected in (("1", False), (NO_REPLY, False)):
+        sent = [*pushes, (POP_JOB, first), (POP_JOB, "2"), read_empty_queue]
+        assert (
+            check_driver(build_run(sent, *push_calls, driver_call(POP_JOB, "2"))).valid is expected
+        )
+    no_job_lost = [*pushes, (POP_JOB, NO_REPLY), (POP_JOB, "1"), (read_empty_queue[0], ["2"])]
+    assert (
+        check_driver(build_run(no_job_lost, *push_calls, driver_call(POP_JOB, "1"))).valid is True
+    )
 
 
 def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
     other = ["INCRBY", "k", "5"]
-    sent = [(other, 5), (COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")]
-    verdict = judged(recorded(sent, call(other, 5), call(COUNT, 7)))
+    sent = [(other, 5), (INCREMENT, NO_REPLY), (INCREMENT, 7), (["GET", "k"], "7")]
+    verdict = check_driver(build_run(sent, driver_call(other, 5), driver_call(INCREMENT, 7)))
     assert verdict.valid == UNKNOWN
     assert "INCRBY k 7 at 0.000 s" in verdict.why
     # A duplicate after the data loss can be proven again.
-    after = [(other, 5), (["INCRBY", "k", "1"], 1), (COUNT, 8), (COUNT, 15), (["GET", "k"], "15")]
-    made = [call(other, 5), call(["INCRBY", "k", "1"], 1), call(COUNT, 15)]
-    assert judged(recorded(after, *made)).evidence["violations"] == {APPLIED_TWICE: 1}
+    after = [
+        (other, 5),
+        (["INCRBY", "k", "1"], 1),
+        (INCREMENT, 8),
+        (INCREMENT, 15),
+        (["GET", "k"], "15"),
+    ]
+    calls = [
+        driver_call(other, 5),
+        driver_call(["INCRBY", "k", "1"], 1),
+        driver_call(INCREMENT, 15),
+    ]
+    assert check_driver(build_run(after, *calls)).evidence["violations"] == {APPLIED_TWICE: 1}
     # The first attempt may be one of the lost writes.
-    before = [(COUNT, 7), (COUNT, 7), (["GET", "k"], "7")]
-    assert judged(recorded(before, call(COUNT, 7))).valid == UNKNOWN
+    before = [(INCREMENT, 7), (INCREMENT, 7), (["GET", "k"], "7")]
+    assert check_driver(build_run(before, driver_call(INCREMENT, 7))).valid == UNKNOWN
 
 
 def test_unrecorded_traffic_is_not_a_violation_of_the_driver() -> None:
-    assert judged(recorded([], call(ADD, 1), whole=False)).valid == UNKNOWN
-    assert judged(recorded([])).valid == UNKNOWN
+    assert check_driver(build_run([], driver_call(ADD, 1), whole=False)).valid == UNKNOWN
+    assert check_driver(build_run([])).valid == UNKNOWN
 
 
-def test_outages_last_from_the_first_failure_to_the_next_answer() -> None:
-    def made(
+def test_outages_last_from_the_first_failure_to_the_next_reply() -> None:
+    def timed_call(
         caller: int, called: int, returned: int | None, error: str | None = None
     ) -> DriverCall:
         ended = None if returned is None else returned * MS
         return DriverCall(caller, called * MS, ADD, ended, 1, error)
 
     calls = [
-        made(0, 0, 900), made(1, 0, 901),  # while the driver was being started
-        made(0, 1000, 1001), made(0, 1002, 1100, "gone"), made(0, 1101, 1700), made(0, 1701, 1702),
-        made(1, 1000, 1499), made(1, 1500, 2000), made(1, 2001, None),
-    ]  # fmt: skip
+        timed_call(0, 0, 900),
+        timed_call(1, 0, 901),  # while the driver was being started
+        timed_call(0, 1000, 1001),
+        timed_call(0, 1002, 1100, "gone"),
+        timed_call(0, 1101, 1700),
+        timed_call(0, 1701, 1702),
+        timed_call(1, 1000, 1499),
+        timed_call(1, 1500, 2000),
+        timed_call(1, 2001, None),
+    ]
     assert sorted(outages(calls)) == [
         Outage(0, 1002 * MS, 1700 * MS), Outage(1, 1500 * MS, 2000 * MS), Outage(1, 2001 * MS, None)
     ]  # fmt: skip
-    verdict = CallerOutages().check(recorded([], *calls))
+    verdict = CallerOutages().check(build_run([], *calls))
     assert verdict.evidence["never"] == [1]
     assert verdict.evidence["longest_s"] == pytest.approx(0.698)
     assert not verdict.judged

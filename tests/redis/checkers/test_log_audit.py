@@ -22,7 +22,7 @@ from harness.redis.checkers.log_audit import LogAudit
 from harness.violations import format_violation_count
 
 
-class Strings:
+class SingleKeyWorkload:
     """A stub workload whose operations `set` and `get` the value of key `k`."""
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
@@ -32,11 +32,11 @@ class Strings:
         return [("SET", "k", str(op.value))] if op.f == "get" else []
 
 
-SAME = {"nodes": {"n1": "d", "n2": "d"}, "replay": "d", "copies": {"az1": 3, "az2": 2},
+MATCHING_DIGESTS = {"nodes": {"n1": "d", "n2": "d"}, "replay": "d", "copies": {"az1": 3, "az2": 2},
         "compared": 2, "differing": [], "snapshots": {"s1": ["e", "e"]}}  # fmt: skip
 
 
-def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME) -> Any:
+def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = MATCHING_DIGESTS) -> Any:
     """Run the log audit on sequential operations and return its verdict.
 
     Args:
@@ -49,18 +49,20 @@ def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME)
         ops.append(Op(len(ops), len(ops), "invoke", process, f, None if f == "get" else value))
         ops.append(Op(len(ops), len(ops), type, process, f, value, None, "n1", "primary"))
     entries = [(i + 1, [["SET", "k", value]]) for i, value in enumerate(log)]
-    noted: list[EventPayload] = [LogRead(entries=entries)]
-    noted += [] if digests is None else [Digests(**digests)]
-    for what in noted:
-        ops += operations(what, None, len(ops), len(ops))
-    return LogAudit(Strings()).check(Recorded(History(ops)))
+    payloads: list[EventPayload] = [LogRead(entries=entries)]
+    payloads += [] if digests is None else [Digests(**digests)]
+    for payload in payloads:
+        ops += operations(payload, None, len(ops), len(ops))
+    return LogAudit(SingleKeyWorkload()).check(Recorded(History(ops)))
 
 
 @pytest.mark.parametrize(
     ("sent", "written", "read", "early"),
     [(10, 70, 65, 0), (10, 30, 65, 1), (10, 70, 30, 1), (90, 101, 102, 0), (110, 111, 112, 0)],
 )
-def test_no_write_shows_before_a_sync(sent: int, written: int, read: int, early: int) -> None:
+def test_a_write_must_not_be_visible_before_its_fsync_can_finish(
+    sent: int, written: int, read: int, early: int
+) -> None:
     """Each fsync takes 50 ms during the first 100 ms of the run."""
     ms = 10**6
     ops = [
@@ -71,12 +73,12 @@ def test_no_write_shows_before_a_sync(sent: int, written: int, read: int, early:
         Op(0, sent * ms, "invoke", 1, "get", None),
         Op(0, read * ms, "ok", 1, "get", 1, None, "n1", "primary"),
         *operations(LogRead(entries=[(1, [["SET", "k", "1"]])]), None, 0, 200 * ms),
-        *operations(Digests(**SAME), None, 0, 200 * ms),
+        *operations(Digests(**MATCHING_DIGESTS), None, 0, 200 * ms),
     ]
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    verdict = LogAudit(Strings()).check(Recorded(History(ops)))
+    verdict = LogAudit(SingleKeyWorkload()).check(Recorded(History(ops)))
     assert verdict.valid is not bool(early)
     assert verdict.evidence.get("violations", {}) == (
         {VISIBLE_BEFORE_DURABLE: early} if early else {}
@@ -119,8 +121,8 @@ def test_each_way_to_contradict_the_log_is_found(rows: Any, log: list[str], what
         {"moved_wrong": ["the move m from s2 to s1 changed keys"]},
     ],
 )
-def test_copies_that_differ_are_found(changed: dict[str, Any]) -> None:
-    assert audit([("set", "ok", 1)], ["1"], SAME | changed).valid is False
+def test_divergent_nodes_log_replicas_and_snapshots_are_found(changed: dict[str, Any]) -> None:
+    assert audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | changed).valid is False
 
 
 @pytest.mark.parametrize(
@@ -132,30 +134,30 @@ def test_copies_that_differ_are_found(changed: dict[str, Any]) -> None:
          "string 1, but the log has nothing"),
     ],
 )  # fmt: skip
-def test_a_key_that_differs_is_named(number: int, said: str) -> None:
+def test_the_verdict_names_a_key_that_differs(number: int, said: str) -> None:
     keys = [{"holder": "n2", "key": "k", "held": "string 1", "logged": "nothing"}]
     wrong = {"nodes": {"n1": "other", "n2": "other"}, "unlike": {"n2": number},
              "keys": [DifferentKey(**each) for each in keys]}  # fmt: skip
-    verdict = audit([("set", "ok", 1)], ["1"], SAME | wrong)
+    verdict = audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | wrong)
     assert verdict.why == f"n1 has digest other, but a replay of the log has d; {said}"
     assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, but the log has nothing"]
 
 
-def test_a_node_that_hid_its_keys_is_reported_with_the_reason() -> None:
+def test_a_node_whose_keys_cannot_be_read_is_reported_with_the_reason() -> None:
     wrong = {"nodes": {"n1": "other"}, "hidden": {"n1": "does not show its keys: LOADING"}}
-    assert audit([("set", "ok", 1)], ["1"], SAME | wrong).why == (
+    assert audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | wrong).why == (
         "n1 has digest other, but a replay of the log has d, and does not show its keys: LOADING"
     )
 
 
-def test_a_log_that_was_not_read_proves_nothing() -> None:
+def test_the_verdict_is_unknown_if_the_logs_were_not_compared() -> None:
     assert audit([("set", "ok", 1)], ["1"], None).valid == "unknown"
     assert audit([("set", "ok", 1)], ["1"], {"error": "refused"}).valid == "unknown"
     for nothing in ({"compared": 0}, {"copies": {"az1": 3, "az2": 0}}):
-        assert audit([("set", "ok", 1)], ["1"], SAME | nothing).valid == "unknown"
+        assert audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | nothing).valid == "unknown"
 
 
-class Pairs:
+class TwoKeyWorkload:
     """A stub workload whose `set` writes the same value to keys `a` and `b`."""
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
@@ -165,7 +167,7 @@ class Pairs:
         return []
 
 
-class Counted(Strings):
+class CountingWorkload(SingleKeyWorkload):
     """A stub workload whose `set` also increments the counter `n`."""
 
     def beside(self, op: Op) -> list[tuple[str, ...]]:
@@ -175,13 +177,13 @@ class Counted(Strings):
 @pytest.mark.parametrize(
     ("workload", "entries", "type", "valid"),
     [
-        (Pairs(), [[["SET", "a", "1"], ["SET", "b", "1"]]], "ok", True),
-        (Pairs(), [[["SET", "a", "1"]], [["SET", "b", "1"]]], "ok", False),
-        (Pairs(), [[["SET", "a", "1"]]], "info", False),
-        (Pairs(), [], "info", True),
-        (Counted(), [[["SET", "k", "1"], ["INCR", "n"]]], "ok", True),
-        (Counted(), [[["SET", "k", "1"]], [["INCR", "n"]]], "ok", False),
-        (Counted(), [[["INCR", "n"]]], "info", True),
+        (TwoKeyWorkload(), [[["SET", "a", "1"], ["SET", "b", "1"]]], "ok", True),
+        (TwoKeyWorkload(), [[["SET", "a", "1"]], [["SET", "b", "1"]]], "ok", False),
+        (TwoKeyWorkload(), [[["SET", "a", "1"]]], "info", False),
+        (TwoKeyWorkload(), [], "info", True),
+        (CountingWorkload(), [[["SET", "k", "1"], ["INCR", "n"]]], "ok", True),
+        (CountingWorkload(), [[["SET", "k", "1"]], [["INCR", "n"]]], "ok", False),
+        (CountingWorkload(), [[["INCR", "n"]]], "info", True),
     ],
 )
 def test_the_effects_of_one_operation_are_in_one_entry(
@@ -189,8 +191,8 @@ def test_the_effects_of_one_operation_are_in_one_entry(
 ) -> None:
     ops = [Op(0, 0, "invoke", 0, "set", 1), Op(1, 1, type, 0, "set", 1, None, "n1")]
     log = LogRead(entries=[(i + 1, effects) for i, effects in enumerate(entries)])
-    for what in (log, Digests(**SAME)):
-        ops += operations(what, None, len(ops), len(ops))
+    for payload in (log, Digests(**MATCHING_DIGESTS)):
+        ops += operations(payload, None, len(ops), len(ops))
     verdict = LogAudit(workload).check(Recorded(History(ops)))
     assert verdict.valid is valid
     for finding in verdict.evidence.get("findings", ()):

@@ -15,7 +15,7 @@ from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
 from harness.redis.checkers import pending_elements as claim
 from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops
-from tests.support.claims import record, sequential_history
+from tests.support.history_builders import make_run_record, sequential_history
 
 HOLDERS = {"move": "list", "other": "else"}
 
@@ -32,13 +32,13 @@ def ack(value: int, type: str = "ok", *, pending: bool = True) -> tuple:
     return "ack", type, [0, value], [0, [value, pending]]
 
 
-def judge(
+def check_held_elements(
     *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
 ) -> Verdict:
-    return HeldElements(HOLDERS.get).check(recorded(*rows, kept=kept, left=left))
+    return HeldElements(HOLDERS.get).check(build_run(*rows, kept=kept, left=left))
 
 
-def recorded(
+def build_run(
     *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
 ) -> Recorded:
     """Return a run of sequential operations that ends with the final reads.
@@ -47,15 +47,22 @@ def recorded(
         kept: The elements that each holder has at the end, or None if they were not read.
         left: The elements that remain in the queue at the end.
     """
-    asked = [("read", "ok", [0, None], [0, left or []])]
+    final_reads = [("read", "ok", [0, None], [0, left or []])]
     if kept is not None:
-        asked.append(("kept", "ok", [0, None], [0, [[who, its] for who, its in kept.items()]]))
-    made = sequential_history(*rows, *asked)
+        final_reads.append(
+            (
+                "kept",
+                "ok",
+                [0, None],
+                [0, [[holder, elements] for holder, elements in kept.items()]],
+            )
+        )
+    run = sequential_history(*rows, *final_reads)
     ops = []
-    for op in made.history:
+    for op in run.history:
         f, _, how = op.f.partition(" ")
         ops.append(replace(op, f=f, how=how or None))
-    return Recorded(History(ops), record())
+    return Recorded(History(ops), make_run_record())
 
 
 MOVED = [push(1), push(2), pop("move", 1), pop("move", 2)]
@@ -80,27 +87,31 @@ MOVED = [push(1), push(2), pop("move", 1), pop("move", 2)]
 def test_popped_elements_are_held_for_their_consumers(
     rows: Any, kept: list[int], left: list[int]
 ) -> None:
-    verdict = judge(*rows, kept={"list": kept}, left=left)
+    verdict = check_held_elements(*rows, kept={"list": kept}, left=left)
     assert verdict.valid is True, verdict.why
 
 
 @pytest.mark.parametrize(
     ("rows", "kept", "kind"),
     [
-        (MOVED, {"list": [1]}, claim.MISSING),
-        (MOVED, {"list": [1, 2, 2]}, claim.TWICE),
-        (MOVED, {"list": [1], "else": [2]}, claim.ELSEWHERE),
-        (MOVED, {"list": [2, 1]}, claim.ORDER),
+        (MOVED, {"list": [1]}, claim.HELD_ELEMENT_LOST),
+        (MOVED, {"list": [1, 2, 2]}, claim.HELD_ELEMENT_DUPLICATED),
+        (MOVED, {"list": [1], "else": [2]}, claim.HELD_BY_WRONG_CONSUMER),
+        (MOVED, {"list": [2, 1]}, claim.HELD_ELEMENTS_REORDERED),
         (MOVED, {"list": [1, 2, 7]}, claim.NEVER_TAKEN),
-        ([*MOVED, push(3), pop("take", 3)], {"list": [1, 2, 3]}, claim.ELSEWHERE),
+        ([*MOVED, push(3), pop("take", 3)], {"list": [1, 2, 3]}, claim.HELD_BY_WRONG_CONSUMER),
         ([*MOVED, push(3), pop("take", None, "info")], {"list": [1, 2, 3]}, claim.NEVER_TAKEN),
-        ([*MOVED, push(3), pop("move", None, "info")], {"list": [1, 2]}, claim.GONE),
-        ([*MOVED, ack(1)], {"list": [1, 2]}, claim.ELSEWHERE),
-        ([*MOVED, ack(1, pending=False)], {"list": [2]}, claim.REFUSED),
+        (
+            [*MOVED, push(3), pop("move", None, "info")],
+            {"list": [1, 2]},
+            claim.UNTAKEN_ELEMENT_LOST,
+        ),
+        ([*MOVED, ack(1)], {"list": [1, 2]}, claim.HELD_BY_WRONG_CONSUMER),
+        ([*MOVED, ack(1, pending=False)], {"list": [2]}, claim.ACK_REFUSED),
     ],
 )
 def test_each_violation_is_found(rows: Any, kept: dict[str, list[int]], kind: str) -> None:
-    verdict = judge(*rows, kept=kept)
+    verdict = check_held_elements(*rows, kept=kept)
     assert verdict.valid is False
     assert verdict.evidence["violations"] == {kind: 1}
 
@@ -108,22 +119,22 @@ def test_each_violation_is_found(rows: Any, kept: dict[str, list[int]], kind: st
 def test_claimed_elements_are_left_to_another_check() -> None:
     claimed = "claim", "ok", [0, [1, "else", None]], [0, [1, "else", True]]
     for first in (pop("move", 1), pop("move", None, "info")):
-        assert judge(push(1), first, claimed, kept={"else": [1]}).valid is True
+        assert check_held_elements(push(1), first, claimed, kept={"else": [1]}).valid is True
 
 
-def test_runs_that_did_not_read_held_elements_keep_their_verdicts() -> None:
-    verdict = judge(*MOVED, kept=None)
+def test_runs_that_did_not_read_held_elements_are_not_checked() -> None:
+    verdict = check_held_elements(*MOVED, kept=None)
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
 
-def test_a_server_that_can_not_move_elements_is_not_judged_by_that() -> None:
-    verdict = judge(push(1), pop("take", 1), kept={"list": []})
+def test_runs_in_which_no_pop_holds_its_element_are_not_checked() -> None:
+    verdict = check_held_elements(push(1), pop("take", 1), kept={"list": []})
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
 
 @pytest.mark.parametrize(("first", "then", "valid"), [("take", "move", False),
                                                       ("move", "take", True)])  # fmt: skip
-def test_one_pop_explains_what_is_kept_and_that_another_found_nothing(
+def test_the_same_indeterminate_pop_must_explain_the_held_element_and_the_empty_queue(
     first: str, then: str, valid: bool
 ) -> None:
     """Only the first indeterminate pop can have emptied the queue before the empty pop.
@@ -131,7 +142,7 @@ def test_one_pop_explains_what_is_kept_and_that_another_found_nothing(
     That pop must therefore be a `move`, because only a `move` leaves the element with a holder.
     """
     rows = [push(1), pop(first, None, "info"), pop("take", None), pop(then, None, "info")]
-    run = recorded(*rows, kept={"list": [1]})
+    run = build_run(*rows, kept={"list": [1]})
     assert HeldElements(HOLDERS.get).check(run).valid is True
     linearizable = Linearizable(
         ListQueue(), operations=partial(resolve_indeterminate_pops, holder=HOLDERS.get)

@@ -13,7 +13,7 @@ import pytest
 import redis.exceptions as rx
 
 from harness import pipeline
-from harness.checkers.replication.routes import CorrectTopology
+from harness.checkers.replication.topology import CorrectTopology
 from harness.history import History
 from harness.history.events import RoutesSeen, operations
 from harness.history.record import Verdict
@@ -23,12 +23,12 @@ from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.resp import Error
 from harness.results import plan_run
 from harness.spec import Spec
-from targets.memorydb_py.node.admission import Admission
-from targets.memorydb_py.node.cluster import Cluster
+from targets.memorydb_py.node.admission import AdmissionControl
+from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.commands import cluster as commands
 
 
-def judged(folder: Path, shards: int = 2) -> Verdict:
+def run_and_check_routes(folder: Path, shards: int = 2) -> Verdict:
     spec = Spec(target="memorydb", environment="simulated", workload="register", seed=1, rate=20,
                 time_limit_s=1, nodes=2 * shards, options={"shards": str(shards)})  # fmt: skip
     run = plan_run(folder, spec.directory_name)
@@ -38,16 +38,16 @@ def judged(folder: Path, shards: int = 2) -> Verdict:
 
 @pytest.mark.parametrize("shards", [1, 3])
 def test_the_reference_is_valid(tmp_path: Path, shards: int) -> None:
-    verdict = judged(tmp_path, shards)
+    verdict = run_and_check_routes(tmp_path, shards)
     assert verdict.valid is True
     assert len(verdict.evidence["nodes"]) == 2 * shards
 
 
-def replica_first(right: Callable[..., list[str]], node: Any, shard: str) -> list[str]:
-    return right(node, shard)[::-1]
+def list_replica_first(original: Callable[..., list[str]], node: Any, shard: str) -> list[str]:
+    return original(node, shard)[::-1]
 
 
-def to_a_replica(right: Callable[..., Error], self: Cluster, slot: int) -> Error:
+def redirect_to_replica(original: Callable[..., Error], self: ClusterView, slot: int) -> Error:
     owner = self.owner_of(slot)
     assert owner is not None
     other = next(name for name in self.nodes_of(owner.shard) if name != owner.leader)
@@ -55,31 +55,33 @@ def to_a_replica(right: Callable[..., Error], self: Cluster, slot: int) -> Error
     return Error(f"MOVED {slot} {host}:{port}")
 
 
-def of_itself(right: Callable[..., str | None], node: Any, shard: str) -> str | None:
-    return node.host.name if shard == node.context.shard else right(node, shard)
+def report_self_as_leader(original: Callable[..., str | None], node: Any, shard: str) -> str | None:
+    return node.host.name if shard == node.context.shard else original(node, shard)
 
 
-def nothing_elsewhere(right: Callable[..., Any], self: Admission, session: Any, *of: Any) -> Any:
+def skip_redirect_if_readonly(
+    original: Callable[..., Any], self: AdmissionControl, session: Any, *arguments: Any
+) -> Any:
     """Serve READONLY clients locally, even for slots that belong to other shards."""
-    return None if session.readonly else right(self, session, *of)
+    return None if session.readonly else original(self, session, *arguments)
 
 
 @pytest.mark.parametrize(
     ("owner", "name", "lie", "why"),
     [
-        (Admission, "redirect", nothing_elsewhere, "serves reads for slot"),
-        (commands, "_members", replica_first, "CLUSTER SLOTS on n1 lists"),
-        (commands, "leader_of", of_itself, "as the primary for slots"),
-        (Cluster, "moved", to_a_replica, "redirects slot"),
+        (AdmissionControl, "routing_error", skip_redirect_if_readonly, "serves reads for slot"),
+        (commands, "_shard_node_names", list_replica_first, "CLUSTER SLOTS on n1 lists"),
+        (commands, "leader_of", report_self_as_leader, "as the primary for slots"),
+        (ClusterView, "moved_error", redirect_to_replica, "redirects slot"),
     ],
 )
 def test_incorrect_topologies_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, name: str, lie: Any, why: str
 ) -> None:
-    monkeypatch.setattr("harness.redis.probes.cluster_topology.AGREE_S", 1)
-    right = getattr(owner, name)
-    monkeypatch.setattr(owner, name, lambda *given: lie(right, *given))
-    verdict = judged(tmp_path)
+    monkeypatch.setattr("harness.redis.probes.cluster_topology.SLOT_AGREEMENT_TIMEOUT_S", 1)
+    original = getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *given: lie(original, *given))
+    verdict = run_and_check_routes(tmp_path)
     assert verdict.valid is False
     assert any(why in each for each in verdict.evidence["wrong"]), verdict.why
 
@@ -92,13 +94,13 @@ def test_servers_outside_a_cluster_are_not_checked(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("answered", [[], ["n2"]])
-def test_without_an_answer_nothing_is_known(answered: list[str]) -> None:
+def test_the_verdict_is_unknown_if_a_node_does_not_reply(answered: list[str]) -> None:
     seen = RoutesSeen(nodes=answered, silent=["n1"])
     verdict = CorrectTopology().check(Recorded(History(operations(seen, None, 0, 0))))
     assert verdict.valid == "unknown"
 
 
-class Node:
+class FakeNodeConnection:
     """A fake connection to a node of a correct cluster with primary n1 and replica n2.
 
     Args:
@@ -107,21 +109,21 @@ class Node:
     """
 
     def __init__(self, name: str, said: dict[str, Any]) -> None:
-        self._name, self._said, self._readonly = name, said, True
+        self._name, self._overrides, self._readonly = name, said, True
 
     async def open(self) -> None:
-        if self._said.get("silent") == self._name:
+        if self._overrides.get("silent") == self._name:
             raise ConnectFailed("no answer")
 
     async def close(self) -> None:
         """Do nothing."""
 
     async def calls(self, *commands: tuple[str, ...]) -> list[Any]:
-        return [self._answer(its[its[0] == "CLUSTER"]) for its in commands]
+        return [self._reply_to(command[command[0] == "CLUSTER"]) for command in commands]
 
-    def _answer(self, command: str) -> Any:
-        if command in self._said and (command != "EXISTS" or self._name == "n1"):
-            return self._said[command]
+    def _reply_to(self, command: str) -> Any:
+        if command in self._overrides and (command != "EXISTS" or self._name == "n1"):
+            return self._overrides[command]
         self._readonly = {"READONLY": True, "READWRITE": False}.get(command, self._readonly)
         role = ["master", 0, []] if self._name == "n1" else ["slave", "a", 1, "connected", 0]
         serves = self._name == "n1" or self._readonly
@@ -134,32 +136,34 @@ class Node:
         }.get(command, "OK")  # fmt: skip
 
 
-def asked(said: dict[str, Any]) -> RoutesSeen | None:
+def probe_once(said: dict[str, Any]) -> RoutesSeen | None:
     """Return the result of one topology poll. The fake clock then passes the time limit."""
     clock = itertools.count(0, 10**12)
-    open_to: Any = partial(Node, said=said)
+    open_to: Any = partial(FakeNodeConnection, said=said)
     return asyncio.run(check_reported_topology(["n1", "n2"], ["k"], open_to, clock.__next__))
 
 
-BOTH = {"ROLE": ["master", 0, []]}
-NEITHER = {"ROLE": ["slave", "a", 1, "connected", 0]}
+BOTH_PRIMARY = {"ROLE": ["master", 0, []]}
+NO_PRIMARY = {"ROLE": ["slave", "a", 1, "connected", 0]}
 
 
 @pytest.mark.parametrize(
     ("said_at", "valid"),
     [
-        (lambda look: BOTH if look % 2 else NEITHER, "unknown"),
-        (lambda look: (BOTH if look % 2 else NEITHER) | {"SLOTS": []}, False),
-        (lambda look: BOTH if look > 20 else NEITHER, False),
+        (lambda look: BOTH_PRIMARY if look % 2 else NO_PRIMARY, "unknown"),
+        (lambda look: (BOTH_PRIMARY if look % 2 else NO_PRIMARY) | {"SLOTS": []}, False),
+        (lambda look: BOTH_PRIMARY if look > 20 else NO_PRIMARY, False),
     ],
     ids=["they go on changing", "and one answer stays wrong", "they change once"],
 )
-def test_wrong_answers_prove_nothing_only_while_the_primaries_change(said_at, valid, monkeypatch):
+def test_wrong_replies_are_inconclusive_only_while_the_primaries_change(
+    said_at, valid, monkeypatch
+):
     monkeypatch.setattr("harness.redis.probes.cluster_topology.POLL_INTERVAL_S", 0)
     opened = itertools.count()
 
     def open_to(name):
-        return Node(name, said_at(next(opened) // 2))
+        return FakeNodeConnection(name, said_at(next(opened) // 2))
 
     seen = asyncio.run(
         check_reported_topology(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__)
@@ -184,23 +188,23 @@ ONLINE = ["id", "n1", "role", "master", "health", "online"]
 )
 def test_a_correct_cluster_causes_no_false_positive(said: dict[str, Any]) -> None:
     """The cases cover commands denied by ACLs, a migrating slot and a failed primary."""
-    seen = asked(said)
+    seen = probe_once(said)
     assert seen is not None
     assert (seen.wrong, seen.silent) == ([], [])
 
 
 @pytest.mark.parametrize("said", [{"silent": "n1"}, {"SLOTS": [[0, 16383]]}])
-def test_a_node_without_an_answer_that_can_be_read_is_silent(said: dict[str, Any]) -> None:
-    seen = asked(said)
+def test_an_unreachable_node_or_a_malformed_reply_counts_as_no_reply(said: dict[str, Any]) -> None:
+    seen = probe_once(said)
     assert seen is not None
     assert (seen.wrong, seen.silent[0]) == ([], "n1")
 
 
 def test_a_slot_that_all_nodes_refuse_is_served_by_none() -> None:
-    seen = asked({"EXISTS": rx.MovedError("1 a:2")})
+    seen = probe_once({"EXISTS": rx.MovedError("1 a:2")})
     assert seen is not None
     assert seen.wrong == ["slot 7629 is served by no node"]
 
 
 def test_nothing_is_checked_if_the_user_may_not_query_roles() -> None:
-    assert asked({"ROLE": REFUSED}) is None
+    assert probe_once({"ROLE": REFUSED}) is None

@@ -11,12 +11,12 @@ from harness.history.events import ClocksSeen, FaultBegan, FaultEnded, operation
 from harness.history.recorded import Recorded
 from harness.redis.checkers import ttl as claim
 from harness.redis.checkers.ttl import MIN_EXPIRED_KEYS, ExpiryTimes, LinearizableExpiry
-from tests.support.claims import MS, Row, overlapping
+from tests.support.history_builders import MS, Row, overlapping
 
 TTL_MS = 100
 
 
-def put(call: int = 0, ret: int | None = 10, type: str = "ok") -> tuple:
+def set_with_ttl(call: int = 0, ret: int | None = 10, type: str = "ok") -> tuple:
     return "set", type, TTL_MS, None, call, ret
 
 
@@ -24,41 +24,44 @@ def read(present: bool, call: int, ret: int | None = None, value: int | None = N
     return "read", "ok", None, present if value is None else value, call, ret or call + 1
 
 
-def left(ms: int | None, call: int) -> tuple:
+def remaining_ttl(ms: int | None, call: int) -> tuple:
     """Return an operation that queries the remaining TTL and receives `ms`."""
     return "left", "ok", None, ms, call, call + 1
 
 
 def history(*rows: tuple, keys: int = MIN_EXPIRED_KEYS, clock_error_ms: int = 0) -> Recorded:
     """Return a run that performs the same operations, at the same times, on `keys` keys."""
-    made = []
+    key_rows = []
     for key in range(1, keys + 1):
         for f, type, ttl, value, call, ret in rows:
-            answered = key if value is True else None if value is False else value
-            made.append(Row(f, type, [key, ttl], [key, answered or None], call, ret))
-    return overlapping(made, clock_error_ms=clock_error_ms)
+            result = key if value is True else None if value is False else value
+            key_rows.append(Row(f, type, [key, ttl], [key, result or None], call, ret))
+    return overlapping(key_rows, clock_error_ms=clock_error_ms)
 
 
 @pytest.mark.parametrize(
     ("rows", "kind"),
     [
-        ([put(), read(True, 20), read(False, 150), read(False, 200)], None),
-        ([read(False, 0), put(5), read(True, 20), read(False, 150)], None),
+        ([set_with_ttl(), read(True, 20), read(False, 150), read(False, 200)], None),
+        ([read(False, 0), set_with_ttl(5), read(True, 20), read(False, 150)], None),
         # The key may expire during the second read.
-        ([put(), read(True, 20), read(False, 95, 101), read(False, 150)], None),
-        ([put(), read(False, 20)], claim.EARLY),
-        ([put(), read(True, 20), read(False, 98)], claim.EARLY),
-        ([put(type="info", ret=None), read(True, 20), read(False, 30)], claim.EARLY),
-        ([put(), read(True, 111)], claim.LATE),
-        ([put(), read(False, 103, 104), read(True, 106)], claim.BACK),
-        ([put(), read(True, 20, value=999), read(False, 120)], claim.WRONG),
-        ([put(), left(85, 20), left(None, 150), read(False, 200)], None),
-        ([put(), left(None, 20)], claim.EARLY),
-        ([put(), left(None, 103), read(True, 106)], claim.BACK),
-        ([put(type="fail"), read(True, 20), read(False, 120)], claim.WRONG),
+        ([set_with_ttl(), read(True, 20), read(False, 95, 101), read(False, 150)], None),
+        ([set_with_ttl(), read(False, 20)], claim.EXPIRED_EARLY),
+        ([set_with_ttl(), read(True, 20), read(False, 98)], claim.EXPIRED_EARLY),
+        (
+            [set_with_ttl(type="info", ret=None), read(True, 20), read(False, 30)],
+            claim.EXPIRED_EARLY,
+        ),
+        ([set_with_ttl(), read(True, 111)], claim.EXPIRED_LATE),
+        ([set_with_ttl(), read(False, 103, 104), read(True, 106)], claim.KEY_REAPPEARED),
+        ([set_with_ttl(), read(True, 20, value=999), read(False, 120)], claim.KEY_NEVER_SET),
+        ([set_with_ttl(), remaining_ttl(85, 20), remaining_ttl(None, 150), read(False, 200)], None),
+        ([set_with_ttl(), remaining_ttl(None, 20)], claim.EXPIRED_EARLY),
+        ([set_with_ttl(), remaining_ttl(None, 103), read(True, 106)], claim.KEY_REAPPEARED),
+        ([set_with_ttl(type="fail"), read(True, 20), read(False, 120)], claim.KEY_NEVER_SET),
     ],
 )
-def test_each_violation_of_a_time_to_live_is_found(rows: Any, kind: str | None) -> None:
+def test_each_type_of_ttl_violation_is_found(rows: Any, kind: str | None) -> None:
     recorded = history(*rows)
     verdict = ExpiryTimes().check(recorded)
     if kind is None:
@@ -71,21 +74,21 @@ def test_each_violation_of_a_time_to_live_is_found(rows: Any, kind: str | None) 
 
 
 def test_a_set_of_unknown_outcome_may_take_effect_after_an_absent_read() -> None:
-    rows = [put(type="info", ret=None), read(False, 20), read(True, 200), read(False, 250)]
+    rows = [set_with_ttl(type="info", ret=None), read(False, 20), read(True, 200), read(False, 250)]
     assert ExpiryTimes().check(history(*rows)).valid == "unknown", "there is no violation"
     assert LinearizableExpiry().check(history(*rows)).valid is True
 
 
-def test_clocks_may_err_as_far_as_the_target_declares() -> None:
-    rows = [put(), read(True, 20), read(False, 85), read(False, 200)]
+def test_the_clock_error_that_the_target_declares_is_tolerated() -> None:
+    rows = [set_with_ttl(), read(True, 20), read(False, 85), read(False, 200)]
     assert ExpiryTimes().check(history(*rows)).valid is False
     assert ExpiryTimes().check(history(*rows, clock_error_ms=20)).valid is True
-    late = [put(), read(True, 20), read(True, 125), read(False, 160)]
+    late = [set_with_ttl(), read(True, 20), read(True, 125), read(False, 160)]
     assert ExpiryTimes().check(history(*late)).valid is False
     assert ExpiryTimes().check(history(*late, clock_error_ms=20)).valid is True
 
 
-def with_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
+def with_clock_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
     """Add a 30 ms clock jump that lasts from `at` to `healed` (in ms; None if never healed)."""
     ops = recorded.history
     began = FaultBegan(fault="clock-jump", number=1, did={"node": "n1", "clock_ms": 30})
@@ -110,27 +113,29 @@ def with_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
         (20, None, True),
     ],
 )
-def test_clocks_may_err_by_what_a_fault_measured_of_them(
+def test_the_measured_offset_of_a_clock_fault_is_tolerated(
     at: int, healed: int | None, early: bool
 ) -> None:
     """A key set at 100 ms with a TTL of 100 ms is already absent at 185 ms.
 
     The key is read again at 500 ms.
     """
-    made = history(put(100, 110), read(True, 120), read(False, 185), read(False, 500))
-    verdict = ExpiryTimes().check(with_jump(made, at, healed))
+    run = history(set_with_ttl(100, 110), read(True, 120), read(False, 185), read(False, 500))
+    verdict = ExpiryTimes().check(with_clock_jump(run, at, healed))
     assert (verdict.valid is not False) is early
     if healed is None:
         assert verdict.valid == "unknown"
         assert "no read is known to have happened before its key's expiry time" in verdict.why
 
 
-def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_end() -> None:
-    back = history(put(), read(True, 20), read(False, 150), read(True, 160), read(False, 300))
-    assert ExpiryTimes().check(with_jump(back, 155, 170)).valid is False, "the key reappeared"
-    present = history(put(), read(True, 20), read(True, 125), read(False, 500))
+def test_a_clock_jump_excuses_a_late_expiry_but_not_a_key_that_reappears() -> None:
+    back = history(
+        set_with_ttl(), read(True, 20), read(False, 150), read(True, 160), read(False, 300)
+    )
+    assert ExpiryTimes().check(with_clock_jump(back, 155, 170)).valid is False, "the key reappeared"
+    present = history(set_with_ttl(), read(True, 20), read(True, 125), read(False, 500))
     assert ExpiryTimes().check(present).valid is False
-    assert ExpiryTimes().check(with_jump(present, 115, 140)).valid is True
+    assert ExpiryTimes().check(with_clock_jump(present, 115, 140)).valid is True
 
 
 @pytest.mark.parametrize("healed", [400, None])
@@ -138,15 +143,15 @@ def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_en
     ("rows", "kind"),
     [
         ([read(False, 125)], None),
-        ([read(True, 125)], claim.LATE),
-        ([left(100, 30)], claim.MOVED),
-        ([left(71, 30), left(69, 40)], claim.MOVED),
+        ([read(True, 125)], claim.EXPIRED_LATE),
+        ([remaining_ttl(100, 30)], claim.TTL_CHANGED),
+        ([remaining_ttl(71, 30), remaining_ttl(69, 40)], claim.TTL_CHANGED),
     ],
 )
 def test_a_clock_fault_does_not_affect_reads_that_ended_before_it(
     rows: list[tuple], kind: str | None, healed: int | None
 ) -> None:
-    recorded = with_jump(history(put(), read(True, 20), *rows), 300, healed)
+    recorded = with_clock_jump(history(set_with_ttl(), read(True, 20), *rows), 300, healed)
     verdict = ExpiryTimes().check(recorded)
     if kind is None:
         assert verdict.valid is True, verdict.why
@@ -154,15 +159,15 @@ def test_a_clock_fault_does_not_affect_reads_that_ended_before_it(
         assert verdict.evidence["violations"] == {kind: MIN_EXPIRED_KEYS}
 
 
-def test_an_error_as_long_as_the_times_to_live_leaves_nothing_to_judge() -> None:
-    rows = [put(), read(True, 20), read(False, 150), read(False, 600)]
+def test_the_verdict_is_unknown_if_the_clock_error_is_as_large_as_the_ttl() -> None:
+    rows = [set_with_ttl(), read(True, 20), read(False, 150), read(False, 600)]
     assert ExpiryTimes().check(history(*rows, clock_error_ms=20)).valid is True
     assert ExpiryTimes().check(history(*rows, clock_error_ms=TTL_MS)).valid == "unknown"
 
 
 def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
-    assert ExpiryTimes().check(history(put(), read(True, 20))).valid == "unknown"
-    nothing = history(put(), read(False, 150))
+    assert ExpiryTimes().check(history(set_with_ttl(), read(True, 20))).valid == "unknown"
+    nothing = history(set_with_ttl(), read(False, 150))
     assert ExpiryTimes().check(nothing).why.startswith("no read found a key before it expired, so")
     assert LinearizableExpiry().check(nothing).valid == "unknown"
 
@@ -170,15 +175,15 @@ def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
 @pytest.mark.parametrize(("ahead", "valid"), [((0, 30), False), ((0, 300), True), (None, True)])
 def test_monitored_clocks_use_their_measured_error(ahead: Any, valid: bool) -> None:
     """Keys expire about 75 ms late. `ahead` is the range of the node's clock offset, in ms."""
-    rows = [put(), read(True, 20), read(True, 180), read(False, 2500), read(False, 2600)]
-    made = history(*rows, clock_error_ms=1000)
-    ops = made.history
+    rows = [set_with_ttl(), read(True, 20), read(True, 180), read(False, 2500), read(False, 2600)]
+    run = history(*rows, clock_error_ms=1000)
+    ops = run.history
     for op in ops:
         if op.type != "invoke":
             op.node = "n1"
     seen = {} if ahead is None else {"n1": (ahead[0] * MS, ahead[1] * MS)}
     ops += operations(ClocksSeen(ahead=seen), None, len(ops), 3000 * MS)
-    verdict = ExpiryTimes().check(Recorded(ops, made.record))
+    verdict = ExpiryTimes().check(Recorded(ops, run.record))
     assert (verdict.valid is not False) is valid
 
 
@@ -189,11 +194,11 @@ def test_monitored_clocks_use_their_measured_error(ahead: Any, valid: bool) -> N
 def test_late_expiries_on_redis_6_get_a_note_on_relative_ttls(
     version: str, nodes: int, known: bool
 ) -> None:
-    made = history(put(), read(True, 20), read(True, 150), read(False, 300))
-    for i, op in enumerate(op for op in made.history if op.type != "invoke"):
+    run = history(set_with_ttl(), read(True, 20), read(True, 150), read(False, 300))
+    for i, op in enumerate(op for op in run.history if op.type != "invoke"):
         op.node = f"n{1 + i % nodes}"
-    target = replace(made.record.target, version=version)
-    verdict = ExpiryTimes().check(Recorded(made.history, replace(made.record, target=target)))
+    target = replace(run.record.target, version=version)
+    verdict = ExpiryTimes().check(Recorded(run.history, replace(run.record, target=target)))
     assert verdict.valid is False
     assert verdict.why.startswith("before Redis 7.0, replicas receive a relative TTL") is known
 
@@ -201,8 +206,8 @@ def test_late_expiries_on_redis_6_get_a_note_on_relative_ttls(
 @pytest.mark.parametrize(("later", "valid"), [(75, True), (30, False)])
 def test_all_remaining_ttls_imply_one_expiry_time(later: int, valid: bool) -> None:
     """A SET that takes 80 ms allows a range of expiry times, but all TTL replies must agree."""
-    asked = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
+    rows = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
              Row("left", "ok", [0, None], [0, 95], 81, 82),
              Row("left", "ok", [0, None], [0, later], 100, 101)]  # fmt: skip
-    verdict = ExpiryTimes().check(overlapping(asked, clock_error_ms=2))
-    assert (claim.MOVED not in verdict.evidence.get("violations", {})) is valid
+    verdict = ExpiryTimes().check(overlapping(rows, clock_error_ms=2))
+    assert (claim.TTL_CHANGED not in verdict.evidence.get("violations", {})) is valid

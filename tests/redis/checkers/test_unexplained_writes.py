@@ -13,28 +13,31 @@ from harness.history import History
 from harness.history.operations import wrong_reply
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commands import LinearizableCommands, UnexplainedReplies
-from harness.redis.checkers.dialogues import LinearizableScenarios, UnexplainedScenarioReplies
+from harness.redis.checkers.multi_connection_scenarios import (
+    LinearizableScenarios,
+    UnexplainedScenarioReplies,
+)
 from harness.redis.workloads.server_info import model_of
-from tests.redis.checkers.test_dialogues import dialogue
-from tests.support.claims import Row, overlapping, record
+from tests.redis.checkers.test_dialogues import scenario_operations
 from tests.support.exploration import seeds
+from tests.support.history_builders import Row, make_run_record, overlapping
 
 MODEL = model_of("Valkey 9.1.0")
 NO_REPLY = object()
 
 
 def row(text: str, reply: Any, call: int, ret: int) -> Row:
-    words = text.split()
-    f = "read" if words[0] in ("GET", "HGET") else "write"
+    arguments = text.split()
+    f = "read" if arguments[0] in ("GET", "HGET") else "write"
     type = "info" if reply is NO_REPLY else "ok"
-    return Row(f, type, [0, [words, None]], [0, [words, reply]], call, ret)
+    return Row(f, type, [0, [arguments, None]], [0, [arguments, reply]], call, ret)
 
 
 def in_sequence(*steps: tuple[str, Any]) -> list[Row]:
     return [row(text, reply, 10 * i, 10 * i + 1) for i, (text, reply) in enumerate(steps)]
 
 
-def checked(rows: Sequence[Row]) -> tuple[Verdict, Verdict]:
+def check_commands(rows: Sequence[Row]) -> tuple[Verdict, Verdict]:
     """Return the verdicts of the linearizability check and of the unexplained-reply check."""
     recorded, linearizable = overlapping(rows), LinearizableCommands(MODEL)
     return linearizable.check(recorded), UnexplainedReplies(linearizable).check(recorded)
@@ -54,12 +57,14 @@ MALFORMED = ("HGETDEL h NOFIELDS 1 f", ["1"])
         [("SET b 2 NOSUCH", "OK"), ("SET a 2 NOSUCH", NO_REPLY), ("GET a", "2")],
     ],
 )
-def test_the_reply_is_reported_and_makes_the_run_unknown(steps: list[tuple[str, Any]]) -> None:
-    linearizable, unlike = checked(in_sequence(*SETUP, ("HGET h f", "1"), *steps))
+def test_an_unexplained_reply_is_reported_and_makes_the_run_unknown(
+    steps: list[tuple[str, Any]],
+) -> None:
+    linearizable, unexplained = check_commands(in_sequence(*SETUP, ("HGET h f", "1"), *steps))
     assert linearizable.valid is True, linearizable.why
     assert "could not be checked" in linearizable.why
-    assert (unlike.valid, unlike.judged) == (UNKNOWN, True)
-    assert steps[0][0] in unlike.why
+    assert (unexplained.valid, unexplained.judged) == (UNKNOWN, True)
+    assert steps[0][0] in unexplained.why
 
 
 @pytest.mark.parametrize(
@@ -74,21 +79,21 @@ def test_the_reply_is_reported_and_makes_the_run_unknown(steps: list[tuple[str, 
     ],
 )
 def test_other_violations_are_still_found(steps: list[tuple[str, Any]]) -> None:
-    assert checked(in_sequence(*SETUP, *steps))[0].valid is False
+    assert check_commands(in_sequence(*SETUP, *steps))[0].valid is False
 
 
 def test_a_reply_without_consequences_is_only_measured() -> None:
-    linearizable, unlike = checked(in_sequence(*SETUP, MALFORMED, ("HGET h f", "1")))
-    assert (linearizable.valid, unlike.valid, unlike.judged) == (True, UNKNOWN, False)
+    linearizable, unexplained = check_commands(in_sequence(*SETUP, MALFORMED, ("HGET h f", "1")))
+    assert (linearizable.valid, unexplained.valid, unexplained.judged) == (True, UNKNOWN, False)
 
 
-def test_a_command_in_a_transaction_and_an_unreadable_reply_count_too() -> None:
+def test_commands_in_transactions_and_unreadable_replies_count_as_unexplained() -> None:
     words = ["WATCH", "a", ["GET", "a"], ["SET", "a", "2", "NOSUCH"]]
     watched = Row("watched", "ok", [0, [words, None]], [0, [words, ["1", ["OK"]]]], 50, 51)
     unreadable = row("SET a 2 NOSUCH", NO_REPLY, 50, 51)._replace(error=wrong_reply("a map"))
     for cause in (watched, unreadable):
         rows = [*in_sequence(*SETUP, ("GET a", "1")), cause, row("GET a", "2", 60, 61)]
-        assert checked(rows)[0].valid is True
+        assert check_commands(rows)[0].valid is True
 
 
 def concurrent_history(rng: random.Random) -> list[Row]:
@@ -123,25 +128,25 @@ def test_generated_histories_are_invalid_only_with_a_planted_violation() -> None
     for seed in seeds(24):
         rng = random.Random(seed)
         rows = concurrent_history(rng)
-        linearizable, unlike = checked(rows)
+        linearizable, unexplained = check_commands(rows)
         assert linearizable.valid is True, (seed, linearizable.why)
-        excused += unlike.judged
+        excused += unexplained.judged
         planted = (
             row("GET z", "x", 900, 901)
             if seed % 2
             else row(f"GET {'abcd'[seed // 2 % 4]}", "x", 50, 51)
         )
-        assert checked([*rows, planted])[0].valid is False, seed
+        assert check_commands([*rows, planted])[0].valid is False, seed
     assert excused > 6
 
 
-BEFORE = "a 0-1 SET k 1 => OK\na 2-3 SET j 1 => OK\na 10-11 SET k 2 NOSUCH => OK\n"
+SCENARIO_PREFIX = "a 0-1 SET k 1 => OK\na 2-3 SET j 1 => OK\na 10-11 SET k 2 NOSUCH => OK\n"
 
 
-def dialogue_checked(text: str) -> tuple[Verdict, Verdict]:
-    ops = dialogue(0, text)
+def check_scenario(text: str) -> tuple[Verdict, Verdict]:
+    ops = scenario_operations(0, text)
     ops[1].index = 1
-    recorded = Recorded(History(ops), record())
+    recorded = Recorded(History(ops), make_run_record())
     explained = LinearizableScenarios(MODEL, logged=False)
     return explained.check(recorded), UnexplainedScenarioReplies(explained).check(recorded)
 
@@ -155,11 +160,11 @@ def dialogue_checked(text: str) -> tuple[Verdict, Verdict]:
         "b 4-5 WATCH k => OK\nb 12-13 MULTI => OK\nb 14-15 EXEC => nil\nb 16-17 GET k => 2",
     ],
 )
-def test_a_dialogue_is_not_blamed(text: str) -> None:
-    explained, unlike = dialogue_checked(BEFORE + text)
+def test_an_unexplained_reply_does_not_make_a_scenario_invalid(text: str) -> None:
+    explained, unexplained = check_scenario(SCENARIO_PREFIX + text)
     assert explained.valid is not False, explained.why
-    assert (unlike.valid, unlike.judged) == (UNKNOWN, True)
-    assert "SET k 2 NOSUCH" in unlike.why
+    assert (unexplained.valid, unexplained.judged) == (UNKNOWN, True)
+    assert "SET k 2 NOSUCH" in unexplained.why
 
 
 @pytest.mark.parametrize(
@@ -171,7 +176,7 @@ def test_a_dialogue_is_not_blamed(text: str) -> None:
         ("b 12-13 GET k => 2\nb 14-15 FLUSHALL => OK\nb 16-17 GET k => 7", "GET k with 7"),
     ],
 )
-def test_other_violations_in_a_dialogue_are_still_found(text: str, blamed: str) -> None:
-    explained, _ = dialogue_checked(BEFORE + text)
+def test_other_violations_in_a_scenario_are_still_found(text: str, blamed: str) -> None:
+    explained, _ = check_scenario(SCENARIO_PREFIX + text)
     assert explained.valid is False
     assert blamed in explained.why

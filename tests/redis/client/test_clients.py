@@ -20,14 +20,14 @@ from harness.topology import Shard, Topology
 from tests.support.workers import redis_worker
 
 
-def response(text: str) -> Exception:
+def parse_error_reply(text: str) -> Exception:
     """Return the exception that redis-py raises for an error reply."""
     from redis._parsers.base import BaseParser
 
     return BaseParser.parse_error(text)
 
 
-DEFINITE = [
+DEFINITE_ERRORS = [
     "MOVED 1 127.0.0.1:1", "ASK 1 127.0.0.1:1", "CLUSTERDOWN down",
     "READONLY You can't write against a read only replica.", "LOADING Redis is loading",
     "MASTERDOWN Link with MASTER is down", "NOREPLICAS Not enough good replicas to write.",
@@ -38,44 +38,44 @@ DEFINITE = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("text", DEFINITE)
+@pytest.mark.parametrize("text", DEFINITE_ERRORS)
 def test_a_definite_error_of_a_command_means_it_did_not_happen(text: str) -> None:
-    type, label = outcome_of(response(text), read=False)
+    type, label = outcome_of(parse_error_reply(text), read=False)
     assert type == "fail"
     assert not label.startswith("unclassified")
 
 
-@pytest.mark.parametrize("text", DEFINITE)
+@pytest.mark.parametrize("text", DEFINITE_ERRORS)
 def test_an_error_of_a_script_may_come_after_a_write(text: str) -> None:
     """Only errors that depend on the data or the user can follow a write.
 
     Redis checks its own state, such as memory and role, before a script's first write.
     """
     expected = "info" if text.startswith(("NOPERM", "WRONGTYPE", "ERR")) else "fail"
-    assert outcome_of(response(text), read=False, form="plain-script")[0] == expected
+    assert outcome_of(parse_error_reply(text), read=False, form="plain-script")[0] == expected
 
 
-@pytest.mark.parametrize("text", DEFINITE)
-def test_a_script_of_others_may_make_up_an_error_after_a_write(text: str) -> None:
-    before = ("NOSCRIPT", "BUSY", "MOVED", "ASK", "CLUSTERDOWN", "CROSSSLOT", "TRYAGAIN")
-    expected = "fail" if text.startswith(before) else "info"
-    assert outcome_of(response(text), read=False, form="script")[0] == expected
+@pytest.mark.parametrize("text", DEFINITE_ERRORS)
+def test_an_arbitrary_script_may_return_most_errors_after_a_write(text: str) -> None:
+    before_execution = ("NOSCRIPT", "BUSY", "MOVED", "ASK", "CLUSTERDOWN", "CROSSSLOT", "TRYAGAIN")
+    expected = "fail" if text.startswith(before_execution) else "info"
+    assert outcome_of(parse_error_reply(text), read=False, form="script")[0] == expected
 
 
 @pytest.mark.parametrize("text", ["MOVED 1 a:1", "ASK 1 a:1", "EXECABORT Transaction discarded"])
 def test_a_refused_transaction_is_fail(text: str) -> None:
-    assert outcome_of(response(text), read=False, form="exec")[0] == "fail"
+    assert outcome_of(parse_error_reply(text), read=False, form="exec")[0] == "fail"
 
 
 @pytest.mark.parametrize("text", ["OOM no", "READONLY no", "ERR odd"])
 def test_other_errors_of_exec_are_indeterminate(text: str) -> None:
-    assert outcome_of(response(text), read=False, form="exec")[0] == "info"
+    assert outcome_of(parse_error_reply(text), read=False, form="exec")[0] == "info"
 
 
 @pytest.mark.parametrize(
     "error",
     [TimeoutError(), rx.TimeoutError("x"), rx.ConnectionError("closed"), ConnectionResetError(),
-     EOFError(), response("ERR something new"), ValueError("odd")],
+     EOFError(), parse_error_reply("ERR something new"), ValueError("odd")],
 )  # fmt: skip
 def test_other_errors_are_info_for_writes_and_fail_for_reads(error: Exception) -> None:
     assert outcome_of(error, read=False)[0] == "info"
@@ -83,14 +83,14 @@ def test_other_errors_are_info_for_writes_and_fail_for_reads(error: Exception) -
 
 
 def test_errors_outside_the_table_are_marked_unclassified() -> None:
-    assert outcome_of(response("ERR new"), read=False)[1].startswith("unclassified")
+    assert outcome_of(parse_error_reply("ERR new"), read=False)[1].startswith("unclassified")
     assert outcome_of(ValueError("x"), read=False)[1].startswith("unclassified")
     assert outcome_of(TimeoutError(), read=False)[1] == "timeout"
 
 
 def test_error_codes_that_redis_py_strips_are_recovered() -> None:
-    assert error_code(response("READONLY You can't write")) == "READONLY"
-    assert error_code(response("LOADING Redis is loading")) == "LOADING"
+    assert error_code(parse_error_reply("READONLY You can't write")) == "READONLY"
+    assert error_code(parse_error_reply("LOADING Redis is loading")) == "LOADING"
     assert error_code(rx.ConnectionError("closed")) is None
 
 
@@ -125,7 +125,7 @@ class FakeRouter:
         return FakeConnection(self, node)
 
 
-def client(router: FakeRouter, apply, **options) -> RedisWorker:
+def make_client(router: FakeRouter, apply, **options) -> RedisWorker:
     return redis_worker(router, apply, keys_of=lambda op: [f"k{op.value[0]}"], **options)
 
 
@@ -140,32 +140,32 @@ async def accept(connection, op: Op) -> Op:
 def test_a_failure_to_connect_is_fail_even_for_writes() -> None:
     router = FakeRouter()
     router.down.add("n1")
-    done = invoke(client(router, accept))
+    done = invoke(make_client(router, accept))
     assert (done.type, done.error) == ("fail", "connect: refused")
 
 
-def test_an_answer_carries_the_node_that_gave_it() -> None:
-    assert invoke(client(FakeRouter(), accept)).node == "n1"
-    assert invoke(client(FakeRouter(), accept), "read", "n3").node == "n3"
+def test_a_completion_records_the_node_that_replied() -> None:
+    assert invoke(make_client(FakeRouter(), accept)).node == "n1"
+    assert invoke(make_client(FakeRouter(), accept), "read", "n3").node == "n3"
 
 
 def test_clients_follow_the_primary_and_disconnect_from_the_old_one() -> None:
     router = FakeRouter()
-    c = client(router, accept)
+    c = make_client(router, accept)
     invoke(c)
     router.primary = "n2"
     assert invoke(c).node == "n2"
     assert router.log == ["open n1", "close n1", "open n2"]
 
 
-def test_a_stubborn_client_stays_with_a_primary_until_it_fails() -> None:
+def test_a_sticky_client_stays_with_a_primary_until_it_fails() -> None:
     async def apply(connection, op: Op) -> Op:
         if connection.node in refusing:
-            raise response("MOVED 1 n2:6379")
+            raise parse_error_reply("MOVED 1 n2:6379")
         return op.completed("ok")
 
     router, refusing = FakeRouter(), set()
-    c = client(router, apply, sticky=True)
+    c = make_client(router, apply, sticky=True)
     invoke(c)
     router.primary = "n2"
     assert invoke(c).node == "n1"
@@ -174,10 +174,10 @@ def test_a_stubborn_client_stays_with_a_primary_until_it_fails() -> None:
     assert invoke(c).node == "n2"
 
 
-def test_a_stubborn_client_stays_with_the_owner_of_a_slot_until_that_refuses() -> None:
+def test_a_sticky_client_stays_with_the_old_slot_owner_until_it_is_redirected() -> None:
     async def apply(connection, op: Op) -> Op:
         if connection.node == "n1" and refuses:
-            raise response("MOVED 1 n2:6379")
+            raise parse_error_reply("MOVED 1 n2:6379")
         return op.completed("ok")
 
     def owned_by(first: str) -> Topology:
@@ -190,7 +190,7 @@ def test_a_stubborn_client_stays_with_the_owner_of_a_slot_until_that_refuses() -
 
     router, refuses = FakeRouter(), False
     router.topology = lambda: owned_by("s1")
-    stays, follows = client(router, apply, sticky=True), client(router, apply)
+    stays, follows = make_client(router, apply, sticky=True), make_client(router, apply)
     assert [invoke(c).node for c in (stays, follows)] == ["n1", "n1"]
     router.topology = lambda: owned_by("s2")
     assert [invoke(c).node for c in (stays, follows)] == ["n1", "n2"]
@@ -198,15 +198,15 @@ def test_a_stubborn_client_stays_with_the_owner_of_a_slot_until_that_refuses() -
     assert [invoke(stays).type for _ in range(2)] == ["fail", "ok"]
 
 
-def test_a_stubborn_client_reads_at_a_second_node_that_claims_to_be_the_primary() -> None:
+def test_a_sticky_client_reads_from_a_second_node_that_claims_to_be_the_primary() -> None:
     router = FakeRouter()
     router.rival = "n2"
-    c = client(router, accept, sticky=True)
+    c = make_client(router, accept, sticky=True)
     assert [invoke(c, f).node for f in ("read", "write", "read")] == ["n2", "n1", "n2"]
-    assert invoke(client(router, accept), "read").node == "n1"
+    assert invoke(make_client(router, accept), "read").node == "n1"
 
 
-def test_a_time_out_closes_the_connection_and_nothing_is_sent_again() -> None:
+def test_a_timeout_closes_the_connection_without_a_retry() -> None:
     router, sent = FakeRouter(), []
 
     async def hang(connection, op: Op) -> Op:
@@ -214,29 +214,29 @@ def test_a_time_out_closes_the_connection_and_nothing_is_sent_again() -> None:
         await asyncio.sleep(5)
         return op
 
-    done = invoke(client(router, hang, timeout_s=0.05))
+    done = invoke(make_client(router, hang, timeout_s=0.05))
     assert (done.type, done.error, len(sent)) == ("info", "timeout", 1)
     assert router.log == ["open n1", "close n1"]
 
 
 def test_an_error_reply_keeps_the_connection() -> None:
     async def refuse(connection, op: Op) -> Op:
-        raise response("OOM command not allowed")
+        raise parse_error_reply("OOM command not allowed")
 
     router = FakeRouter()
-    c = client(router, refuse)
+    c = make_client(router, refuse)
     assert [invoke(c).type, invoke(c).type] == ["fail", "fail"]
     assert router.log == ["open n1"]
 
 
-def test_a_server_without_a_primary_may_have_closed_the_connection() -> None:
+def test_the_client_reconnects_after_clusterdown() -> None:
     """The server may have closed the connection, which would make the next write `info`."""
 
     async def refuse(connection, op: Op) -> Op:
-        raise response("CLUSTERDOWN The cluster is down")
+        raise parse_error_reply("CLUSTERDOWN The cluster is down")
 
     router = FakeRouter()
-    c = client(router, refuse)
+    c = make_client(router, refuse)
     assert [invoke(c).type, invoke(c).type] == ["fail", "fail"]
     assert router.log == ["open n1", "close n1", "open n1", "close n1"]
 
@@ -245,8 +245,8 @@ def test_a_reply_too_long_for_a_line_is_not_recorded_as_success() -> None:
     async def long(connection, op: Op) -> Op:
         return op.completed("ok", value=[0, list(range(5000))])
 
-    assert invoke(client(FakeRouter(), long), "read").type == "fail"
-    assert invoke(client(FakeRouter(), long), "append").type == "info"
+    assert invoke(make_client(FakeRouter(), long), "read").type == "fail"
+    assert invoke(make_client(FakeRouter(), long), "append").type == "info"
 
 
 def test_a_closed_connection_is_never_reopened_by_an_invocation() -> None:
@@ -268,14 +268,14 @@ def test_a_wait_that_fails_after_the_set_is_unknown() -> None:
     from harness.redis.workloads.wait import Wait
     from harness.workloads.base import WorkloadOptions
 
-    class Refuses(FakeConnection):
+    class WaitRefusingConnection(FakeConnection):
         async def call(self, *command: Any) -> Any:
             return "OK"
 
         async def calls(self, *commands: Any) -> Any:
-            return [response("NOPERM this user has no permissions") for _ in commands]
+            return [parse_error_reply("NOPERM this user has no permissions") for _ in commands]
 
     workload = Wait(WorkloadOptions(nodes=("n1",), concurrency=2))
     op = Op(0, 0, "invoke", 0, "write", [0, 1])
-    done = asyncio.run(workload.apply(Refuses(FakeRouter(), "n1"), op))  # type: ignore[arg-type]
+    done = asyncio.run(workload.apply(WaitRefusingConnection(FakeRouter(), "n1"), op))  # type: ignore[arg-type]
     assert done.type == "info"

@@ -14,7 +14,7 @@ from harness.redis.client.connection import RedisConnection, transaction, with_r
 DOWN = b"-CLUSTERDOWN The cluster is down\r\n"
 
 
-async def refused(replies: bytes, ask: Any) -> Exception:
+async def error_after_close(replies: bytes, ask: Any) -> Exception:
     """Return what `ask` raises when a server sends these replies and closes the connection."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -55,9 +55,9 @@ async def refused(replies: bytes, ask: Any) -> Exception:
         "two commands",
     ],
 )
-def test_an_error_stands_for_what_has_no_effect_after_it(
+def test_the_error_is_definite_only_if_the_other_commands_cannot_have_written(
     replies: bytes, ask: Any, definite: bool
 ) -> None:
-    error = asyncio.run(refused(replies, ask))
+    error = asyncio.run(error_after_close(replies, ask))
     assert isinstance(error, rx.ClusterDownError) == definite
     assert isinstance(error, rx.ConnectionError) != definite

@@ -14,17 +14,17 @@ import pytest
 import redis
 
 from harness.cli import run_command
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, connection
-from tests.conftest import require
-from tests.conftest import server as binary
+from tests.conftest import require_server_binary as binary
+from tests.conftest import skip_unless_available
 from tests.support.daemon import redis_process
 
 pytestmark = pytest.mark.real
 PASSWORD = "pä ss,日本@/"
-IN_A_URL = "p%C3%A4%20ss,日本@%2F"
+URL_ENCODED_PASSWORD = "p%C3%A4%20ss,日本@%2F"
 
 
 @dataclass
@@ -34,7 +34,7 @@ class Server:
     path: str
 
 
-def certificate(folder: Path) -> list[str]:
+def create_certificate(folder: Path) -> list[str]:
     """Create a key and a self-signed certificate, and return the server options for TLS."""
     key, file = folder / "key.pem", folder / "cert.pem"
     argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
@@ -43,7 +43,7 @@ def certificate(folder: Path) -> list[str]:
     try:
         subprocess.run(argv, check=True, capture_output=True)
     except OSError:
-        require(False, "openssl is not installed")
+        skip_unless_available(False, "openssl is not installed")
     return ["--tls-cert-file", str(file), "--tls-key-file", str(key), "--tls-ca-cert-file",
             str(file), "--tls-auth-clients", "no"]  # fmt: skip
 
@@ -52,21 +52,21 @@ def certificate(folder: Path) -> list[str]:
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """A server with a password and a user `Zoë`, on a plain port, a TLS port and a socket."""
     folder = tmp_path_factory.mktemp("server")
-    reserved = Ports()
-    made = Server(reserved.take(), reserved.take(), str(folder / "a b.sock"))
+    reserved = PortReservations()
+    endpoints = Server(reserved.take(), reserved.take(), str(folder / "a b.sock"))
     # The Redis binary from the wheel is built without TLS.
     process = redis_process(
-        binary("redis-7.0"), folder, made.port, "--tls-port", str(made.tls_port),
-        "--unixsocket", made.path, "--requirepass", PASSWORD, "--user", "Zoë", "on",
-        f">{PASSWORD.replace(' ', '')}", "~*", "&*", "+@all", *certificate(folder),
+        binary("redis-7.0"), folder, endpoints.port, "--tls-port", str(endpoints.tls_port),
+        "--unixsocket", endpoints.path, "--requirepass", PASSWORD, "--user", "Zoë", "on",
+        f">{PASSWORD.replace(' ', '')}", "~*", "&*", "+@all", *create_certificate(folder),
     )  # fmt: skip
-    yield made
+    yield endpoints
     process.stop()
     reserved.close()
 
 
-def ask(address: Address, credentials: Credentials, *command: Any) -> Any:
-    async def asked() -> Any:
+def send_command(address: Address, credentials: Credentials, *command: Any) -> Any:
+    async def connect_and_call() -> Any:
         opened = RedisConnection(address, credentials, 3.0)
         await opened.open()
         try:
@@ -74,7 +74,7 @@ def ask(address: Address, credentials: Credentials, *command: Any) -> Any:
         finally:
             await opened.close()
 
-    return asyncio.run(asked())
+    return asyncio.run(connect_and_call())
 
 
 @pytest.mark.parametrize("packs", ["hiredis", "redis-py"])
@@ -82,58 +82,89 @@ def test_names_and_passwords_are_sent_in_utf_8(
     server: Server, packs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if packs == "redis-py":
-        monkeypatch.setattr(connection, "_pack", None)
+        monkeypatch.setattr(connection, "_hiredis_pack_command", None)
     address = (LOOPBACK, server.port)
-    assert ask(address, Credentials(password=PASSWORD), "ACL", "WHOAMI") == "default"
+    assert send_command(address, Credentials(password=PASSWORD), "ACL", "WHOAMI") == "default"
     own = Credentials(username="Zoë", password=PASSWORD.replace(" ", ""))
-    assert ask(address, own, "ECHO", "ü日").encode("latin-1").decode() == "ü日"
-    assert ask(address, own, "ACL", "WHOAMI").encode("latin-1").decode() == "Zoë"
+    assert send_command(address, own, "ECHO", "ü日").encode("latin-1").decode() == "ü日"
+    assert send_command(address, own, "ACL", "WHOAMI").encode("latin-1").decode() == "Zoë"
     with pytest.raises(ConnectFailed, match="invalid username-password"):
-        ask(address, Credentials(password="falsch ü"), "PING")
+        send_command(address, Credentials(password="falsch ü"), "PING")
 
 
 def test_a_client_connects_by_a_unix_socket(server: Server) -> None:
-    said = ask((server.path, 0), Credentials(password=PASSWORD), "CLIENT", "LIST")
-    assert server.path in said
+    clients = send_command((server.path, 0), Credentials(password=PASSWORD), "CLIENT", "LIST")
+    assert server.path in clients
 
 
 @pytest.mark.parametrize("nemesis", ["none", "reset"])
-def test_a_run_by_a_url_keeps_no_password(
+def test_a_password_in_a_url_is_neither_printed_nor_stored(
     server: Server, nemesis: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """With the `reset` fault, clients reach the Unix socket through the proxy."""
     at = server.path.replace(" ", "%20")
-    code = run_command(["run", "--nodes", f"unix://:{IN_A_URL}@{at}", "--nemesis", nemesis,
-                        "--time-limit", "1500ms", "--seed", "1",
-                        "--results", str(tmp_path)])  # fmt: skip
+    code = run_command(
+        [
+            "run",
+            "--nodes",
+            f"unix://:{URL_ENCODED_PASSWORD}@{at}",
+            "--nemesis",
+            nemesis,
+            "--time-limit",
+            "1500ms",
+            "--seed",
+            "1",
+            "--results",
+            str(tmp_path),
+        ]
+    )
     out, err = capfd.readouterr()
     assert code == 0, out + err
     assert f"--nodes unix://{at} " in out
     written = b"".join(p.read_bytes() for p in tmp_path.rglob("*") if p.is_file())
-    for secret in ("日本", IN_A_URL, "\\u65e5"):
+    for secret in ("日本", URL_ENCODED_PASSWORD, "\\u65e5"):
         assert secret not in out + err
         assert secret.encode() not in written
 
 
-def test_commands_of_the_user_find_the_socket(
+def test_fault_commands_receive_the_socket_path_of_the_primary(
     server: Server, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    on, told = tmp_path / "on", tmp_path / "told"
-    command = f'begin=touch {on}; echo "$HARNESS_PRIMARY" >{told};heal=rm {on};probe=test -e {on}'
+    fault_marker, primary_file = tmp_path / "on", tmp_path / "told"
+    command = (
+        f'begin=touch {fault_marker}; echo "$HARNESS_PRIMARY" >{primary_file};'
+        f"heal=rm {fault_marker};probe=test -e {fault_marker}"
+    )
     at = server.path.replace(" ", "%20")
-    code = run_command(["run", "--nodes", f"unix://:{IN_A_URL}@{at}", "--nemesis", "mine",
-                        "--fault-command", "mine", command, "--time-limit", "3s",
-                        "--interval", "1s", "--seed", "1",
-                        "--results", str(tmp_path / "results")])  # fmt: skip
+    code = run_command(
+        [
+            "run",
+            "--nodes",
+            f"unix://:{URL_ENCODED_PASSWORD}@{at}",
+            "--nemesis",
+            "mine",
+            "--fault-command",
+            "mine",
+            command,
+            "--time-limit",
+            "3s",
+            "--interval",
+            "1s",
+            "--seed",
+            "1",
+            "--results",
+            str(tmp_path / "results"),
+        ]
+    )
     assert code == 0, capfd.readouterr()
-    assert told.read_text() == f"{server.path}\n"
+    assert primary_file.read_text() == f"{server.path}\n"
 
 
 @pytest.mark.parametrize("target", ["redis", "sentinel"])
-def test_tls_on_one_side_only_is_told_with_its_cause(
+def test_a_tls_mismatch_is_reported_with_its_cause(
     server: Server, target: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    for port, options, said in (
+    for port, options, message in (
         (server.port, ["--tls"], "does not use TLS; remove --tls"),
         (server.tls_port, [], "requires TLS; pass --tls"),
     ):
@@ -141,32 +172,39 @@ def test_tls_on_one_side_only_is_told_with_its_cause(
                             "--results", str(tmp_path)])  # fmt: skip
         err = capfd.readouterr().err
         assert (code, len(err.splitlines())) == (253, 1), err
-        assert f"--nodes: {LOOPBACK}:{port} {said}" in err
+        assert f"--nodes: {LOOPBACK}:{port} {message}" in err
 
 
-def test_a_certificate_that_one_side_misses_is_asked_for(
+def test_the_error_for_a_missing_certificate_names_the_option_to_pass(
     server: Server, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    def refused(*options: str, code: int = 253) -> str:
-        words = ["run", "--nodes", f"rediss://:{IN_A_URL}@localhost:{server.tls_port}"]
-        assert run_command([*words, *options, "--results", str(tmp_path)]) == code
+    def run_expecting_error(*options: str, code: int = 253) -> str:
+        arguments = [
+            "run",
+            "--nodes",
+            f"rediss://:{URL_ENCODED_PASSWORD}@localhost:{server.tls_port}",
+        ]
+        assert run_command([*arguments, *options, "--results", str(tmp_path)]) == code
         err = capfd.readouterr().err
         assert len(err.splitlines()) == 1
         return err
 
-    assert "; pass its CA certificate with --tls-ca" in refused()
+    assert "; pass its CA certificate with --tls-ca" in run_expecting_error()
     missing = str(tmp_path / "missing.pem")
     assert (
-        refused("--tls-ca", missing, code=254) == f"harness: --tls-ca {missing}: file not found\n"
+        run_expecting_error("--tls-ca", missing, code=254)
+        == f"harness: --tls-ca {missing}: file not found\n"
     )
     with redis.Redis(port=server.port, password=PASSWORD) as client:
         client.config_set("tls-auth-clients", "yes")
         try:
             ca = client.config_get("tls-ca-cert-file")["tls-ca-cert-file"]
-            assert "requires a client certificate; pass --tls-cert" in refused("--tls-ca", ca)
-            said = refused("--tls-ca", ca, "--tls-cert", ca, code=254)
+            assert "requires a client certificate; pass --tls-cert" in run_expecting_error(
+                "--tls-ca", ca
+            )
+            message = run_expecting_error("--tls-ca", ca, "--tls-cert", ca, code=254)
             assert (
-                said
+                message
                 == f"harness: --tls-cert {ca}: the file must contain a PEM certificate and its "
                 "private key\n"
             )
@@ -174,7 +212,7 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
             client.config_set("tls-auth-clients", "no")
 
 
-def test_a_port_that_nobody_serves_is_no_question_of_tls() -> None:
+def test_a_closed_port_is_not_diagnosed_as_a_tls_problem() -> None:
     from harness.redis.client.tls import diagnose_tls
 
     with socket.socket() as bound:  # bound, but not listening
@@ -191,7 +229,7 @@ def test_servers_that_the_harness_starts_take_any_password(
     assert code == 0, capfd.readouterr()
 
 
-def test_nodes_of_a_cluster_are_not_called_by_a_socket() -> None:
+def test_cluster_nodes_cannot_be_addressed_by_unix_socket() -> None:
     from targets.replicated.cluster import Cluster
 
     with pytest.raises(UsageError, match="must be given as host:port"):

@@ -23,8 +23,8 @@ from harness.redis.probes import cluster_topology
 from harness.redis.redirections import AddressRewriter
 from harness.redis.resp import error_text
 from harness.topology import SLOTS
+from targets.replicated.client_discovery import ClusterDiscovery
 from targets.replicated.discovery import make_query_function
-from targets.replicated.guides import ClusterGuide
 from tests.support.workers import redis_worker
 
 CODES = [b"MOVED", b"MOVED", b"ASK", b"ASK", b"REDIRECT", b"ERR", b"TRYAGAIN", b"", b"X" * 5000]
@@ -45,7 +45,7 @@ def error_replies(seed: int, count: int) -> list[bytes]:
 
 
 @contextlib.asynccontextmanager
-async def serving(reply_to: Callable[[list[bytes]], bytes]) -> AsyncIterator[Address]:
+async def fake_server(reply_to: Callable[[list[bytes]], bytes]) -> AsyncIterator[Address]:
     """Run a server that echoes PING and ECHO, and replies to other commands with `reply_to`."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -75,7 +75,7 @@ def test_other_replies_of_a_pipeline_are_unaffected(
         return (b"*1\r\n" if command[0] == b"EXEC" else b"") + errors[int(command[1])]
 
     async def main() -> None:
-        async with serving(reply_to) as address:
+        async with fake_server(reply_to) as address:
             link = RedisConnection(address, Credentials(), 5.0)
             await link.open()
             for i in range(len(errors)):
@@ -101,8 +101,8 @@ class OneNodeCluster:
     def topology(self) -> Any:
         raise AssertionError("the guide routes all operations")
 
-    def guide(self, host: str) -> ClusterGuide:
-        return ClusterGuide(["n1"], self.open_to, {"id": "n1"}, lambda address: "n1")
+    def guide(self, host: str) -> ClusterDiscovery:
+        return ClusterDiscovery(["n1"], self.open_to, {"id": "n1"}, lambda address: "n1")
 
 
 ALL_SLOTS = b"*1\r\n*3\r\n:0\r\n:16383\r\n*3\r\n+n1\r\n:1\r\n+id\r\n"
@@ -121,7 +121,7 @@ def test_a_cluster_client_completes_the_operation_and_continues() -> None:
         return op.completed("ok")
 
     async def main() -> None:
-        async with serving(reply_to) as address:
+        async with fake_server(reply_to) as address:
             client = redis_worker(OneNodeCluster(address), apply, timeout_s=5.0)
             for i, error in enumerate(errors):
                 done = await client.invoke(Op(0, 0, "invoke", 0, "write", i))
@@ -135,12 +135,12 @@ def test_a_cluster_client_completes_the_operation_and_continues() -> None:
 
 
 def test_the_route_probe_reports_a_malformed_redirection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_topology, "AGREE_S", -1)
+    monkeypatch.setattr(cluster_topology, "SLOT_AGREEMENT_TIMEOUT_S", -1)
     replies = {b"MYID": b"+id\r\n", b"SLOTS": ALL_SLOTS, b"ROLE": b"*1\r\n+master\r\n",
                b"READWRITE": b"+OK\r\n", b"k": b"-MOVED n1:1\r\n"}  # fmt: skip
 
     async def main() -> Any:
-        async with serving(lambda command: replies.get(command[-1], b"-ERR\r\n")) as address:
+        async with fake_server(lambda command: replies.get(command[-1], b"-ERR\r\n")) as address:
             return await cluster_topology.check_reported_topology(
                 ["n1"], ["k"], OneNodeCluster(address).open_to, lambda: 0
             )
@@ -151,11 +151,14 @@ def test_the_route_probe_reports_a_malformed_redirection(monkeypatch: pytest.Mon
 def test_discovery_reports_the_error() -> None:
     errors = error_replies(3, 30)
 
-    def ask_all(address: Address) -> None:
+    def query_with_each_error(address: Address) -> None:
         for i in range(len(errors)):
             with pytest.raises((UsageError, Unreachable)):
                 make_query_function(address, Credentials())("ROLE", i)
-            with docker._client(address, Credentials()) as client, pytest.raises(docker._NO_REPLY):
+            with (
+                docker._create_client(address, Credentials()) as client,
+                pytest.raises(docker._NO_REPLY_ERRORS),
+            ):
                 client.execute_command("ROLE", i)
 
     def reply_to(command: list[bytes]) -> bytes:
@@ -163,15 +166,15 @@ def test_discovery_reports_the_error() -> None:
         return errors[int(command[1]) if command[0] == b"ROLE" else 0]
 
     async def main() -> None:
-        async with serving(reply_to) as address:
-            await asyncio.to_thread(ask_all, address)
+        async with fake_server(reply_to) as address:
+            await asyncio.to_thread(query_with_each_error, address)
 
     asyncio.run(main())
 
 
 def test_the_proxy_and_the_recorder_accept_any_error() -> None:
-    names = AddressRewriter()
-    names.add("n1", ["n1"], 1, ("public", 2))
+    rewriter = AddressRewriter()
+    rewriter.add("n1", ["n1"], 1, ("public", 2))
     for error in error_replies(4, 500):
-        assert names.renamed("n1", error).startswith(error.split(b" ")[0])
+        assert rewriter.renamed("n1", error).startswith(error.split(b" ")[0])
         assert error_text(error) is not None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from targets.engine.models.digests import MAX_LENGTH, digest
+from targets.engine.models.digests import MAX_LENGTH, xxh3_64
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.version import Version
 
@@ -17,8 +17,8 @@ DIGESTS = {
 
 
 @pytest.mark.parametrize("size", DIGESTS)
-def test_digests_are_those_of_redis(size):
-    assert digest(bytes(range(size))) == int(DIGESTS[size], 16)
+def test_digests_match_redis(size):
+    assert xxh3_64(bytes(range(size))) == int(DIGESTS[size], 16)
 
 
 @pytest.mark.parametrize(
@@ -32,11 +32,11 @@ def test_digests_are_those_of_redis(size):
         ("x" * (MAX_LENGTH + 1), ("IFDEQ", DIGESTS[0]), {"", "new"}),
     ],
 )
-def test_a_condition_without_a_reply_has_one_outcome_if_the_digest_is_known(old, condition, after):
-    def fits(value):
+def test_unanswered_conditional_set_has_one_outcome_if_the_digest_is_known(old, condition, after):
+    def is_possible_value(value):
         keyspace = RecordedCommands(Version("redis", (8, 8))).keyspace()
-        for words in [("SET", "k", old), ("SET", "k", "new", *condition)]:
-            keyspace.execute("write", (words, None, 0, 1), False)
+        for command in [("SET", "k", old), ("SET", "k", "new", *condition)]:
+            keyspace.execute("write", (command, None, 0, 1), False)
         return keyspace.execute("read", (("GET", "k"), value, 2, 3), True)
 
-    assert set(filter(fits, ["", "new"])) == after
+    assert set(filter(is_possible_value, ["", "new"])) == after

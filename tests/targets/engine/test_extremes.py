@@ -13,9 +13,9 @@ from targets.engine.serialization.digest import digest
 from targets.engine.state import State
 from tests.support.engine import execute
 
-MOST = 2**63 - 1
+INT64_MAX = 2**63 - 1
 CASES = [
-    ["SET a 1", ("RESTORE", "x", str(MOST), rdb.dump(b"1"))],
+    ["SET a 1", ("RESTORE", "x", str(INT64_MAX), rdb.dump(b"1"))],
     ["XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD {}", "XADD s 1-1 a b",
      "XREADGROUP GROUP g c STREAMS s >"],
     ["XADD s 1-1 a b", "XSETID s 5-0 ENTRIESADDED {}", "XADD s 6-0 a b", "XGROUP CREATE s g 0",
@@ -32,28 +32,28 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: str(case[-1])[:30])
-def test_effects_can_be_replayed_and_states_written(case: list) -> None:
+def test_extreme_arguments_survive_replay_and_an_rdb_round_trip(case: list) -> None:
     state, replayed, rng = State(), State(), random.Random(0)
     for step in case:
-        words = step.format(MOST).split() if isinstance(step, str) else step
-        command = tuple(w if isinstance(w, bytes) else w.encode() for w in words)
+        arguments = step.format(INT64_MAX).split() if isinstance(step, str) else step
+        command = tuple(w if isinstance(w, bytes) else w.encode() for w in arguments)
         for effect in execute(state, command, 10**12, rng).effects:
             if effect[0] not in (b"MULTI", b"EXEC"):
                 reply = execute(replayed, effect, NEVER_MS, rng).reply
                 assert not isinstance(reply, Error), (effect, reply)
     assert digest(replayed) == digest(state)
-    again, _ = rdb_file.read(rdb_file.write(state, {}))
-    assert digest(again) == digest(state)
+    reloaded, _ = rdb_file.read(rdb_file.write(state, {}))
+    assert digest(reloaded) == digest(state)
 
 
 def test_a_consumers_seen_time_is_replicated_with_its_entries() -> None:
     state, replayed, rng = State(), State(), random.Random(0)
-    for time_ms, words in (
+    for time_ms, arguments in (
         (5000, "XGROUP CREATE s g 0 MKSTREAM"), (5000, "XADD s 1-1 a b"), (5000, "XADD s 1-2 a b"),
         (5000, "XREADGROUP GROUP g c COUNT 1 STREAMS s >"),
         (6000, "XREADGROUP GROUP g c STREAMS s >"),
     ):  # fmt: skip
-        for effect in execute(state, tuple(words.encode().split()), time_ms, rng).effects:
+        for effect in execute(state, tuple(arguments.encode().split()), time_ms, rng).effects:
             if effect[0] not in (b"MULTI", b"EXEC"):
                 execute(replayed, effect, NEVER_MS, rng)
     seen = [s.values[b"s"].groups[b"g"].consumers[b"c"] for s in (state, replayed)]

@@ -14,9 +14,9 @@ from lupa import lua51
 from tests.support.exploration import amount
 
 ITEMS = ["a", "b", ".", "%a", "%d", "%w", "[ab]", "[^a]", "[a-c%d]", "%.", "[]a]", "-", "^", "$"]
-TIMES = ["", "", "", "*", "+", "-", "?"]
+QUANTIFIERS = ["", "", "", "*", "+", "-", "?"]
 PARTS = st.one_of(
-    st.tuples(st.sampled_from(ITEMS), st.sampled_from(TIMES)).map("".join),
+    st.tuples(st.sampled_from(ITEMS), st.sampled_from(QUANTIFIERS)).map("".join),
     st.sampled_from(["(", ")", "()", "%1", "%2", "%0", "%b()", "%bab", "%f[a]", "%f[%A]", "$"]),
 )
 PATTERNS = st.lists(PARTS, max_size=7).map("".join)
@@ -68,6 +68,6 @@ def test_patterns_match_as_in_lua(lua: Any, text: str, pattern: str) -> None:
 @pytest.mark.parametrize(
     "pattern", ["%", "[a", "[^", "%b", "%bx", "%f", "(a", "a)", "(" * 33, "%9"]
 )
-def test_malformed_patterns_give_the_errors_of_lua(lua: Any, pattern: str) -> None:
+def test_malformed_patterns_raise_the_same_errors_as_in_lua(lua: Any, pattern: str) -> None:
     results = both(lua, "return find(text, pattern)", "aaa", pattern)
     assert not unlike(results), results

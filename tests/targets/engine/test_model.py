@@ -17,7 +17,7 @@ from harness.pipeline import execute as execute_run
 from harness.redis.resp import to_resp2
 from harness.redis.workloads.command_arguments import KEYS_PER_KIND
 from harness.redis.workloads.command_docs import CommandDoc, read_docs
-from harness.redis.workloads.command_generator import LONG_TIMES, CommandGenerator
+from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.engine.commands import COMMANDS as TABLE
@@ -29,27 +29,27 @@ from targets.memorydb_py.node.commands import command as command_table
 from tests.support.engine import execute
 from tests.support.exploration import seeds
 
-NAMES = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))]
+KEY_NAMES = [f"k{i}" for i in range(sum(KEYS_PER_KIND.values()))]
 
 
-def text(reply: Any) -> Any:
+def decode_reply(reply: Any) -> Any:
     """Return a reply as a client that decodes responses receives it."""
     if isinstance(reply, bytes):
         return reply.decode()
-    return [text(each) for each in reply] if isinstance(reply, list) else reply
+    return [decode_reply(each) for each in reply] if isinstance(reply, list) else reply
 
 
-def documented() -> list[CommandDoc]:
+def read_reference_command_docs() -> list[CommandDoc]:
     names = [name for name in TABLE if b"|" not in name]
-    docs = text(to_resp2(command_table.documentation(TABLE, names)))
-    info = text(to_resp2(command_table.information(TABLE, names)))
+    docs = decode_reply(to_resp2(command_table.command_docs_reply(TABLE, names)))
+    info = decode_reply(to_resp2(command_table.command_info_reply(TABLE, names)))
     return read_docs(docs, info)
 
 
-COMMANDS = documented()
+COMMANDS = read_reference_command_docs()
 
 
-def test_every_command_on_keys_is_read_from_the_documentation() -> None:
+def test_command_docs_cover_every_command_that_accesses_keys() -> None:
     read = {"|".join(each.words) for each in COMMANDS}
     missing = {
         name.decode()
@@ -63,9 +63,11 @@ def test_every_command_on_keys_is_read_from_the_documentation() -> None:
     assert {"BLPOP", "BLMOVE", "BLMPOP", "BZPOPMIN"} <= read
 
 
-def drawn(drawer: CommandGenerator, rng: random.Random, known: Any) -> list[Any]:
+def generate_command(generator: CommandGenerator, rng: random.Random, known: Any) -> list[Any]:
     reads = rng.random() < 0.4
-    return drawer.draw(rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=LONG_TIMES).words
+    return generator.generate(
+        rng, known, KEY_NAMES, reads=reads, time_ms=TIME_MS, times=LONG_TTLS
+    ).words
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -73,16 +75,16 @@ def test_the_model_agrees_with_the_engine(seed: int) -> None:
     """The model accepts the engine's reply to each command and no other."""
     model, rng = CommandModel(), random.Random(seed)
     state, current = State(sharded=True), model.init()
-    drawer, errors = CommandGenerator(model, COMMANDS), 0
+    generator, errors = CommandGenerator(model, COMMANDS), 0
     for _ in range(1500):
-        words = freeze(drawn(drawer, rng, current))
-        command = tuple(map(model.bytes_of, words))
-        reply = reply_of(words, to_resp2(execute(state, command, TIME_MS, rng).reply))
+        arguments = freeze(generate_command(generator, rng, current))
+        command = tuple(map(model.bytes_of, arguments))
+        reply = reply_of(arguments, to_resp2(execute(state, command, TIME_MS, rng).reply))
         errors += "('error'," in repr(reply)
-        after = model.step(current, "write", (words, reply), True)
-        assert after is not INCONSISTENT, (words, reply)
-        assert model.step(current, "write", (words, ("other", reply)), True) is INCONSISTENT
-        unknown = model.step(current, "write", (words, None), False)
+        after = model.step(current, "write", (arguments, reply), True)
+        assert after is not INCONSISTENT, (arguments, reply)
+        assert model.step(current, "write", (arguments, ("other", reply)), True) is INCONSISTENT
+        unknown = model.step(current, "write", (arguments, None), False)
         assert after in (unknown.states if isinstance(unknown, AnyOf) else (unknown,))
         current = after
     assert errors < 300
@@ -103,20 +105,20 @@ def test_a_random_choice_is_inferred_from_the_reply_or_later_reads() -> None:
     assert model.step(only_b, "read", (("SMEMBERS", "s"), ("a",)), True) is INCONSISTENT
 
 
-def test_a_transaction_must_not_happen_if_its_key_was_touched() -> None:
+def test_transaction_must_abort_if_its_watched_key_was_modified() -> None:
     model = CommandModel()
     state = model.step(model.init(), "write", (("SET", "k", "a"), "OK"), True)
-    expire, look, change = ("EXPIRE", "k", "100"), ("GET", "k"), ("APPEND", "k", "b")
+    expire, read, change = ("EXPIRE", "k", "100"), ("GET", "k"), ("APPEND", "k", "b")
 
     def after(first: Any, reply: Any) -> Any:
         return model.step(state, "watched", (("WATCH", "k", first, change), reply), True)
 
     assert after(expire, (1, (2,))) is INCONSISTENT
     assert after(expire, (1, None)) is not INCONSISTENT
-    assert after(look, ("a", None)) == state  # an abort is allowed: another client may write k
-    assert after(look, ("b", (2,))) is INCONSISTENT
-    done = after(look, ("a", (2,)))
-    assert model.step(done, "read", (look, "ab"), True) == done
+    assert after(read, ("a", None)) == state  # an abort is allowed: another client may write k
+    assert after(read, ("b", (2,))) is INCONSISTENT
+    done = after(read, ("a", (2,)))
+    assert model.step(done, "read", (read, "ab"), True) == done
 
 
 def test_arguments_and_replies_of_any_bytes_fit_a_history_line() -> None:
@@ -127,14 +129,14 @@ def test_arguments_and_replies_of_any_bytes_fit_a_history_line() -> None:
         seen = reply_of(("GET", "k"), stored.decode("latin-1"))
         assert len(seen) < 100
         assert model.step(state, "read", (("GET", "k"), seen), True) == state
-        cut = reply_of(("GET", "k"), stored[:-1].decode("latin-1"))
-        assert model.step(state, "read", (("GET", "k"), cut), True) is INCONSISTENT
+        truncated = reply_of(("GET", "k"), stored[:-1].decode("latin-1"))
+        assert model.step(state, "read", (("GET", "k"), truncated), True) is INCONSISTENT
         # An earlier release recorded long strings in full.
         whole = stored.decode("latin-1")
         assert model.step(state, "read", (("GET", "k"), whole), True) == state
 
 
-def test_a_script_may_use_keys_that_it_does_not_name() -> None:
+def test_script_may_access_undeclared_keys() -> None:
     model = CommandModel()
     state = model.step(model.init(), "write", (("SET", "a", "1"), "OK"), True)
     copy = "redis.call('SET', KEYS[1], redis.call('GET', ARGV[1])) return 1"
@@ -142,40 +144,46 @@ def test_a_script_may_use_keys_that_it_does_not_name() -> None:
     assert model.step(after, "read", (("MGET", "a", "b"), ("1", "1")), True) == after
 
 
-def history(*steps: tuple[int, str, list[str], Any]) -> History:
+def sequential_history(*steps: tuple[int, str, list[str], Any]) -> History:
     """Return a history of sequential operations."""
     ops: list[Op] = []
-    for process, f, words, reply in steps:
+    for process, f, arguments, reply in steps:
         for type, seen in (("invoke", None), ("ok", reply)):
-            value = [0, [words, seen]]
+            value = [0, [arguments, seen]]
             ops.append(Op(index=len(ops), time=len(ops) * 1000, type=type, process=process, f=f,
                           value=value))  # fmt: skip
     return History(ops)
 
 
 def test_before_7_0_a_score_may_be_minus_zero() -> None:
-    for version, seen, right in (((6, 2), "-0", True), ((6, 2), "0", True), ((7, 0), "-0", False)):
+    for version, seen, accepted in (
+        ((6, 2), "-0", True),
+        ((6, 2), "0", True),
+        ((7, 0), "-0", False),
+    ):
         model = CommandModel(Version("redis", version))
         state = model.step(model.init(), "write", (("ZADD", "z", "-0", "a"), 1), True)
-        words = ("ZRANGE", "z", "0", "-1", "WITHSCORES")
-        after = model.step(state, "read", (words, ("a", seen)), True)
-        assert (after is not INCONSISTENT) is right
+        arguments = ("ZRANGE", "z", "0", "-1", "WITHSCORES")
+        after = model.step(state, "read", (arguments, ("a", seen)), True)
+        assert (after is not INCONSISTENT) is accepted
 
 
-def test_replies_that_differ_between_patch_releases_are_left_out() -> None:
+def test_commands_whose_replies_differ_between_patch_releases_are_unsupported() -> None:
     """For a field without a TTL, Valkey 9.0.0 replies 2 and 9.0.3 replies 0."""
-    words = ("HPEXPIREAT", "h", "1", "XX", "FIELDS", "1", "f")
+    arguments = ("HPEXPIREAT", "h", "1", "XX", "FIELDS", "1", "f")
     old, new = (CommandModel(Version("valkey", number)) for number in ((9, 0), (9, 1)))
-    assert not old.understands(words, {"h"})
-    assert old.understands(words[:3] + words[4:], {"h"})
-    assert new.understands(words, {"h"})
+    assert not old.can_check(arguments, {"h"})
+    assert old.can_check(arguments[:3] + arguments[4:], {"h"})
+    assert new.can_check(arguments, {"h"})
 
 
 @pytest.mark.parametrize(("server", "code"), [("redis 6.2", "NOGROUP"), ("redis 7.0", "ERR")])
 def test_redis_6_reports_a_missing_group_before_an_extra_argument(server: str, code: str) -> None:
     model = CommandModel.of(server)
     state = model.step(model.init(), "write", (("XADD", "k", "1-1", "f", "v"), "1-1"), True)
-    assert model.answer(state, ("XGROUP", "SETID", "k", "g", "0", "x"), ()) == (("error", code),)
+    assert model.expected_reply(state, ("XGROUP", "SETID", "k", "g", "0", "x"), ()) == (
+        ("error", code),
+    )
 
 
 @pytest.mark.parametrize(
@@ -207,29 +215,29 @@ def test_a_new_expiry_time_may_equal_the_latest_previous_one() -> None:
     """
     model = CommandModel(slack_ms=20)
     state = model.init()
-    for words, reply, *times in (
+    for arguments, reply, *times in (
         (("PSETEX", "k", "100000", "a"), "OK", 5000, 5010),  # expires by 105,030 ms
         (("PSETEX", "k", "100000", "b"), "OK", 5030, 5050),
         (("PEXPIRETIME", "k"), 105_045, 5060, 5070),
     ):
-        state = model.step(state, "write", (words, reply, *times), True)
-        assert state is not INCONSISTENT, words
+        state = model.step(state, "write", (arguments, reply, *times), True)
+        assert state is not INCONSISTENT, arguments
 
 
 def test_replies_that_no_order_explains_are_invalid() -> None:
-    fine = history(
+    fine = sequential_history(
         (0, "write", ["ZADD", "a", "1", "x"], 1),
         (1, "read", ["ZRANGE", "a", "0", "-1", "WITHSCORES"], ["x", "1"]),
         (0, "write", ["LPUSH", "a", "1"], [["error", "WRONGTYPE"]]),
         (1, "read", ["SMEMBERS", "b"], []),
     )
     assert check(fine, CommandModel(), independent=True).valid is True
-    lost = history(
+    lost = sequential_history(
         (0, "write", ["INCRBY", "a", "2"], "2"),
         (1, "write", ["INCRBY", "a", "2"], 2),
     )
     assert check(lost, CommandModel(), independent=True).valid is False
-    wrong = history(
+    wrong = sequential_history(
         (0, "write", ["INCRBY", "a", "2"], 2),
         (1, "write", ["APPEND", "a", "0"], 2),
         (2, "read", ["GET", "a"], "2"),
@@ -239,7 +247,7 @@ def test_replies_that_no_order_explains_are_invalid() -> None:
     assert "APPEND" in verdict.why
 
 
-def test_a_server_that_does_not_name_its_commands_is_refused_in_one_line(tmp_path: Path) -> None:
+def test_server_without_command_support_causes_a_usage_error(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload="commands", seed=1)
     with pytest.raises(UsageError, match="requires the server to support COMMAND"):
         execute_run(spec, plan_run(tmp_path, spec.directory_name))
@@ -269,30 +277,34 @@ def test_a_geo_search_lists_equidistant_members_in_any_order(
     assert (model.step(state, "read", (search, reply), True) is not INCONSISTENT) == fits
 
 
-def test_a_group_may_be_given_entries() -> None:
+def test_stream_entries_are_a_possible_reply_to_xreadgroup() -> None:
     """Otherwise a correct reply would count as unexplained and be excluded from the check."""
-    words = ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "k", ">")
-    assert CommandModel().is_possible_reply_kind(words, (("k", (("1-1", ("a", "1")),)),))
+    arguments = ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "k", ">")
+    assert CommandModel().is_possible_reply_kind(arguments, (("k", (("1-1", ("a", "1")),)),))
 
 
 def test_group_state_that_a_restart_loses_is_not_compared() -> None:
     """Only the entries that XREADGROUP delivers are logged, so other group state can be lost."""
-    words = ("XINFO", "GROUPS", "k")
+    arguments = ("XINFO", "GROUPS", "k")
 
     def reply(consumers: int, pending: int, last: str, read: int | None) -> Any:
         group = ["name", "g", "consumers", consumers, "pending", pending]
-        return reply_of(words, [[*group, "last-delivered-id", last, "entries-read", read]])
+        return reply_of(arguments, [[*group, "last-delivered-id", last, "entries-read", read]])
 
     assert reply(2, 1, "1-3", 101) == reply(1, 1, "1-3", None)
     assert reply(2, 1, "1-3", 101) != reply(2, 0, "1-3", 101)
     assert reply(2, 1, "1-3", 101) != reply(2, 1, "1-2", 101)
-    made = ("XGROUP", "CREATECONSUMER", "k", "g", "bob")
-    assert reply_of(made, 0) == reply_of(made, 1) != reply_of(made, [["error", "NOGROUP"]])
+    create_consumer = ("XGROUP", "CREATECONSUMER", "k", "g", "bob")
+    assert (
+        reply_of(create_consumer, 0)
+        == reply_of(create_consumer, 1)
+        != reply_of(create_consumer, [["error", "NOGROUP"]])
+    )
 
 
-def test_a_bitfield_of_which_everything_may_fail_is_not_sent() -> None:
+def test_bitfield_with_overflow_fail_is_not_generated() -> None:
     """If all operations fail, servers pad the string without propagating it (Redis issue 15599)."""
     model = CommandModel()
-    for overflow, followed in (("WRAP", True), ("SAT", True), ("FAIL", False), ("fail", False)):
-        words = ("BITFIELD", "k", "OVERFLOW", overflow, "SET", "u8", "8", "300")
-        assert model.may_support(words, ["k"]) is followed
+    for overflow, supported in (("WRAP", True), ("SAT", True), ("FAIL", False), ("fail", False)):
+        arguments = ("BITFIELD", "k", "OVERFLOW", overflow, "SET", "u8", "8", "300")
+        assert model.may_support(arguments, ["k"]) is supported

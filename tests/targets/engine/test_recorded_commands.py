@@ -15,14 +15,14 @@ import pytest
 from harness.history.columns import freeze
 from harness.redis.application.recording.replies import to_resp2_shape
 from harness.redis.resp import decode
-from targets.engine.frozen_state import Frozen, copied
+from targets.engine.frozen_state import FrozenValue, copy_value
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import seeds
-from tests.support.live import Redis, redis_server
+from tests.support.live_redis import Redis, redis_server
 
 # Command templates. {a|b} picks one alternative, ID is a stream ID that the server has returned,
 # and N is a small number.
-STREAMS = [
+STREAM_TEMPLATES = [
     *["XADD k * f N"] * 4,
     "XADD k {|NOMKSTREAM} {|KEEPREF} {MAXLEN ~ N|MAXLEN 9|MINID ~ ID} * f N",
     # Approximate trimming (~) is omitted here, because Redis 8.8.0 replicates "DELREF MINID ~" with
@@ -49,7 +49,7 @@ STREAMS = [
     "{XCFGSET k {IDMP-DURATION|IDMP-MAXSIZE} N|XIDMPRECORD k p N ID}",
     "XADD absent NOMKSTREAM {IDMP p N|IDMPAUTO p} * f N",
 ]
-EXPIRY = [
+EXPIRY_TEMPLATES = [
     "HSET k {a|b|c} N {a|b|c} N",
     "{HPEXPIRE k {N|20|9000}|HEXPIRE k {0|9|10}} {|NX|XX|GT|LT} FIELDS {1 a|1 c|2 a b|3 a b a}",
     "{HPTTL|HTTL|HPEXPIRETIME|HEXPIRETIME|HPERSIST|HGETDEL} k FIELDS {1 a|2 b c}",
@@ -64,7 +64,7 @@ EXPIRY = [
     "{SET o N|DELEX o} {IFDEQ|IFDNE} 0123456789abcdef",
     "{DELEX o {|IFEQ N|IFNE N}|MSETEX 1 o N {|NX|XX} {|EX 9|KEEPTTL}}",
 ]
-OTHERS = [
+OTHER_TEMPLATES = [
     "ZADD k {0|0|0|N} {a|b|c|d}",
     "{ZRANGEBYLEX k [b +|ZREMRANGEBYLEX k [c [d|ZRANGESTORE o k - (c BYLEX|ZRANGE {k|o} 0 -1}",
     "{SORT k ALPHA {|DESC|LIMIT 0 2} STORE l|SORT k BY w* {|STORE l}|LRANGE l 0 -1}",
@@ -75,7 +75,7 @@ OTHERS = [
     "{SORT {k|s} {ALPHA|BY nosort} {|GET #} STORE l|ZREMRANGEBYLEX k {-|[b|(b} {(c|[c|+}}",
     "{GEOADD g N N {a|b|c|d}|GEOSEARCHSTORE o g FROMLONLAT 3 3 BYRADIUS 400 km {|DESC} COUNT 2}",
 ]
-NEWER_TYPES = [
+NEWER_TYPE_TEMPLATES = [
     "{ARSET r N N {|N}|ARMSET r N a N b|ARINSERT r N|ARRING r N N {|N N}|ARSEEK r {0|N}}",
     "{ARDEL r N N|ARDELRANGE r N N|COPY r {k|v} REPLACE|TYPE {r|v}|HGETALL {r|v}|DEL k}",
     "{ARGET r N|ARGETRANGE r N N|ARSCAN r {0 99|N N LIMIT 2}|{ARLEN|ARCOUNT|ARNEXT|ARINFO} r}",
@@ -83,12 +83,12 @@ NEWER_TYPES = [
     "{VREM v {a|b|c}|VSETATTR v a N|VEMB v {a|b}|VGETATTR v a|VRANGE v - +|VCARD v|VSIM v ELE a}",
 ]
 
-STREAM = [
+STREAM_SETUP = [
     "XADD k 1-1 f v", "XADD k 2-1 f v", "XADD k 3-1 f v", "XADD k 4-1 f v", "XGROUP CREATE k g 0",
     "XREADGROUP GROUP g a COUNT 2 STREAMS k >",
 ]  # fmt: skip
-LOST = [
-    *[(STREAM, write) for write in (
+LOST_WRITE_CASES = [
+    *[(STREAM_SETUP, write) for write in (
         "XACK k g 1-1", "XCLAIM k g b 0 1-1", "XCLAIM k g a 0 1-1", "XAUTOCLAIM k g b 0 0",
         "XGROUP CREATE k h 0", "XGROUP SETID k g $", "XGROUP DESTROY k g", "XSETID k 9-1",
         "XGROUP CREATECONSUMER k g b", "XGROUP DELCONSUMER k g a", "XTRIM k MAXLEN 3",
@@ -135,7 +135,7 @@ def now_ms():
     return int(time.time() * 1000)  # noqa: TID251 - the clock of the live server
 
 
-class Recording:
+class RecordedSession:
     """An initially empty server, and a model that follows the commands sent to that server."""
 
     def __init__(self, server):
@@ -151,18 +151,20 @@ class Recording:
 
         If `answered` is false, the model is given the command without its reply.
         """
-        words = tuple(command.split()) if isinstance(command, str) else command
+        arguments = tuple(command.split()) if isinstance(command, str) else command
         called = now_ms()
-        data = self.redis.call(*words)
+        data = self.redis.call(*arguments)
         returned = now_ms() + 1
         if data.startswith(b"-ERR"):
             return True
         self.ids += re.findall(r"\d+-\d+", data.decode("latin-1"))[-3:]
         seen = freeze(
-            self.model.reply_to("write", words, to_resp2_shape(words[0].encode(), decode(data)))
+            self.model.reply_to(
+                "write", arguments, to_resp2_shape(arguments[0].encode(), decode(data))
+            )
         )
-        self.log.append(f"{' '.join(words)} -> {seen}{'' if answered else ' (not seen)'}")
-        value = words, seen if answered else None, called, returned
+        self.log.append(f"{' '.join(arguments)} -> {seen}{'' if answered else ' (not seen)'}")
+        value = arguments, seen if answered else None, called, returned
         return self.keyspace.execute("write", value, answered)
 
     def generate(self, template, rng):
@@ -174,93 +176,97 @@ class Recording:
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    "templates", [STREAMS, EXPIRY, OTHERS, NEWER_TYPES], ids=["streams", "ttl", "others", "types"]
+    "templates",
+    [STREAM_TEMPLATES, EXPIRY_TEMPLATES, OTHER_TEMPLATES, NEWER_TYPE_TEMPLATES],
+    ids=["streams", "ttl", "others", "types"],
 )
 def test_correct_replies_are_accepted(server, templates):
     for seed in seeds(12, 300):
-        rng, both = random.Random(seed), Recording(server)
+        rng, session = random.Random(seed), RecordedSession(server)
         unanswered = rng.choice([0, 0.1, 0.4])
-        both.send("XGROUP CREATE k g 0 MKSTREAM" if templates is STREAMS else "DEL k")
+        session.send("XGROUP CREATE k g 0 MKSTREAM" if templates is STREAM_TEMPLATES else "DEL k")
         # Replicas disagree on fields that expire within their lag, and on the unspecified result
         # of a lexical range over different scores, which depends on a skip list's random levels.
-        may_diverge = templates is EXPIRY
+        may_diverge = templates is EXPIRY_TEMPLATES
         for _ in range(80):
-            command = both.generate(rng.choice(templates), rng)
+            command = session.generate(rng.choice(templates), rng)
             if command.startswith("ZREMRANGEBYLEX"):
-                may_diverge |= both.redis.call("ZCOUNT", "k", "(0", "+inf") != b":0\r\n"
-            writes, _ = both.model.key_access_of(command.encode().split()) or (True, ())
-            held = {} if writes else dict(both.keyspace.state.values)
-            before = {key: Frozen(copied(value)) for key, value in held.items()}
-            right = both.send(command, answered=rng.random() >= unanswered)
-            assert right, "\n".join([f"seed {seed}", *both.log])
-            if templates is STREAMS:  # the search shares values between states during a read
-                assert before == {key: Frozen(value) for key, value in held.items()}, command
-            for key in list(both.keyspace.unknown):
-                assert both.send(f"DEL {key.decode()}")
+                may_diverge |= session.redis.call("ZCOUNT", "k", "(0", "+inf") != b":0\r\n"
+            writes, _ = session.model.key_access_of(command.encode().split()) or (True, ())
+            held = {} if writes else dict(session.keyspace.state.values)
+            before = {key: FrozenValue(copy_value(value)) for key, value in held.items()}
+            accepted = session.send(command, answered=rng.random() >= unanswered)
+            assert accepted, "\n".join([f"seed {seed}", *session.log])
+            if (
+                templates is STREAM_TEMPLATES
+            ):  # the search shares values between states during a read
+                assert before == {key: FrozenValue(value) for key, value in held.items()}, command
+            for key in list(session.keyspace.unknown):
+                assert session.send(f"DEL {key.decode()}")
         if not may_diverge:
-            assert both.redis.call("WAIT", "1", "9000") == b":1\r\n"
+            assert session.redis.call("WAIT", "1", "9000") == b":1\r\n"
             # Read from the replica, which lacks the state that a failover may lose.
-            both.redis = both.replica
-        assert all(map(both.send, FINAL_READ)), "\n".join([f"seed {seed}", *both.log])
+            session.redis = session.replica
+        assert all(map(session.send, FINAL_READ)), "\n".join([f"seed {seed}", *session.log])
 
 
 @pytest.mark.real
 def test_the_final_read_contradicts_a_lost_write(server):
     checked = 0
-    for setup, write in LOST:
-        both = Recording(server)
-        assert all(map(both.send, setup))
-        before, logged = both.keyspace.copy(b"k"), len(both.log)
-        both.redis.call("COPY", "k", "saved")
-        assert both.send(write)
-        if len(both.log) == logged:  # this version lacks the command
+    for setup, write in LOST_WRITE_CASES:
+        session = RecordedSession(server)
+        assert all(map(session.send, setup))
+        before, logged = session.keyspace.copy(b"k"), len(session.log)
+        session.redis.call("COPY", "k", "saved")
+        assert session.send(write)
+        if len(session.log) == logged:  # this version lacks the command
             continue
-        assert all(map(both.send, FINAL_READ)), both.log
-        assert both.model.differences(before, both.keyspace.copy(b"k")), write
-        both.redis.call("DEL", "k")
-        both.redis.call("COPY", "saved", "k")
-        assert not all(map(both.send, FINAL_READ)), write
+        assert all(map(session.send, FINAL_READ)), session.log
+        assert session.model.differences(before, session.keyspace.copy(b"k")), write
+        session.redis.call("DEL", "k")
+        session.redis.call("COPY", "saved", "k")
+        assert not all(map(session.send, FINAL_READ)), write
         checked += 1
-    assert checked > len(LOST) * 0.7
+    assert checked > len(LOST_WRITE_CASES) * 0.7
 
 
 @pytest.mark.real
-def test_restore_is_followed(server):
-    both = Recording(server)
-    both.send("RPUSH o a b")
-    payload = decode(both.redis.call("DUMP", "o"))
-    words = "RESTORE", "k", "0", (payload.decode("latin-1"),)
-    assert both.keyspace.execute("write", (words, "OK", 0, 1), True)
-    assert list(both.keyspace.state.values[b"k"]) == [b"a", b"b"]
+def test_model_applies_a_restore_payload(server):
+    session = RecordedSession(server)
+    session.send("RPUSH o a b")
+    payload = decode(session.redis.call("DUMP", "o"))
+    arguments = "RESTORE", "k", "0", (payload.decode("latin-1"),)
+    assert session.keyspace.execute("write", (arguments, "OK", 0, 1), True)
+    assert list(session.keyspace.state.values[b"k"]) == [b"a", b"b"]
 
 
-def run(keyspace, command, seen=None, *, known=True):
+def model_accepts(keyspace, command, seen=None, *, known=True):
     return keyspace.execute("write", (tuple(command.split()), seen, 1000, 1001), known)
 
 
 @pytest.mark.parametrize("ids", [("1-1", "7-0", "9-1"), ("1-1", "1-2", "9-1")])
 def test_an_unanswered_xadd_leaves_the_other_entries_known(ids):
     keyspace = RecordedCommands().keyspace()
-    assert run(keyspace, "XADD k * n 0", "1-1")
-    assert run(keyspace, "XADD k * n 1", known=False)
-    assert run(keyspace, "XADD k * n 2", "9-1")
+    assert model_accepts(keyspace, "XADD k * n 0", "1-1")
+    assert model_accepts(keyspace, "XADD k * n 1", known=False)
+    assert model_accepts(keyspace, "XADD k * n 2", "9-1")
     entries = tuple((each, ("n", str(n))) for n, each in enumerate(ids))
     for wrong in (entries[1:], entries[:2], (entries[0], ("9-2", ("n", "1")), entries[2])):
-        assert not run(keyspace, "XRANGE k - +", wrong)
-    assert run(keyspace, "XRANGE k - +", entries)
-    assert run(keyspace, f"XDEL k {ids[1]}", 1)
+        assert not model_accepts(keyspace, "XRANGE k - +", wrong)
+    assert model_accepts(keyspace, "XRANGE k - +", entries)
+    assert model_accepts(keyspace, f"XDEL k {ids[1]}", 1)
     assert not keyspace.unknown
 
 
 def test_approximate_trimming_removes_only_a_prefix_beyond_the_limit():
     keyspace = RecordedCommands().keyspace()
     for n in range(1, 6):
-        assert run(keyspace, f"XADD k MAXLEN ~ 3 * n {n}", f"{n}-0")
+        assert model_accepts(keyspace, f"XADD k MAXLEN ~ 3 * n {n}", f"{n}-0")
     entries = tuple((f"{n}-0", ("n", str(n))) for n in range(1, 6))
     for wrong in (entries[3:], entries[:4], entries[:1] + entries[2:]):
-        assert not run(keyspace, "XRANGE k - +", wrong)
-    assert run(keyspace, "XRANGE k - +", entries[1:])
-    assert not run(keyspace, "XLEN k", 5)
+        assert not model_accepts(keyspace, "XRANGE k - +", wrong)
+    assert model_accepts(keyspace, "XRANGE k - +", entries[1:])
+    assert not model_accepts(keyspace, "XLEN k", 5)
 
 
 @pytest.mark.parametrize(
@@ -272,9 +278,9 @@ def test_approximate_trimming_removes_only_a_prefix_beyond_the_limit():
 @pytest.mark.parametrize("known", [True, False])
 def test_an_unknown_option_makes_the_key_unknown(command, known):
     keyspace = RecordedCommands().keyspace()
-    for each in STREAM:
-        run(keyspace, each, known=False)
-    assert run(keyspace, command, () if known else None, known=known)
+    for each in STREAM_SETUP:
+        model_accepts(keyspace, each, known=False)
+    assert model_accepts(keyspace, command, () if known else None, known=known)
     assert b"k" in keyspace.unknown
 
 
@@ -296,24 +302,24 @@ def test_an_unknown_option_makes_the_key_unknown(command, known):
     ],
     ids=str,
 )  # fmt: skip
-def test_writes_of_redis_8_are_followed_without_their_replies(writes, read, kept, lost):
+def test_model_applies_redis_8_writes_without_their_replies(writes, read, kept, lost):
     keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
     for write in writes:
-        assert run(keyspace, write, known=False)
-    assert not run(keyspace, read, lost)
-    assert run(keyspace, read, kept)
+        assert model_accepts(keyspace, write, known=False)
+    assert not model_accepts(keyspace, read, lost)
+    assert model_accepts(keyspace, read, kept)
 
 
 @pytest.mark.parametrize("command", ["ARGREP k 0 9 EXACT a", "VSIM k ELE a", "DIGEST k"])
 def test_a_read_that_the_engine_cannot_execute_leaves_its_key_known(command):
     keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
-    assert run(keyspace, command, ("anything",))
+    assert model_accepts(keyspace, command, ("anything",))
     assert not keyspace.unknown
 
 
 def test_an_idempotent_xadd_to_a_missing_stream_may_return_nil():
     keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
-    assert run(keyspace, "XADD k NOMKSTREAM IDMP 1 a * f v", None)
+    assert model_accepts(keyspace, "XADD k NOMKSTREAM IDMP 1 a * f v", None)
 
 
 @pytest.mark.parametrize("delete", ["HDEL k b", "HEXPIRE k 0 FIELDS 1 b"])
@@ -321,6 +327,6 @@ def test_an_idempotent_xadd_to_a_missing_stream_may_return_nil():
 def test_an_expired_field_may_outlive_the_last_live_one(delete, exists):
     keyspace = RecordedCommands.of("Valkey 9.1.0").keyspace()
     for command in ("HSET k a 1 b 2", "HPEXPIRE k 5 FIELDS 1 a"):
-        assert run(keyspace, command, known=False)
+        assert model_accepts(keyspace, command, known=False)
     assert keyspace.execute("write", (tuple(delete.split()), None, 2000, 2001), False)
     assert keyspace.execute("read", (("EXISTS", "k"), exists, 2002, 2003), True)

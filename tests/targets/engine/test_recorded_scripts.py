@@ -4,38 +4,38 @@ from __future__ import annotations
 
 import pytest
 
-from targets.engine.lua.static_analysis import analysed
-from targets.engine.models.lua import writable
+from targets.engine.lua.static_analysis import analyse_script
 from targets.engine.models.recorded import RecordedCommands
+from targets.engine.models.script_interpretation import writable_keys
 
 MODEL = RecordedCommands.of("redis 7.0")
 NOW = 1_800_000_000_000
 
 
-def fits(keyspace, f, words, reply):
-    return keyspace.execute(f, (tuple(words), reply, NOW, NOW + 1), True)
+def model_accepts(keyspace, f, arguments, reply):
+    return keyspace.execute(f, (tuple(arguments), reply, NOW, NOW + 1), True)
 
 
 @pytest.mark.parametrize("code", ["ERR", "out", "WRONGTYPE"])
 @pytest.mark.parametrize("text", ["return redis.error_reply('out of stock')", "return 1"])
-def test_an_error_of_a_script_may_have_any_name(text, code):
+def test_script_error_may_have_any_error_code(text, code):
     script = ("EVAL", text, "1", "k")
     keyspace = MODEL.keyspace()
-    assert fits(keyspace, "script", script, (("error", code),)) is ("error" in text)
+    assert model_accepts(keyspace, "script", script, (("error", code),)) is ("error" in text)
 
 
 KEYS = [f"session:{i}" for i in range(50)]
-ONE_BY_ONE = "for _, k in ipairs({}) do redis.call('del', k) end"
+DELETE_EACH_SCRIPT = "for _, k in ipairs({}) do redis.call('del', k) end"
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        ONE_BY_ONE.format("redis.call('keys', 'session:*')"),
-        ONE_BY_ONE.format("redis.call('scan', 0, 'match', 'session:*', 'count', 5)[2]"),
-        ONE_BY_ONE.format("redis.call('scan', ARGV[1])[2]"),
+        DELETE_EACH_SCRIPT.format("redis.call('keys', 'session:*')"),
+        DELETE_EACH_SCRIPT.format("redis.call('scan', 0, 'match', 'session:*', 'count', 5)[2]"),
+        DELETE_EACH_SCRIPT.format("redis.call('scan', ARGV[1])[2]"),
         "local at = '0' repeat local got = redis.call('scan', at) at = got[1] "
-        + ONE_BY_ONE.format("got[2]")
+        + DELETE_EACH_SCRIPT.format("got[2]")
         + " until at == '0'",
         "redis.call('del', redis.call('randomkey'))",
         "redis.call('flushdb')",
@@ -43,30 +43,30 @@ ONE_BY_ONE = "for _, k in ipairs({}) do redis.call('del', k) end"
     ],
 )
 def test_a_script_may_delete_any_key_of_its_database(text):
-    for gone in KEYS:
+    for deleted_key in KEYS:
         keyspace = MODEL.keyspace()
         for key in (*KEYS, "other"):
-            assert fits(keyspace, "write", ("SET", key, "1"), "OK")
-        assert fits(keyspace, "script", ("EVAL", text, "0", "17"), None)
-        assert fits(keyspace, "read", ("GET", gone), None)
+            assert model_accepts(keyspace, "write", ("SET", key, "1"), "OK")
+        assert model_accepts(keyspace, "script", ("EVAL", text, "0", "17"), None)
+        assert model_accepts(keyspace, "read", ("GET", deleted_key), None)
 
 
 @pytest.mark.parametrize("call", ["call", "pcall"])
 def test_a_read_only_script_cannot_write(call):
     text = f"if redis.call('exists', KEYS[1]) == 1 then return redis.{call}('del', KEYS[1]) end"
     keyspace = MODEL.keyspace()
-    assert fits(keyspace, "write", ("SET", "k", "1"), "OK")
-    assert fits(keyspace, "script", ("EVAL_RO", text, "1", "k"), (("error", "ERR"),))
-    assert not fits(keyspace, "read", ("GET", "k"), None)
+    assert model_accepts(keyspace, "write", ("SET", "k", "1"), "OK")
+    assert model_accepts(keyspace, "script", ("EVAL_RO", text, "1", "k"), (("error", "ERR"),))
+    assert not model_accepts(keyspace, "read", ("GET", "k"), None)
 
 
 def test_keys_flushed_by_a_script_can_be_restored():
     keyspace = MODEL.keyspace()
-    assert fits(keyspace, "write", ("SET", "k", "1"), "OK")
-    assert fits(keyspace, "script", ("EVAL", "redis.call('flushdb')", "0"), None)
-    assert not fits(keyspace, "read", ("GET", "k"), "1")
+    assert model_accepts(keyspace, "write", ("SET", "k", "1"), "OK")
+    assert model_accepts(keyspace, "script", ("EVAL", "redis.call('flushdb')", "0"), None)
+    assert not model_accepts(keyspace, "read", ("GET", "k"), "1")
     keyspace.restore_keys(keyspace.used)
-    assert fits(keyspace, "read", ("GET", "k"), "1")
+    assert model_accepts(keyspace, "read", ("GET", "k"), "1")
 
 
 @pytest.mark.parametrize(
@@ -80,18 +80,20 @@ def test_keys_flushed_by_a_script_can_be_restored():
         ("valkey 9.1", "1e17", "100000000000000000"),
     ],
 )
-def test_numbers_become_arguments_as_in_the_servers_version(server, number, argument):
+def test_lua_numbers_are_formatted_as_in_the_servers_version(server, number, argument):
     keyspace = RecordedCommands.of(server).keyspace()
-    assert fits(keyspace, "script", ("EVAL", f"redis.call('SET', 'k', {number})", "0"), None)
-    assert fits(keyspace, "read", ("GET", "k"), argument)
-    assert not fits(keyspace, "read", ("GET", "k"), "0")
+    assert model_accepts(
+        keyspace, "script", ("EVAL", f"redis.call('SET', 'k', {number})", "0"), None
+    )
+    assert model_accepts(keyspace, "read", ("GET", "k"), argument)
+    assert not model_accepts(keyspace, "read", ("GET", "k"), "0")
 
 
-def test_a_command_with_an_option_that_the_model_lacks_may_have_written():
+def test_command_with_an_unknown_option_may_have_written():
     keyspace = MODEL.keyspace()
     text = "if redis.call('SET', KEYS[1], 'new', 'FUTURE') then return 1 end"
-    assert fits(keyspace, "script", ("EVAL", text, "1", "k"), 1)
-    assert fits(keyspace, "read", ("GET", "k"), "new")
+    assert model_accepts(keyspace, "script", ("EVAL", text, "1", "k"), 1)
+    assert model_accepts(keyspace, "read", ("GET", "k"), "new")
 
 
 # Lua expressions whose values the model cannot predict.
@@ -125,15 +127,17 @@ DETERMINED = [
 
 
 @pytest.mark.parametrize("value", UNDETERMINED + DETERMINED)
-def test_nothing_is_guessed_after_a_result_that_the_model_does_not_determine(value):
+def test_unpredictable_value_makes_only_the_writable_keys_unknown(value):
     keyspace = MODEL.keyspace([b"unknown"])
-    assert fits(keyspace, "write", ("SADD", "s", "a", "b"), 2)
-    assert fits(keyspace, "write", ("HSET", "h", "a", "1", "b", "2"), 2)
-    assert fits(keyspace, "write", ("SET", "t", "1", "EX", "100"), "OK")
+    assert model_accepts(keyspace, "write", ("SADD", "s", "a", "b"), 2)
+    assert model_accepts(keyspace, "write", ("HSET", "h", "a", "1", "b", "2"), 2)
+    assert model_accepts(keyspace, "write", ("SET", "t", "1", "EX", "100"), "OK")
     text = f"local v = {value} if v == 'never' then redis.call('SET', KEYS[1], v) end"
-    assert fits(keyspace, "script", ("EVAL", text, "2", "k", "t"), None)
-    assert not fits(keyspace, "read", ("GET", "t"), "2"), "the script cannot write this key"
-    assert fits(keyspace, "read", ("GET", "k"), "never") is (value in UNDETERMINED)
+    assert model_accepts(keyspace, "script", ("EVAL", text, "2", "k", "t"), None)
+    assert not model_accepts(keyspace, "read", ("GET", "t"), "2"), (
+        "the script cannot write this key"
+    )
+    assert model_accepts(keyspace, "read", ("GET", "k"), "never") is (value in UNDETERMINED)
 
 
 @pytest.mark.parametrize(
@@ -164,7 +168,7 @@ def test_nothing_is_guessed_after_a_result_that_the_model_does_not_determine(val
     ],
 )
 def test_the_source_limits_the_keys_that_a_script_may_write(text, keys):
-    found = writable(analysed(text.encode()), 0, MODEL.keyspace().commands, [b"a", b"b"])
+    found = writable_keys(analyse_script(text.encode()), 0, MODEL.keyspace().commands, [b"a", b"b"])
     assert found == (None if keys is None else {key.encode() for key in keys})
 
 
@@ -184,7 +188,7 @@ def test_the_source_limits_the_keys_that_a_script_may_write(text, keys):
     ],
 )
 def test_a_reply_is_discarded_only_if_the_call_is_a_statement(text, discarded):
-    assert [site.discarded for site in analysed(text.encode()).sites] == discarded
+    assert [site.discarded for site in analyse_script(text.encode()).sites] == discarded
 
 
 @pytest.mark.parametrize(
@@ -205,4 +209,4 @@ def test_a_reply_is_discarded_only_if_the_call_is_a_statement(text, discarded):
 )
 def test_a_reply_in_a_table_is_unused_only_if_no_index_can_reach_it(rest, unused):
     text = "local r = {redis.call('GET', 'a'), redis.pcall('GET', 'b')} " + rest
-    assert [site.unused for site in analysed(text.encode()).sites] == unused
+    assert [site.unused for site in analyse_script(text.encode()).sites] == unused

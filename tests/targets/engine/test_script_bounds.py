@@ -9,16 +9,27 @@ from typing import Any
 import pytest
 
 from harness.redis.resp import Error
-from targets.engine.lua.interpreter import MAX_MEMORY_BYTES, MAX_SOURCE_BYTES, forget
+from targets.engine.lua.interpreter import (
+    MAX_MEMORY_BYTES,
+    MAX_SOURCE_BYTES,
+    discard_idle_interpreter,
+)
 from targets.engine.lua.scripts import MAX_SECONDS, MAX_UNITS
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.server_commands import served_by
+from targets.engine.server_commands import server_command_table
 from targets.engine.version import REFERENCE, Version
 from tests.support.exploration import EXPLORING
 
-LONG = ("ran for too long", "not enough memory", "too big", "elements", "stack overflow", "at most")
-BOMBS = {
+LIMIT_ERROR_MESSAGES = (
+    "ran for too long",
+    "not enough memory",
+    "too big",
+    "elements",
+    "stack overflow",
+    "at most",
+)
+EXPENSIVE_SCRIPTS = {
     "rep": "for i=1,1e6 do local s = string.rep('x', 2^26) end return 1",
     "rep, kept": "local t={} for i=1,1e6 do t[i]=string.rep('x', 2^20)..i end return 1",
     "rep, method": "while true do local s = ('x'):rep(2^24) end",
@@ -78,21 +89,21 @@ BOMBS = {
 }
 # These scripts reach their expensive step immediately, so a tenth of the limits is an equally good
 # test. The nightly run uses the full limits.
-IMMEDIATE = {
+IMMEDIATELY_EXPENSIVE = {
     "find", "find, options", "match", "gmatch", "gsub", "gsub, replacement", "gfind", "pcall",
     "xpcall", "loadstring", "bit", "redis.call", "rep, nan", "map, shared", "foreach",
     "cjson.encode, shared", "cmsgpack.pack, shared",
 }  # fmt: skip
-WRONG = {
+MALFORMED_DATA_ERRORS = {
     r"return cmsgpack.unpack('\129\203\127\248\0\0\0\0\0\0\1')": "Bad data format in input",
     "return struct.unpack('>'..('bc0'):rep(21000), string.char(254)..('x'):rep(3e5))": "too short",
 }
 
 
-def run(engine: PythonEngine, script: str, *args: str) -> Any:
+def eval_script(engine: PythonEngine, script: str, *args: str) -> Any:
     """Return the reply of EVAL."""
-    words = (b"EVAL", script.encode(), b"0", *(a.encode() for a in args))
-    return engine.execute(words, Context(1000, random.Random(1))).reply
+    command = (b"EVAL", script.encode(), b"0", *(a.encode() for a in args))
+    return engine.execute(command, Context(1000, random.Random(1))).reply
 
 
 @pytest.fixture(scope="module")
@@ -100,38 +111,42 @@ def engine() -> PythonEngine:
     return PythonEngine(clock=time.process_time_ns)
 
 
-@pytest.mark.parametrize("name", BOMBS)
+@pytest.mark.parametrize("name", EXPENSIVE_SCRIPTS)
 def test_a_script_stops_within_its_limits(
     engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    divisor = 10 if name in IMMEDIATE and not EXPLORING else 1
+    divisor = 10 if name in IMMEDIATELY_EXPENSIVE and not EXPLORING else 1
     monkeypatch.setattr("targets.engine.lua.scripts.MAX_UNITS", MAX_UNITS // divisor)
     monkeypatch.setattr("targets.engine.lua.scripts.MAX_SECONDS", MAX_SECONDS / divisor)
     began = time.process_time()
-    reply = run(engine, BOMBS[name])
+    reply = eval_script(engine, EXPENSIVE_SCRIPTS[name])
     assert isinstance(reply, Error), reply
-    assert any(text in str(reply) for text in LONG), reply
+    assert any(text in str(reply) for text in LIMIT_ERROR_MESSAGES), reply
     # Some scripts stop at a size limit, which the divisor does not scale, so allow the full time.
     assert time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
     # The failed script's garbage must not count against the next script's memory limit.
-    assert run(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
+    assert eval_script(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
 
 
 def test_a_script_also_has_a_time_limit() -> None:
     now = iter(range(0, 10**18, 10**8))  # each clock read advances the time by 0.1 s
     engine = PythonEngine(clock=lambda: next(now))
-    assert "too long" in str(run(engine, "for i=1,1e5 do local s = i..'' end return 1"))
-    assert "too long" in str(run(engine, "for i=1,100 do redis.call('GET', 'x') end return 1"))
-    assert run(engine, "return 1") == 1
+    assert "too long" in str(eval_script(engine, "for i=1,1e5 do local s = i..'' end return 1"))
+    assert "too long" in str(
+        eval_script(engine, "for i=1,100 do redis.call('GET', 'x') end return 1")
+    )
+    assert eval_script(engine, "return 1") == 1
 
 
 def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> None:
     """Outside a script, Lua cannot raise an error, so hitting the limit would abort the process."""
     big = "x" * (MAX_MEMORY_BYTES // 2 + 1)
-    assert run(engine, "return #ARGV[1]", big) == len(big)
-    run(engine, "return #ARGV", big, big)  # may return an error, but must not abort the process
-    assert run(engine, "return 1") == 1
+    assert eval_script(engine, "return #ARGV[1]", big) == len(big)
+    eval_script(
+        engine, "return #ARGV", big, big
+    )  # may return an error, but must not abort the process
+    assert eval_script(engine, "return 1") == 1
 
 
 @pytest.mark.parametrize("script", [
@@ -154,28 +169,28 @@ def test_patterns_match_long_strings_like_short_ones(
 ) -> None:
     """Long strings use the pattern matcher written in Lua."""
     short = "local text = '12ab 3bc-' .. string.rep('ab1c-', 3) "
-    expected = run(engine, short + script)
+    expected = eval_script(engine, short + script)
     assert not isinstance(expected, Error)
-    forget()
+    discard_idle_interpreter()
     monkeypatch.setattr("targets.engine.lua.interpreter.MAX_PATTERN_STEPS", 0)
     try:
-        assert run(PythonEngine(), short + script) == expected
+        assert eval_script(PythonEngine(), short + script) == expected
     finally:
-        forget()
+        discard_idle_interpreter()
 
 
-@pytest.mark.parametrize("script", WRONG)
+@pytest.mark.parametrize("script", MALFORMED_DATA_ERRORS)
 def test_malformed_data_is_an_error_that_a_script_can_catch(
     engine: PythonEngine, script: str
 ) -> None:
-    reply = run(engine, script)
+    reply = eval_script(engine, script)
     assert isinstance(reply, Error)
-    assert WRONG[script] in str(reply)
+    assert MALFORMED_DATA_ERRORS[script] in str(reply)
     body = script.removeprefix("return ")
-    assert run(engine, f"return tostring(pcall(function() return {body} end))") == b"false"
+    assert eval_script(engine, f"return tostring(pcall(function() return {body} end))") == b"false"
 
 
-def test_replaced_functions_work_in_ordinary_use(engine: PythonEngine) -> None:
+def test_replaced_lua_library_functions_behave_normally(engine: PythonEngine) -> None:
     script = """
         local n, words = 0, {}
         table.foreach({a=1, b=2}, function(k, v) n = n + v end)
@@ -186,19 +201,19 @@ def test_replaced_functions_work_in_ordinary_use(engine: PythonEngine) -> None:
           string.find(far, far:sub(-3000), 1, true), string.find('a+b', '+', 1, true),
           cjson.encode('a/"' .. string.char(1, 127)), string.find('aab', 'ab')}"""
     text = rb'"a\/\"\u0001\u007f"'
-    assert run(engine, script) == [17, [b"a", b"b"], 7, b"", 97007, 2, text, 2, 3]
+    assert eval_script(engine, script) == [17, [b"a", b"b"], 7, b"", 97007, 2, text, 2, 3]
 
 
-def test_no_script_leaves_anything_in_the_libraries(engine: PythonEngine) -> None:
+def test_changes_to_lua_libraries_do_not_outlive_a_script(engine: PythonEngine) -> None:
     for change in ("string.sub = nil", "rawset(math, 'more', 1)", "setmetatable(redis, {})"):
-        assert "readonly" in str(run(engine, change))
-    assert run(engine, "table.insert(math, 1) table.insert(_G, 1) return #math") == 1
-    of_6_2 = PythonEngine(version=Version("redis", (6, 2)))
-    assert run(of_6_2, "math.more = 1 return math.more") == 1
-    left = "return {string.sub('abc', 2), math.more == nil, #math, #_G}"
-    assert run(engine, left) == [b"bc", 1, 0, 0]
-    assert run(engine, "return redis.call('PING')") == b"PONG"
-    assert "readonly" in str(run(engine, "string = 5"))
+        assert "readonly" in str(eval_script(engine, change))
+    assert eval_script(engine, "table.insert(math, 1) table.insert(_G, 1) return #math") == 1
+    redis_6_engine = PythonEngine(version=Version("redis", (6, 2)))
+    assert eval_script(redis_6_engine, "math.more = 1 return math.more") == 1
+    inspect_libraries = "return {string.sub('abc', 2), math.more == nil, #math, #_G}"
+    assert eval_script(engine, inspect_libraries) == [b"bc", 1, 0, 0]
+    assert eval_script(engine, "return redis.call('PING')") == b"PONG"
+    assert "readonly" in str(eval_script(engine, "string = 5"))
 
 
 @pytest.mark.parametrize(
@@ -209,10 +224,10 @@ def test_no_script_leaves_anything_in_the_libraries(engine: PythonEngine) -> Non
         ("local s,t='x',{} for i=1,20 do s=s..s end for i=1,40 do t[i]=s..i end", "memory"),
     ],
 )
-def test_a_library_is_refused_far_below_what_a_replica_can_load(body, why):
+def test_function_load_has_stricter_limits_on_a_primary_than_on_a_replica(body, why):
     code = f"#!lua name=big\n{body} redis.register_function('f', function() end)".encode()
     load, began = (b"FUNCTION", b"LOAD", code), time.process_time()
-    served = PythonEngine(commands=served_by(REFERENCE), clock=time.process_time_ns)
+    served = PythonEngine(commands=server_command_table(REFERENCE), clock=time.process_time_ns)
     assert why in str(served.execute(load, Context(1000, random.Random(1))).reply)
     assert time.process_time() - began < 1
     if why == "memory":
@@ -224,9 +239,11 @@ def test_the_state_of_functions_is_private_to_their_engine(engine):
         b"#!lua name=n\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)"
     )
     context = Context(1000, random.Random(1))
-    both = [PythonEngine(commands=served_by(REFERENCE)) for _ in range(2)]
-    for each in both:
+    engines = [PythonEngine(commands=server_command_table(REFERENCE)) for _ in range(2)]
+    for each in engines:
         each.apply([(b"FUNCTION", b"LOAD", code)])
     for count in (1, 2):
-        assert [each.execute((b"FCALL", b"f", b"0"), context).reply for each in both] == [count] * 2
-        run(engine, "local t={} for i=1,50 do t[i]=string.rep('x', 2^20)..i end")
+        assert [each.execute((b"FCALL", b"f", b"0"), context).reply for each in engines] == [
+            count
+        ] * 2
+        eval_script(engine, "local t={} for i=1,50 do t[i]=string.rep('x', 2^20)..i end")

@@ -14,7 +14,7 @@ from targets.engine.state import State
 from targets.engine.version import REFERENCE
 
 
-class Interrupted(Call):
+class InterruptedCall(Call):
     """A call that raises KeyboardInterrupt when a script executes a command."""
 
     def run(self, command: Any) -> Any:
@@ -24,10 +24,10 @@ class Interrupted(Call):
 
 
 @pytest.mark.parametrize("text", [b"return redis.call('GET', 'a')", b"return redis.pcall('PING')"])
-def test_an_interruption_ends_the_program_and_not_the_script(text: bytes) -> None:
+def test_keyboard_interrupt_propagates_out_of_a_script(text: bytes) -> None:
     state = State(sharded=True, version=REFERENCE)
     context = Context(1_800_000_000_000, random.Random(0))
     with pytest.raises(KeyboardInterrupt):
-        Interrupted(state, commands_of(REFERENCE), context).run((b"EVAL", text, b"0"))
+        InterruptedCall(state, commands_of(REFERENCE), context).run((b"EVAL", text, b"0"))
     call = Call(state, commands_of(REFERENCE), context)
     assert call.run((b"EVAL", b"return 1", b"0")) == 1

@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[3]
 SOURCES = ("targets/memorydb_py", "targets/servers", "targets/engine", "harness/simulation")
 
 
-def places(path: Path, tree: ast.Module) -> Iterator[tuple[str, ast.AST]]:
+def named_definitions(path: Path, tree: ast.Module) -> Iterator[tuple[str, ast.AST]]:
     """Yield (dotted name, node) for each function, class and constant of a module."""
 
     def walk(node: ast.AST, name: str) -> Iterator[tuple[str, ast.AST]]:
@@ -35,42 +35,42 @@ def places(path: Path, tree: ast.Module) -> Iterator[tuple[str, ast.AST]]:
 
 
 @cache
-def sources() -> dict[Path, str]:
+def read_sources() -> dict[Path, str]:
     paths = [path for folder in SOURCES for path in sorted((ROOT / folder).rglob("*.py"))]
     return {path: path.read_text() for path in paths}
 
 
-def broken(mutant: Mutant) -> tuple[Path, ast.Module]:
+def apply_mutant(mutant: Mutant) -> tuple[Path, ast.Module]:
     """Return the file that a mutant changes, and its mutated syntax tree.
 
     Raises ValueError unless both the mutant's definition and its old code are found exactly once.
     """
     found = []
-    for path, text in sources().items():
+    for path, text in read_sources().items():
         # Parsing every file would take longer than most of the tests that a mutant names.
         if all(part == path.stem or part in text for part in mutant.place.split(".")):
             tree = ast.parse(text)
             found += [
-                (path, tree, place)
-                for name, place in places(path, tree)
+                (path, tree, definition)
+                for name, definition in named_definitions(path, tree)
                 if f".{name}".endswith(f".{mutant.place}")
             ]
     if len(found) != 1:
         raise ValueError(f"{len(found)} places are called {mutant.place}")
-    path, tree, place = found[0]
-    count = replace(place, ast.parse(mutant.old).body, ast.parse(mutant.new).body)
+    path, tree, definition = found[0]
+    count = replace_code(definition, ast.parse(mutant.old).body, ast.parse(mutant.new).body)
     if count != 1:
         raise ValueError(f"{mutant.place} has {count} times: {mutant.old}")
     return path, ast.fix_missing_locations(tree)
 
 
-def replace(place: ast.AST, old: list[ast.stmt], new: list[ast.stmt]) -> int:
+def replace_code(definition: ast.AST, old: list[ast.stmt], new: list[ast.stmt]) -> int:
     """Replace an expression or statements in a definition. Return the number of replacements."""
     expression = isinstance(old[0], ast.Expr) and len(old) == 1 and isinstance(new[0], ast.Expr)
     if expression and len(new) == 1:
-        return _replace_expression(place, old[0].value, new[0].value)  # type: ignore[attr-defined]
+        return _replace_expression(definition, old[0].value, new[0].value)  # type: ignore[attr-defined]
     wanted, count = [ast.dump(each) for each in old], 0
-    for node in list(ast.walk(place)):
+    for node in list(ast.walk(definition)):
         for field in ("body", "orelse", "finalbody"):
             body = getattr(node, field, None)
             if not isinstance(body, list):
@@ -82,9 +82,9 @@ def replace(place: ast.AST, old: list[ast.stmt], new: list[ast.stmt]) -> int:
     return count
 
 
-def _replace_expression(place: ast.AST, old: ast.expr, new: ast.expr) -> int:
+def _replace_expression(definition: ast.AST, old: ast.expr, new: ast.expr) -> int:
     wanted, count = ast.dump(old), 0
-    for node in list(ast.walk(place)):
+    for node in list(ast.walk(definition)):
         for field, value in ast.iter_fields(node):
             values = value if isinstance(value, list) else [value]
             for i, each in enumerate(values):
@@ -97,7 +97,7 @@ def _replace_expression(place: ast.AST, old: ast.expr, new: ast.expr) -> int:
     return count
 
 
-class _Broken(importlib.abc.MetaPathFinder, importlib.abc.Loader):
+class _MutantImporter(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     """An import hook that loads one module from its mutated syntax tree."""
 
     def __init__(self, path: Path, tree: ast.Module) -> None:
@@ -117,4 +117,4 @@ class _Broken(importlib.abc.MetaPathFinder, importlib.abc.Loader):
 
 
 if "HARNESS_MUTANT" in os.environ:
-    sys.meta_path.insert(0, _Broken(*broken(MUTANTS[os.environ["HARNESS_MUTANT"]])))
+    sys.meta_path.insert(0, _MutantImporter(*apply_mutant(MUTANTS[os.environ["HARNESS_MUTANT"]])))

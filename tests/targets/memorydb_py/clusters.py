@@ -13,7 +13,7 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.slots.ownership import slot_of
 from tests.targets.memorydb_py.logs import AZS
-from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, NodeConnection, Shards
+from tests.targets.memorydb_py.shards import CLOSED, SHORT, TIMED_OUT, NodeConnection, Shards
 
 
 class ReplyLost(Exception):
@@ -26,32 +26,32 @@ class Client:
     def __init__(self, cluster: Cluster, patience_s: float = 20.0) -> None:
         """Create a client that waits `patience_s` seconds for each connection and reply."""
         self._cluster = cluster
-        self._patience_s = patience_s
-        self._talks: dict[str, NodeConnection] = {}
+        self._timeout_s = patience_s
+        self._connections: dict[str, NodeConnection] = {}
         self._node = cluster.names[0]
 
     async def ask(self, command: str | tuple[Any, ...]) -> Any:
         """Return the reply of the node that serves the command's slot. Raises `ReplyLost`."""
         for _ in range(3000):
             try:
-                if self._node not in self._talks:
-                    async with asyncio.timeout(self._patience_s):
-                        self._talks[self._node] = await self._cluster.connect(self._node)
+                if self._node not in self._connections:
+                    async with asyncio.timeout(self._timeout_s):
+                        self._connections[self._node] = await self._cluster.connect(self._node)
             except (OSError, TimeoutError):
-                await self._try_another()
+                await self._switch_to_next_node()
                 continue
-            reply = await self._talks[self._node].ask(command, self._patience_s)
-            if reply in (CLOSED, QUIET):
-                self._talks.pop(self._node).close()
-                await self._try_another()
+            reply = await self._connections[self._node].ask(command, self._timeout_s)
+            if reply in (CLOSED, TIMED_OUT):
+                self._connections.pop(self._node).close()
+                await self._switch_to_next_node()
                 raise ReplyLost
             if not isinstance(reply, Exception):
                 return reply
-            word, *rest = str(reply).split()
-            if word == "MOVED":
+            error_code, *rest = str(reply).split()
+            if error_code == "MOVED":
                 self._node = rest[1].partition(":")[0]
-            elif word in ("CLUSTERDOWN", "LOADING"):
-                await self._try_another()
+            elif error_code in ("CLUSTERDOWN", "LOADING"):
+                await self._switch_to_next_node()
             else:
                 return reply
         raise AssertionError(f"no node executes {command}")
@@ -64,7 +64,7 @@ class Client:
             except ReplyLost:
                 continue
 
-    async def _try_another(self) -> None:
+    async def _switch_to_next_node(self) -> None:
         await asyncio.sleep(0.01)
         names = self._cluster.names
         self._node = names[(names.index(self._node) + 1) % len(names)]
@@ -89,7 +89,7 @@ class Cluster(Shards):
         shard = self.shard_of(name)
         first, last = split_slots(len(self.names_of_logs))[self.names_of_logs.index(shard)]
         # List the node's own AZ first.
-        near = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
+        azs_by_proximity = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
             context = NodeContext(
@@ -98,7 +98,7 @@ class Cluster(Shards):
                 checks_replies=True,
             )  # fmt: skip
             settings = Settings.parse(self.options | options)
-            node = self.nodes[name] = Parts().node(host, near, settings, context)
+            node = self.nodes[name] = Parts().node(host, azs_by_proximity, settings, context)
             await node.run()
 
         self.nodes.pop(name, None)
@@ -119,12 +119,12 @@ class Cluster(Shards):
     async def settled(self) -> None:
         """Wait until every shard has a primary, and its running replicas have caught up."""
         for shard in self.names_of_logs:
-            last = self.nodes[await self.primary_of(shard)].shard
+            primary = self.nodes[await self.primary_of(shard)].shard
             async with asyncio.timeout(30):
                 while any(
-                    its.progress.id != last.progress.id
-                    or (its.role == "replica" and not its.follower.ready)
-                    for its in (
+                    member.progress.id != primary.progress.id
+                    or (member.role == "replica" and not member.follower.ready)
+                    for member in (
                         self.nodes[n].shard
                         for n in self.nodes_of(shard)
                         if self.processes[n].state == "running"
@@ -139,10 +139,12 @@ class Cluster(Shards):
         for shard in self.names_of_logs:
             node = await self.primary_of(shard)
             if self.nodes[node].shard.slots.owns(first):
-                ids = await (await self.connect(await self.primary_of(target))).ask("CLUSTER MYID")
-                talk = await self.connect(node)
-                reply = await talk.ask(f"CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE "
-                                       f"{ids.decode()}")  # fmt: skip
+                target_id = await (await self.connect(await self.primary_of(target))).ask(
+                    "CLUSTER MYID"
+                )
+                connection = await self.connect(node)
+                reply = await connection.ask(f"CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE "
+                                       f"{target_id.decode()}")  # fmt: skip
                 assert reply == b"OK", reply
                 return shard
         raise AssertionError(f"no shard owns slot {first}")
@@ -182,7 +184,7 @@ def owners_of(node: Node, first: int, last: int) -> set[str | None]:
     return {None if shard is None else shard.shard for shard in found}
 
 
-def keys_in(first: int, last: int, count: int, prefix: str = "k") -> list[str]:
+def keys_in_slots(first: int, last: int, count: int, prefix: str = "k") -> list[str]:
     """Return `count` keys whose slots are in the range `first` to `last`."""
     found, i = [], 0
     while len(found) < count:

@@ -26,8 +26,8 @@ class Logs:
 
     names_of_logs: Sequence[str] = ("s1",)
 
-    def __init__(self, seed: object, users: int = 2, **given: Any) -> None:
-        self.world = World(seed, delays=given.pop("delays", Delays()), **given)
+    def __init__(self, seed: object, users: int = 2, **world_options: Any) -> None:
+        self.world = World(seed, delays=world_options.pop("delays", Delays()), **world_options)
         self.azs: dict[str, Process] = {}
         self.clients: dict[str, LogClient] = {}
         self.lines: list[str] = []
@@ -114,11 +114,11 @@ class Logs:
 
     def cut(self, *names: str) -> None:
         """Isolate the named processes from all AZs and clients, and heal all other partitions."""
-        everybody = [*AZS, *self.clients]
+        processes = [*AZS, *self.clients]
         self.world.cut(
             pair
             for name in names
-            for other in everybody
+            for other in processes
             if other != name
             for pair in ((name, other), (other, name))
         )

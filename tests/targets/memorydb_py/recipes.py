@@ -15,8 +15,8 @@ import redis.exceptions as rx
 from harness.redis.client import ConnectFailed
 
 AZS = ("az1", "az2", "az3")
-NOTHING = "no answer"
-GONE = (rx.ConnectionError, OSError)
+NO_REPLY = "no answer"
+CONNECTION_ERRORS = (rx.ConnectionError, OSError)
 
 
 class ScenarioDriver:
@@ -30,8 +30,8 @@ class ScenarioDriver:
     def __init__(self, env: Any, target: Any) -> None:
         self.env, self.target = env, target
         self.acknowledged = self.seen = 0
-        self._asked: list[asyncio.Task[Any]] = []
-        self._opened: list[Any] = []
+        self._pending_commands: list[asyncio.Task[Any]] = []
+        self._connections: list[Any] = []
 
     async def primary(self, but: str | None = None) -> str:
         """Wait until a node other than `but` reports that it is the primary, and return that
@@ -40,19 +40,19 @@ class ScenarioDriver:
             while True:
                 for node in self.env.nodes:
                     if node != but and await self.env.state(node) == "running":
-                        role = await self.target.shards.role(node)
+                        role = await self.target.shards.query_role(node)
                         if role is not None and role[0] == "master":
                             return str(node)
                 await asyncio.sleep(0.02)
 
-    async def open(self, node: str, client: str = "c1", **how: Any) -> Any:
-        connection = self.target.open_to(node, client, **how)
-        self._opened.append(connection)
+    async def open(self, node: str, client: str = "c1", **options: Any) -> Any:
+        connection = self.target.open_to(node, client, **options)
+        self._connections.append(connection)
         await connection.open()
         return connection
 
     async def close(self) -> None:
-        for connection in self._opened:
+        for connection in self._connections:
             await connection.close()
 
     def ask(self, connection: Any, *command: Any) -> asyncio.Task[Any]:
@@ -64,8 +64,8 @@ class ScenarioDriver:
         async def act() -> Any:
             try:
                 reply = await connection.call(*command)
-            except GONE:
-                return NOTHING
+            except CONNECTION_ERRORS:
+                return NO_REPLY
             except rx.RedisError as e:
                 return e
             if command[0] == "SET":
@@ -74,8 +74,8 @@ class ScenarioDriver:
                 self.seen = max(self.seen, int(reply))
             return reply
 
-        self._asked.append(asyncio.get_running_loop().create_task(act()))
-        return self._asked[-1]
+        self._pending_commands.append(asyncio.get_running_loop().create_task(act()))
+        return self._pending_commands[-1]
 
     async def cut(self, node: str, *others: str, one_way: bool = False) -> None:
         """Partition `node` from `others`. With `one_way`, block only their messages to `node`."""
@@ -108,7 +108,7 @@ class ScenarioDriver:
         for node in self.env.nodes:
             if await self.env.state(node) == "dead":
                 await self.target.restart(node)
-        for task in self._asked:
+        for task in self._pending_commands:
             await task
         await self.target.settle(20)
         connection = await self.open(await self.primary())
@@ -127,183 +127,186 @@ Recipe = Callable[[ScenarioDriver], Awaitable[None]]
 
 async def play(env: Any, target: Any, recipe: Recipe) -> None:
     """Start the target, write A=1, run the scenario, check the final state and stop the target."""
-    stage = ScenarioDriver(env, target)
+    driver = ScenarioDriver(env, target)
     try:
         await env.open()
         await target.start()
-        connection = await stage.open(await stage.primary())
-        assert await stage.ask(connection, "SET", "A", 1) == "OK"
-        await recipe(stage)
-        await stage.heal_and_check_final_state()
+        connection = await driver.open(await driver.primary())
+        assert await driver.ask(connection, "SET", "A", 1) == "OK"
+        await recipe(driver)
+        await driver.heal_and_check_final_state()
     finally:
-        await stage.close()
+        await driver.close()
         await target.close()
         await env.close()
 
 
-async def an_uncommitted_write_is_not_visible(w: ScenarioDriver) -> None:
+async def an_uncommitted_write_is_not_visible(shard: ScenarioDriver) -> None:
     """A read of an uncommitted write blocks along with the write.
 
     When the primary is killed, neither command gets a reply, and the write is gone.
     """
-    primary = await w.primary()
-    a, b = await w.open(primary), await w.open(primary, "c2")
-    await w.cut(primary, *AZS)
-    asked = [w.ask(a, "SET", "A", 2)]
+    primary = await shard.primary()
+    a, b = await shard.open(primary), await shard.open(primary, "c2")
+    await shard.cut(primary, *AZS)
+    pending = [shard.ask(a, "SET", "A", 2)]
     await asyncio.sleep(0.05)
-    asked.append(w.ask(b, "GET", "A"))
+    pending.append(shard.ask(b, "GET", "A"))
     await asyncio.sleep(0.2)
-    assert not any(task.done() for task in asked)
-    await w.env.kill(primary, drop_held=True)
-    now = await w.primary()
-    assert [await task for task in asked] == [NOTHING, NOTHING]
-    assert await (await w.open(now)).call("GET", "A") == "1"
+    assert not any(task.done() for task in pending)
+    await shard.env.kill(primary, drop_held=True)
+    new_primary = await shard.primary()
+    assert [await task for task in pending] == [NO_REPLY, NO_REPLY]
+    assert await (await shard.open(new_primary)).call("GET", "A") == "1"
 
 
-async def a_write_whose_acknowledgement_is_lost_is_not_answered(w: ScenarioDriver) -> None:
+async def a_write_whose_acknowledgement_is_lost_is_not_answered(shard: ScenarioDriver) -> None:
     """The log commits a write, but its acknowledgement never reaches the primary.
 
     The writer and a reader are both disconnected without a reply, and the next primary has the
     write.
     """
-    primary = await w.primary()
-    a, b = await w.open(primary), await w.open(primary, "c2")
-    await w.cut(primary, *AZS, one_way=True)
-    asked = [w.ask(a, "SET", "A", 2)]
+    primary = await shard.primary()
+    a, b = await shard.open(primary), await shard.open(primary, "c2")
+    await shard.cut(primary, *AZS, one_way=True)
+    pending = [shard.ask(a, "SET", "A", 2)]
     await asyncio.sleep(0.05)
-    asked.append(w.ask(b, "GET", "A"))
+    pending.append(shard.ask(b, "GET", "A"))
     await asyncio.sleep(0.2)
-    assert not any(task.done() for task in asked)
-    await w.env.kill(primary)
-    now = await w.primary()
-    assert [await task for task in asked] == [NOTHING, NOTHING]
-    assert await (await w.open(now)).call("GET", "A") == "2"
+    assert not any(task.done() for task in pending)
+    await shard.env.kill(primary)
+    new_primary = await shard.primary()
+    assert [await task for task in pending] == [NO_REPLY, NO_REPLY]
+    assert await (await shard.open(new_primary)).call("GET", "A") == "2"
 
 
-async def a_paused_log_blocks_reads_and_writes(w: ScenarioDriver) -> None:
+async def a_paused_log_blocks_reads_and_writes(shard: ScenarioDriver) -> None:
     """Two AZs are paused, not partitioned, so they may later append the data in their sockets."""
-    primary = await w.primary()
-    a, b = await w.open(primary), await w.open(primary, "c2")
-    await w.env.pause("az1")
-    await w.env.pause("az2")
-    asked = [w.ask(a, "SET", "A", 2)]
+    primary = await shard.primary()
+    a, b = await shard.open(primary), await shard.open(primary, "c2")
+    await shard.env.pause("az1")
+    await shard.env.pause("az2")
+    pending = [shard.ask(a, "SET", "A", 2)]
     await asyncio.sleep(0.05)
-    asked.append(w.ask(b, "GET", "A"))
+    pending.append(shard.ask(b, "GET", "A"))
     await asyncio.sleep(0.3)
-    assert not any(task.done() for task in asked)
-    await w.env.kill(primary)
-    await w.env.resume("az1")
-    await w.env.resume("az2")
-    await w.primary(but=primary)
-    assert [await task for task in asked] == [NOTHING, NOTHING]
+    assert not any(task.done() for task in pending)
+    await shard.env.kill(primary)
+    await shard.env.resume("az1")
+    await shard.env.resume("az2")
+    await shard.primary(but=primary)
+    assert [await task for task in pending] == [NO_REPLY, NO_REPLY]
 
 
-async def a_lagging_replica_does_not_lead(w: ScenarioDriver) -> None:
+async def a_lagging_replica_does_not_lead(shard: ScenarioDriver) -> None:
     """A lagging replica must apply the whole log before it leads, even as the only node left."""
-    primary = await w.primary()
-    lags, other = [n for n in w.env.nodes if n != primary]
-    a = await w.open(primary)
-    await w.cut(lags, *AZS, one_way=True)
-    assert await w.ask(a, "SET", "A", 2) == "OK"
+    primary = await shard.primary()
+    lagging, other = [n for n in shard.env.nodes if n != primary]
+    a = await shard.open(primary)
+    await shard.cut(lagging, *AZS, one_way=True)
+    assert await shard.ask(a, "SET", "A", 2) == "OK"
     assert await a.call("WAIT", 1, 3000) == 1
-    await w.env.kill(primary)
-    await w.env.kill(other)
+    await shard.env.kill(primary)
+    await shard.env.kill(other)
     await asyncio.sleep(2)
-    role = await w.target.shards.role(lags)
+    role = await shard.target.shards.query_role(lagging)
     assert role is None or role[0] == "slave"
-    await w.env.network.heal()
-    assert await w.primary() == lags
-    assert await (await w.open(lags)).call("GET", "A") == "2"
+    await shard.env.network.heal()
+    assert await shard.primary() == lagging
+    assert await (await shard.open(lagging)).call("GET", "A") == "2"
 
 
-async def a_partitioned_primary_stops_serving(w: ScenarioDriver) -> None:
+async def a_partitioned_primary_stops_serving(shard: ScenarioDriver) -> None:
     """The primary, its AZ and a client are partitioned while the others elect a new primary.
 
     The old primary must stop serving, so that there is no split brain.
     """
-    primary = await w.primary()
+    primary = await shard.primary()
     az = f"az{primary[1:]}"
-    others = [p for p in w.env.processes if p not in (primary, az)]
-    c1 = await w.open(primary)
+    others = [p for p in shard.env.processes if p not in (primary, az)]
+    c1 = await shard.open(primary)
     side = frozenset({primary, az, "c1"})
     rest = frozenset({*others, "c2", "c3"})
-    await w.env.network.apply(dict.fromkeys((primary, az), rest) | dict.fromkeys(others, side))
-    there = w.ask(c1, "SET", "A", 10_000)
+    await shard.env.network.apply(dict.fromkeys((primary, az), rest) | dict.fromkeys(others, side))
+    minority_write = shard.ask(c1, "SET", "A", 10_000)
     await asyncio.sleep(1.0)
-    stale = await w.ask(c1, "PING") if there.done() else None
-    assert stale is None or stale in (NOTHING, "PONG")
-    assert await w.write_for(3, "c2", but=primary) > 100
-    late = await w.open(primary)
-    refused = await w.ask(late, "GET", "A")
+    stale = await shard.ask(c1, "PING") if minority_write.done() else None
+    assert stale is None or stale in (NO_REPLY, "PONG")
+    assert await shard.write_for(3, "c2", but=primary) > 100
+    late = await shard.open(primary)
+    refused = await shard.ask(late, "GET", "A")
     assert isinstance(refused, rx.ClusterDownError | rx.MovedError | rx.ResponseError), refused
-    await w.env.network.heal()
-    assert await there is NOTHING
+    await shard.env.network.heal()
+    assert await minority_write is NO_REPLY
 
 
-async def a_failover_without_a_fault_loses_nothing(w: ScenarioDriver) -> None:
+async def a_failover_without_a_fault_loses_nothing(shard: ScenarioDriver) -> None:
     """Three planned failovers happen while a client writes."""
-    writing = asyncio.get_running_loop().create_task(w.write_for(4))
+    writing = asyncio.get_running_loop().create_task(shard.write_for(4))
     for _ in range(3):
         await asyncio.sleep(1)
-        primary = await w.primary()
-        await w.target.shards.ask()
-        await w.target.promote(next(n for n in w.env.nodes if n != primary))
+        primary = await shard.primary()
+        await shard.target.shards.poll_now()
+        await shard.target.promote(next(n for n in shard.env.nodes if n != primary))
     assert await writing > 100
 
 
-async def replicas_may_differ_and_the_primary_does_not(w: ScenarioDriver) -> None:
+async def replicas_may_differ_and_the_primary_does_not(shard: ScenarioDriver) -> None:
     """Reads spread over two replicas are only eventually consistent and may go back in time; reads
     at the primary do not."""
-    primary = await w.primary()
-    lags, other = [n for n in w.env.nodes if n != primary]
-    a = await w.open(primary)
-    assert await w.ask(a, "SET", "A", 1) == "OK"
+    primary = await shard.primary()
+    lagging, other = [n for n in shard.env.nodes if n != primary]
+    a = await shard.open(primary)
+    assert await shard.ask(a, "SET", "A", 1) == "OK"
     assert await a.call("WAIT", 2, 3000) == 2
-    await w.cut(lags, *AZS, one_way=True)
-    assert await w.ask(a, "SET", "A", 2) == "OK"
+    await shard.cut(lagging, *AZS, one_way=True)
+    assert await shard.ask(a, "SET", "A", 2) == "OK"
     assert await a.call("WAIT", 1, 3000) == 1
-    assert await (await w.open(other, readonly=True)).call("GET", "A") == "2"
-    assert await (await w.open(lags, readonly=True)).call("GET", "A") == "1"
+    assert await (await shard.open(other, readonly=True)).call("GET", "A") == "2"
+    assert await (await shard.open(lagging, readonly=True)).call("GET", "A") == "1"
     assert await a.call("GET", "A") == "2"
 
 
-async def a_wait_that_times_out_loses_no_write(w: ScenarioDriver) -> None:
+async def a_wait_that_times_out_loses_no_write(shard: ScenarioDriver) -> None:
     """WAIT times out while both replicas are partitioned, but the write is still committed."""
-    primary = await w.primary()
-    replicas = [n for n in w.env.nodes if n != primary]
-    await w.env.network.apply({n: frozenset(AZS) for n in replicas})
-    a = await w.open(primary)
-    assert await w.ask(a, "SET", "A", 9) == "OK"
+    primary = await shard.primary()
+    replicas = [n for n in shard.env.nodes if n != primary]
+    await shard.env.network.apply({n: frozenset(AZS) for n in replicas})
+    a = await shard.open(primary)
+    assert await shard.ask(a, "SET", "A", 9) == "OK"
     assert await a.call("WAIT", 2, 300) == 0
     assert await a.call("GET", "A") == "9"
 
 
-async def a_restarted_node_recovers_every_acknowledged_write(w: ScenarioDriver) -> None:
+async def a_restarted_node_recovers_every_acknowledged_write(shard: ScenarioDriver) -> None:
     """After all nodes are killed, a single restarted node recovers every acknowledged write."""
-    assert await w.write_for(1) > 10
-    for node in w.env.nodes:
-        await w.env.kill(node)
-    await w.target.restart(w.env.nodes[0])
-    assert int(await (await w.open(await w.primary())).call("GET", "A")) == w.acknowledged
+    assert await shard.write_for(1) > 10
+    for node in shard.env.nodes:
+        await shard.env.kill(node)
+    await shard.target.restart(shard.env.nodes[0])
+    assert (
+        int(await (await shard.open(await shard.primary())).call("GET", "A")) == shard.acknowledged
+    )
 
 
-async def a_resumed_primary_executes_no_queued_request(w: ScenarioDriver) -> None:
+async def a_resumed_primary_executes_no_queued_request(shard: ScenarioDriver) -> None:
     """A resumed primary must not execute requests that queued up while another node took over."""
-    primary = await w.primary()
-    clients = [await w.open(primary, f"c{1 + i % 3}") for i in range(6)]
-    await w.env.pause(primary)
-    asked = [
-        w.ask(c, *(("GET", "A") if i % 2 else ("SET", "A", 7_000))) for i, c in enumerate(clients)
+    primary = await shard.primary()
+    clients = [await shard.open(primary, f"c{1 + i % 3}") for i in range(6)]
+    await shard.env.pause(primary)
+    pending = [
+        shard.ask(c, *(("GET", "A") if i % 2 else ("SET", "A", 7_000)))
+        for i, c in enumerate(clients)
     ]
     await asyncio.sleep(0.1)
     # Wait for the new primary first, because on a busy machine the takeover could use up the time
     # for writes.
-    await w.primary(primary)
-    assert await w.write_for(2.5, "c2", but=primary) > 50
-    await w.env.resume(primary)
-    for task in asked:
+    await shard.primary(primary)
+    assert await shard.write_for(2.5, "c2", but=primary) > 50
+    await shard.env.resume(primary)
+    for task in pending:
         reply = await task
-        assert reply is NOTHING or isinstance(reply, rx.ResponseError), reply
+        assert reply is NO_REPLY or isinstance(reply, rx.ResponseError), reply
 
 
 RECIPES = [

@@ -17,7 +17,7 @@ from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import ENGINE_VERSION, Settings
 from targets.memorydb_py.processes import Parts
-from targets.memorydb_py.snapshots.objects import ObjectStore
+from targets.memorydb_py.snapshots.object_store import ObjectStore
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, Snapshotter
 from tests.support.exploration import amount
 from tests.targets.memorydb_py.logs import AZS, Logs, fail_if_trimmed
@@ -27,7 +27,7 @@ from tests.targets.memorydb_py.logs import AZS, Logs, fail_if_trimmed
 LONG = {"lease-ms": "8000", "backoff-ms": "8100", "drift-percent": "0"}
 SHORT = {"lease-ms": "300", "backoff-ms": "500"}
 ROUNDS = amount(3, 24)  # how often a timing-sensitive test repeats its scenario
-QUIET = "nothing came"
+TIMED_OUT = "nothing came"
 CLOSED = "the connection was closed"
 
 
@@ -36,7 +36,7 @@ class NodeConnection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self._parser = hiredis.Reader(replyError=hiredis.ReplyError)
-        self._something = asyncio.Event()
+        self._activity = asyncio.Event()
         self._closed = False
 
     def connection_made(self, transport: Any) -> None:
@@ -44,18 +44,18 @@ class NodeConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._parser.feed(data)
-        self._something.set()
+        self._activity.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._closed = True
-        self._something.set()
+        self._activity.set()
 
     def send(self, *commands: str | tuple[Any, ...]) -> None:
         """Send commands, each as a string of space-separated arguments or as a tuple."""
         data = b""
         for command in commands:
-            words = command.split() if isinstance(command, str) else command
-            data += pack(w if isinstance(w, bytes) else str(w).encode() for w in words)
+            arguments = command.split() if isinstance(command, str) else command
+            data += pack(w if isinstance(w, bytes) else str(w).encode() for w in arguments)
         self.write(data)
 
     def write(self, data: bytes) -> None:
@@ -76,10 +76,10 @@ class NodeConnection(asyncio.Protocol):
                 while (reply := self._parser.gets()) is False:
                     if self._closed:
                         return CLOSED
-                    self._something.clear()
-                    await self._something.wait()
+                    self._activity.clear()
+                    await self._activity.wait()
         except TimeoutError:
-            return QUIET
+            return TIMED_OUT
         return reply
 
     async def ask(self, command: str | tuple[Any, ...], within: float = 20.0) -> Any:
@@ -110,9 +110,9 @@ class Shards(Logs):
         nodes: int = 3,
         options: dict[str, str] = LONG,
         objects: ObjectStore | None = None,
-        **given: Any,
+        **world_options: Any,
     ) -> None:
-        super().__init__(seed, users=given.pop("users", 0), **given)
+        super().__init__(seed, users=world_options.pop("users", 0), **world_options)
         self.names = [f"n{i + 1}" for i in range(nodes)]
         for i in range(3, nodes):
             self.world.add_machine(f"m{i + 1}")
@@ -123,25 +123,25 @@ class Shards(Logs):
         self.processes: dict[str, Process] = {}
 
     def run(self, scenario: Callable[[Any], Awaitable[None]], *, begin: bool = True) -> None:
-        async def whole(_: Logs) -> None:
+        async def start_nodes_and_run(_: Logs) -> None:
             for name in self.names:
                 self.start_node(name)
             await self.settled()
             await scenario(self)
 
-        super().run(whole if begin else scenario, begin=begin)
+        super().run(start_nodes_and_run if begin else scenario, begin=begin)
 
     def start_node(self, name: str, **options: str) -> None:
         nodes = {n: (n, 6379) for n in self.names}
         # List the node's own AZ first.
-        near = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
+        azs_by_proximity = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
             context = NodeContext(
                 nodes=nodes, objects=self.objects, checks_replies=True, **self.context
             )
             settings = Settings.parse(self.options | options)
-            node = self.nodes[name] = Parts().node(host, near, settings, context)
+            node = self.nodes[name] = Parts().node(host, azs_by_proximity, settings, context)
             await node.run()
 
         self.nodes.pop(name, None)
@@ -209,10 +209,10 @@ class Shards(Logs):
     async def connect(self, name: str, *first: str) -> NodeConnection:
         """Connect to a node as an external client. Each command in `first` must return OK."""
         loop = asyncio.get_running_loop()
-        _, talk = await loop.create_connection(NodeConnection, f"{name}@operator", 6379)
+        _, connection = await loop.create_connection(NodeConnection, f"{name}@operator", 6379)
         for command in first:
-            assert await talk.ask(command) == b"OK"
-        return talk
+            assert await connection.ask(command) == b"OK"
+        return connection
 
     async def to_primary(self) -> NodeConnection:
         return await self.connect(await self.primary())
@@ -240,15 +240,15 @@ class Shards(Logs):
 
     async def log(self) -> list[Batch]:
         """Return all committed batches."""
-        made = await self.user("reader", "m1")
-        tail = await made.tail()
-        got: list[Batch] = []
-        made.follow(0, got.append, fail_if_trimmed)
-        while not got or got[-1].last < tail.n:
+        reader = await self.user("reader", "m1")
+        tail = await reader.tail()
+        batches: list[Batch] = []
+        reader.follow(0, batches.append, fail_if_trimmed)
+        while not batches or batches[-1].last < tail.n:
             await asyncio.sleep(0.01)
         self.world.kill(self.world.machines["m1"].processes["reader"])
         del self.clients["reader"]
-        return got
+        return batches
 
     async def effects(self) -> list[list[list[bytes]]]:
         """Return the effects in the log, one list for each entry."""
@@ -256,7 +256,7 @@ class Shards(Logs):
             entry
             for batch in await self.log()
             for entry in entries.decode(batch.payload)
-            if not isinstance(entry, entries.Control)
+            if not isinstance(entry, entries.ControlEntry)
         ]
 
     def roles(self, what: str) -> list[str]:
@@ -264,4 +264,4 @@ class Shards(Logs):
         return [line for line in self.lines if f"role: {what}" in line and line[0] == "n"]
 
 
-__all__ = ["AZS", "CLOSED", "LONG", "QUIET", "ROUNDS", "SHORT", "NodeConnection", "Shards"]
+__all__ = ["AZS", "CLOSED", "LONG", "ROUNDS", "SHORT", "TIMED_OUT", "NodeConnection", "Shards"]

@@ -27,22 +27,22 @@ WORKLOADS = ("register", "wait", "replica-reads", "set", "counter", "rw-register
 NEMESES = ("partition", "kill", "pause", "failover", "all")
 # Shorter leases than the defaults, for more elections.
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
-SETTLE_MS = 5000  # the maximum recovery time of the shard, for any seed's network delays
+MAX_SETTLE_MS = 5000  # the maximum recovery time of the shard, for any seed's network delays
 
 
-def check(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.CheckedRun:
+def run_and_assert_valid(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.CheckedRun:
     """Execute a run, and assert that it is valid and that the shard recovers in time."""
-    made = plan_run(folder, spec.directory_name)
-    pipeline.execute(spec, made, plan=plan)
-    done = pipeline.judge(made)
-    assert done.results.valid is True, done.results.why
-    (settled,) = done.recorded.events.of(Settled)
+    run = plan_run(folder, spec.directory_name)
+    pipeline.execute(spec, run, plan=plan)
+    checked = pipeline.judge(run)
+    assert checked.results.valid is True, checked.results.why
+    (settled,) = checked.recorded.events.of(Settled)
     assert settled.what.ms is not None, settled.error
-    assert settled.what.ms < SETTLE_MS
-    return done
+    assert settled.what.ms < MAX_SETTLE_MS
+    return checked
 
 
-def cell(workload: str, seed: int, **fields: Any) -> Spec:
+def simulated_spec(workload: str, seed: int, **fields: Any) -> Spec:
     return Spec(
         target="memorydb", environment="simulated", options=OPTIONS, workload=workload, seed=seed,
         **fields,
@@ -64,13 +64,15 @@ FAULTS = [
 
 @pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize("workload", WORKLOADS)
-def test_every_workload_across_a_change_of_primary(
+def test_every_workload_stays_valid_across_a_failover(
     tmp_path: Path, workload: str, seed: int
 ) -> None:
     name, arguments = FAULTS[WORKLOADS.index(workload) % len(FAULTS)]
     fault = PlannedFault(at_s=0.5, fault=name, until_s=1.4, arguments=arguments)
-    spec = cell(workload, seed, nodes=3, time_limit_s=2.0, rate=100.0)
-    (ended,) = check(tmp_path, spec, Plan(faults=(fault,))).recorded.events.of(FaultEnded)
+    spec = simulated_spec(workload, seed, nodes=3, time_limit_s=2.0, rate=100.0)
+    (ended,) = run_and_assert_valid(tmp_path, spec, Plan(faults=(fault,))).recorded.events.of(
+        FaultEnded
+    )
     assert ended.what.effective
 
 
@@ -78,8 +80,10 @@ def test_every_workload_across_a_change_of_primary(
 @pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize("nemesis", NEMESES)
 @pytest.mark.parametrize("workload", WORKLOADS)
-def test_a_cell_under_random_faults(tmp_path: Path, workload: str, nemesis: str, seed: int) -> None:
-    spec = cell(
+def test_every_workload_stays_valid_under_random_faults(
+    tmp_path: Path, workload: str, nemesis: str, seed: int
+) -> None:
+    spec = simulated_spec(
         workload,
         100 * seed + WORKLOADS.index(workload),  # different faults for each workload
         nemesis=nemesis,
@@ -87,4 +91,4 @@ def test_a_cell_under_random_faults(tmp_path: Path, workload: str, nemesis: str,
         interval_s=0.8 if nemesis == "all" else 0.4,
         rate=150.0 if nemesis == "all" else 100.0,
     )
-    check(tmp_path, spec)
+    run_and_assert_valid(tmp_path, spec)

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.real
 
 
 @pytest.mark.smoke
-def test_the_cluster_client_of_redis_py_works_and_follows_a_hand_over(nothing_left: Path) -> None:
+def test_redis_py_cluster_client_works_across_a_planned_failover(nothing_left: Path) -> None:
     """Covers topology discovery, redirects, replica reads, pipelines and a failover."""
 
     async def scenario() -> None:

@@ -12,20 +12,20 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.ports import Ports
+from harness.environments.ports import PortReservations
 from targets.memorydb_py.arguments import parse_arguments
 from tests.support.exploration import soak
 
 
-def started(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
+def run_process_to_exit(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
     """Run a process of the reference that is expected to exit at once, and return its result."""
-    words = [sys.executable, "-m", "targets.memorydb_py", *argv]
+    command = [sys.executable, "-m", "targets.memorydb_py", *argv]
     return subprocess.run(
-        words, env=os.environ | env, capture_output=True, text=True, timeout=30, check=False
+        command, env=os.environ | env, capture_output=True, text=True, timeout=30, check=False
     )
 
 
-def refusal(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
+def usage_error_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
     """Return the last line of the usage error that the arguments cause."""
     with pytest.raises(SystemExit) as exited:
         parse_arguments(argv)
@@ -47,12 +47,12 @@ INVALID = {
 def test_invalid_arguments_of_a_process_print_one_line(
     command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert INVALID[command] in refusal(capsys, *command.split())
+    assert INVALID[command] in usage_error_of(capsys, *command.split())
 
 
 @pytest.mark.real
 def test_a_process_with_invalid_arguments_exits_without_a_traceback(tmp_path: Path) -> None:
-    done = started("az", "--name", "az1", "--listen", "nowhere", "--dir", str(tmp_path))
+    done = run_process_to_exit("az", "--name", "az1", "--listen", "nowhere", "--dir", str(tmp_path))
     assert done.returncode == 2
     assert "expected HOST:PORT" in done.stderr.splitlines()[-1]
     assert "Traceback" not in done.stderr
@@ -76,7 +76,7 @@ def test_a_process_with_invalid_arguments_exits_without_a_traceback(tmp_path: Pa
 def test_unsafe_configuration_is_refused_with_one_line_error(
     argv: list[str], reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert reason in refusal(capsys, *argv)
+    assert reason in usage_error_of(capsys, *argv)
 
 
 @pytest.fixture
@@ -112,13 +112,13 @@ def mounted(tmp_path: Path) -> Iterator[Callable[[str], Path]]:
 @pytest.fixture
 def azs() -> Iterator[list[str]]:
     """Yield --az arguments for three reserved ports on which nothing listens."""
-    ports = Ports()
+    ports = PortReservations()
     yield [word for n in (1, 2, 3) for word in ("--az", f"az{n}=127.0.0.1:{ports.take()}")]
     ports.close()
 
 
 # The option that names the folder to which each role writes.
-NEEDS = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"}
+WRITABLE_FOLDER_OPTION = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"}
 
 
 @pytest.mark.real
@@ -141,7 +141,7 @@ def test_unwritable_directory_exits_with_one_line_error(
     mounted: Callable[[str], Path],
     azs: list[str],
 ) -> None:
-    option = NEEDS[role]
+    option = WRITABLE_FOLDER_OPTION[role]
     if state.endswith("file"):
         (tmp_path / "file").touch()
         folder = tmp_path / "file" / "new" if state.startswith("below") else tmp_path / "file"
@@ -149,7 +149,7 @@ def test_unwritable_directory_exits_with_one_line_error(
         folder = mounted(state)
     elsewhere = [] if option == "--dir" else ["--dir", str(tmp_path)]
     argv = ["--name", "az1", "--listen", "127.0.0.1:0", *azs, *elsewhere]
-    done = started(role, *argv, option, str(folder))
+    done = run_process_to_exit(role, *argv, option, str(folder))
     assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr == f"{option} {folder}: {reason}\n"
 
@@ -161,7 +161,7 @@ def test_node_missing_snapshots_exits_with_one_line_error(
     """If the node started without its snapshots, it would mistake the shard for a new one."""
     folder = mounted("read-only") / "mistyped"
     argv = ["--name", "n1", "--listen", "127.0.0.1:0", *azs, "--dir", str(tmp_path)]
-    done = started("node", *argv, "--snapshots", str(folder))
+    done = run_process_to_exit("node", *argv, "--snapshots", str(folder))
     assert done.returncode == 1
     assert done.stderr == f"--snapshots {folder}: Read-only file system\n"
 
@@ -173,7 +173,7 @@ def test_port_in_use_exits_with_one_line_error(role: str, tmp_path: Path, azs: l
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         folders = ["--dir", str(tmp_path), "--snapshots", str(tmp_path / "objects")]
         argv = ["--name", "az1", "--listen", address, *azs, *folders, "--create"]
-        done = started(role, *argv)
+        done = run_process_to_exit(role, *argv)
     assert done.returncode == 1
     assert done.stderr == f"--listen {address}: address already in use\n"
 
@@ -181,12 +181,12 @@ def test_port_in_use_exits_with_one_line_error(role: str, tmp_path: Path, azs: l
 @pytest.mark.real
 def test_remote_access_is_allowed_when_secrets_are_set(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("shared\n")
-    ports = Ports()
+    ports = PortReservations()
     address = f"0.0.0.0:{ports.take()}"
     argv = ["az", "--name", "az1", "--listen", address, "--secret-file", str(tmp_path / "secret")]
     argv += ["--az", f"az1={address}", "--dir", str(tmp_path), "--create"]
-    words = [sys.executable, "-m", "targets.memorydb_py", *argv]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+    command = [sys.executable, "-m", "targets.memorydb_py", *argv]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert "log: 1 records" in process.stdout.readline()
         process.kill()

@@ -14,18 +14,22 @@ import pytest
 
 from targets.memorydb_py.log import inspect
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.log.test_interface import lead
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
 from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
-from tests.targets.memorydb_py.snapshots.test_snapshots import digests, fill, snapshots
-from tests.targets.memorydb_py.snapshots.test_trimming import copy_of
+from tests.targets.memorydb_py.snapshots.test_snapshots import (
+    node_digests,
+    send_random_commands,
+    wait_for_snapshots,
+)
+from tests.targets.memorydb_py.snapshots.test_trimming import read_az_log
 
 ENTRIES = 12
 
 
-def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, int]:
+def corrupt_a_store(seed: int, bits: int, positions: Sequence[int]) -> tuple[int, int]:
     """Corrupt bytes of an AZ's store one at a time, and assert that the AZ recovers each time.
 
     Return the size of the store and the number of corruptions.
@@ -34,11 +38,11 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
         bits: The mask of the bits to flip.
         positions: Byte offsets into the concatenated files of the store.
     """
-    size = seen = 0
+    size = corruptions = 0
 
     async def scenario(logs: Logs) -> None:
-        nonlocal size, seen
-        last = await lead(logs.clients["u1"])
+        nonlocal size, corruptions
+        last = await become_log_writer(logs.clients["u1"])
         for i in range(ENTRIES):
             last = await append_one_entry(logs, last, b"entry %d" % i)
         az = AZS[seed % 3]
@@ -46,7 +50,7 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
         await asyncio.sleep(0.5)  # a quorum has synced the entries, but this AZ may lag behind
         assert disk.durable_sizes() == {name: disk.size(name) for name in disk.names()}
         size = sum(disk.durable_sizes().values())
-        for position in which:
+        for position in positions:
             logs.world.kill(logs.azs[az])
             names, at = [n for n in disk.names() if "damaged-" not in n], position
             while at >= disk.size(names[0]):
@@ -63,88 +67,90 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
             async with asyncio.timeout(5):
                 while not await inspect.is_member(az, (f"{az}@operator", 6379)):
                     await asyncio.sleep(0.05)
-            _, copy = await copy_of(az)
+            _, copy = await read_az_log(az)
             assert [b.payload for b in copy[1:]] == [b"entry %d" % i for i in range(ENTRIES)]
-            seen += 1
+            corruptions += 1
         assert not logs.exits
 
     Logs(seed).run(scenario)
-    return size, seen
+    return size, corruptions
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_a_changed_byte_of_a_store(seed: int) -> None:
+def test_az_recovers_from_a_corrupt_byte_in_its_store(seed: int) -> None:
     size, _ = corrupt_a_store(seed, 1, [])
     rng = random.Random(seed)
-    which = rng.sample(range(size - 100), 12)
-    assert corrupt_a_store(seed, 1 << rng.randrange(8), which)[1] == 12
+    positions = rng.sample(range(size - 100), 12)
+    assert corrupt_a_store(seed, 1 << rng.randrange(8), positions)[1] == 12
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize("bits", [1, 0x80, 0xFF])
-def test_every_changed_byte_of_a_store(bits: int, seed: int) -> None:
+def test_az_recovers_from_corruption_of_every_store_byte(bits: int, seed: int) -> None:
     size, _ = corrupt_a_store(seed, bits, [])
-    most = size - 100  # the size differs a little between seeds
-    starts = range(0, most, 50)
-    seen = [corrupt_a_store(seed + s // 50, bits, range(s, min(s + 50, most)))[1] for s in starts]
-    assert sum(seen) == most > 700
+    safe_size = size - 100  # the size differs a little between seeds
+    starts = range(0, safe_size, 50)
+    seen = [
+        corrupt_a_store(seed + s // 50, bits, range(s, min(s + 50, safe_size)))[1] for s in starts
+    ]
+    assert sum(seen) == safe_size > 700
 
 
-def corrupt_a_snapshot(seed: int, which: Sequence[int] | None, bits: int) -> int:
+def corrupt_a_snapshot(seed: int, positions: Sequence[int] | None, bits: int) -> int:
     """Corrupt bytes of the newest snapshot one at a time, and restart a node each time.
 
     The node must log the damage and restore the older snapshot. If `positions` is None, every byte
     is corrupted in turn. Return the number of corruptions.
     """
-    seen = 0
+    corruptions = 0
 
     async def scenario(shards: Shards) -> None:
-        nonlocal seen
+        nonlocal corruptions
         objects = shards.objects
         assert isinstance(objects, MemoryStore)
         shards.start_snapshotter(every=150)
         for round in range(2):
-            await fill(shards, 250, seed=round)
-            talk = await shards.to_primary()
+            await send_random_commands(shards, 250, seed=round)
+            connection = await shards.to_primary()
             for i in range(12):  # keys of every type that are never deleted
-                await talk.asks(
+                await connection.asks(
                     f"SET {{t}}key{i} value{i}", f"RPUSH {{t}}list element{i}",
                     f"SADD {{t}}set member{i}", f"HSET {{t}}hash field{i} {i}",
                     f"ZADD {{t}}zset {i} member{i}", f"XADD {{t}}stream * field {i}",
                 )  # fmt: skip
-            await snapshots(shards, round + 1)
+            await wait_for_snapshots(shards, round + 1)
         shards.kill("snapshotter")
-        *_, older, newest = await snapshots(shards, 2)
+        *_, older, newest = await wait_for_snapshots(shards, 2)
         good = objects.objects[newest]
-        before = set((await digests(shards)).values())
-        for position in which if which is not None else range(len(good)):
+        before = set((await node_digests(shards)).values())
+        for position in positions if positions is not None else range(len(good)):
             changed = bytearray(good)
             changed[position % len(good)] ^= bits
             objects.objects[newest] = bytes(changed)
             logged = len(shards.lines)
             shards.restart_nodes("n2")
-            assert set((await digests(shards)).values()) == before
+            assert set((await node_digests(shards)).values()) == before
             reports = [line for line in shards.lines[logged:] if line.startswith("n2")]
             assert any(f"{newest} can't be used" in line for line in reports), (position, reports)
             assert any(f"begins with {older}" in line for line in reports)
-            seen += 1
+            corruptions += 1
 
     Shards(seed, nodes=2, options=SHORT, objects=MemoryStore()).run(scenario)
-    return seen
+    return corruptions
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_changed_byte_of_a_snapshot(seed: int) -> None:
+def test_node_recovers_from_a_corrupt_byte_in_a_snapshot(seed: int) -> None:
     rng = random.Random(seed)
     # Half of the positions are in the header, which is about the first 250 bytes.
-    which = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]
-    assert corrupt_a_snapshot(seed, which, 1) == len(which)
+    positions = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]
+    assert corrupt_a_snapshot(seed, positions, 1) == len(positions)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("seed", seeds(1, 1))
-def test_every_changed_byte_of_a_snapshot(seed: int) -> None:
+def test_node_recovers_from_corruption_of_every_snapshot_byte(seed: int) -> None:
     assert corrupt_a_snapshot(seed, None, 1 << seed % 8) > 700

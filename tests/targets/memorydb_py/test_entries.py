@@ -28,7 +28,7 @@ def test_a_later_version_may_add_fields() -> None:
     ]
 
 
-def test_version_1_did_not_say_how_long_a_lease_is() -> None:
+def test_version_1_entries_decode_without_a_lease_duration() -> None:
     assert entries.decode(msgspec.msgpack.encode([[0, "n1", 7, 1], [1, 5]])) == [
         entries.Leader("n1", 7, 1, 0), entries.Renew(5, 0),
     ]  # fmt: skip
@@ -57,7 +57,7 @@ def test_malformed_entry_is_rejected(payload: bytes) -> None:
 def test_undecodable_entry_exits_with_one_line_error() -> None:
     """A node that skipped the entry would lose the writes in it."""
 
-    async def story(shards: Shards) -> None:
+    async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         intruder = await shards.user("intruder", "m2")
         tail = await intruder.tail()
@@ -71,4 +71,4 @@ def test_undecodable_entry_exits_with_one_line_error() -> None:
         lines = [line for line in shards.lines if "cannot decode a log entry" in line]
         assert {line.split()[0] for line in lines} >= set(others)
 
-    Shards(5, options=SHORT).run(story)
+    Shards(5, options=SHORT).run(scenario)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.targets.memorydb_py.broken import broken
+from tests.targets.memorydb_py.broken import apply_mutant
 from tests.targets.memorydb_py.mutants import MUTANTS, Mutant, log, node, servers, snapshots
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -41,9 +41,9 @@ def test_a_mutant_fails_its_test(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", list(MUTANTS))
-def test_a_mutants_place_and_test_exist(name: str) -> None:
+def test_mutant_refers_to_existing_code_and_an_existing_test(name: str) -> None:
     mutant = MUTANTS[name]
-    broken(mutant)  # raises unless it replaces the code exactly once
+    apply_mutant(mutant)  # raises unless it replaces the code exactly once
     assert ast.dump(ast.parse(mutant.old)) != ast.dump(ast.parse(mutant.new))
     file, test = mutant.test.split("::")
     tests = (ROOT / "tests/targets/memorydb_py" / file).read_text()
@@ -54,8 +54,8 @@ def test_no_mutant_hides_another_with_the_same_name() -> None:
     assert len(MUTANTS) == sum(len(each.MUTANTS) for each in (log, node, servers, snapshots))
 
 
-def test_an_unknown_place_or_expression_is_an_error() -> None:
+def test_mutant_of_an_unknown_definition_or_expression_is_an_error() -> None:
     with pytest.raises(ValueError, match=r"0 places are called Node\.nothing"):
-        broken(Mutant("Node.nothing", "1", "2", ""))
+        apply_mutant(Mutant("Node.nothing", "1", "2", ""))
     with pytest.raises(ValueError, match="has 0 times"):
-        broken(Mutant("Node.handle", "nothing()", "2", ""))
+        apply_mutant(Mutant("Node.handle", "nothing()", "2", ""))

@@ -30,14 +30,18 @@ from harness.nemesis.system import System
 from harness.results import plan_run
 from harness.simulation.world import OPERATOR
 from harness.spec import Spec
-from targets.memorydb_py.log.messages import Base
+from targets.memorydb_py.log.messages import LogBase
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_store import append_up_to, check, with_a_store
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
+from tests.targets.memorydb_py.log.test_store import (
+    append_up_to,
+    check_stored_records,
+    run_with_store,
+)
 from tests.targets.memorydb_py.logs import AZS, MS, Logs
-from tests.targets.memorydb_py.snapshots.test_trimming import grow, kept_after
+from tests.targets.memorydb_py.snapshots.test_trimming import append_and_trim, trim_point_of
 
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "0"}
 
@@ -46,7 +50,7 @@ def fault(at_s: float, kind: str, until_s: float, **arguments: Any) -> PlannedFa
     return PlannedFault(at_s=at_s, fault=kind, until_s=until_s, arguments=arguments)
 
 
-def played(
+def run_with_faults(
     folder: Path, nodes: int, *faults: PlannedFault, time_limit_s: float = 5.0, **options: str
 ) -> pipeline.CheckedRun:
     spec = Spec(
@@ -79,7 +83,9 @@ def test_planned_failover_in_single_node_shard_does_nothing(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("nodes", "victim"), [(3, "primary"), (2, "primary"), (2, "replica 1")])
-def test_a_hand_over_while_a_node_is_stopped(tmp_path: Path, nodes: int, victim: str) -> None:
+def test_planned_failover_takes_effect_while_a_node_is_paused(
+    tmp_path: Path, nodes: int, victim: str
+) -> None:
     """If the primary is paused, its successor performs the planned failover instead.
 
     If no node can take over, the primary still stops serving.
@@ -87,15 +93,15 @@ def test_a_hand_over_while_a_node_is_stopped(tmp_path: Path, nodes: int, victim:
     Found in the cell `wait, all`, seed 2013 (two nodes): the failover had no effect. Fixed in
     ed77409 and in fc7d266, which waits for a primary.
     """
-    done = played(
+    done = run_with_faults(
         tmp_path, nodes,
         fault(1.0, "pause", 3.5, victim=victim),
         fault(1.1, "failover", 3.5, to="replica 1"),
     )  # fmt: skip
-    paused, handed = done.recorded.events.of(FaultBegan)
-    assert handed.error is None
-    assert handed.what.skipped is None
-    assert handed.what.did["old"] != paused.what.did["node"]
+    paused, failover = done.recorded.events.of(FaultBegan)
+    assert failover.error is None
+    assert failover.what.skipped is None
+    assert failover.what.did["old"] != paused.what.did["node"]
     assert done.results.valid is True, done.results.why
 
 
@@ -105,8 +111,8 @@ def test_no_other_fault_targets_primary_during_planned_failover(tmp_path: Path, 
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     system = System(env, MemoryDB(env, TargetOptions()))
     together = [catalogue.fault(name) for name in ("kill", "failover")]
-    chance = DrawContext(rng=random.Random(seed), together=together)
-    assert victims.draw_node(chance, system).startswith("replica ")
+    context = DrawContext(rng=random.Random(seed), together=together)
+    assert victims.draw_node(context, system).startswith("replica ")
 
 
 # --- an audit right after an AZ was started
@@ -153,21 +159,21 @@ def test_az_responds_while_installing_log_base() -> None:
     """
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
-        last = await grow(logs, last, 5)
-        away = next(az for az in AZS if az != logs.leader())
-        logs.world.kill(logs.azs[away])
+        last = await become_log_writer(logs.clients["u1"])
+        last = await append_and_trim(logs, last, 5)
+        lagging_az = next(az for az in AZS if az != logs.leader())
+        logs.world.kill(logs.azs[lagging_az])
         for _ in range(3):
-            last = await grow(logs, last, 20, trim=last.n)
-        logs.world.disk(away).fsync_ns = (50 * MS, 50 * MS)
-        logs.start(away)
+            last = await append_and_trim(logs, last, 20, trim=last.n)
+        logs.world.disk(lagging_az).fsync_ns = (50 * MS, 50 * MS)
+        logs.start(lagging_az)
         statuses: list[int] = []
         while not statuses:
             with contextlib.suppress(ConnectionRefusedError):  # the AZ is still opening its store
-                statuses.append(await kept_after(away))
+                statuses.append(await trim_point_of(lagging_az))
             await asyncio.sleep(0.005)
-        while not any(f"{away} s1 log: begins after" in line for line in logs.lines):
-            statuses.append(await kept_after(away))
+        while not any(f"{lagging_az} s1 log: begins after" in line for line in logs.lines):
+            statuses.append(await trim_point_of(lagging_az))
             await asyncio.sleep(0.005)
         assert statuses[0] == 0
         assert len([n for n in statuses if n > 20]) > 5, "not queried during the installation"
@@ -180,7 +186,9 @@ def test_az_responds_while_installing_log_base() -> None:
 
 
 @pytest.mark.parametrize("other", ["trim", "base"])
-def test_a_trim_that_another_overtakes(monkeypatch: pytest.MonkeyPatch, other: str) -> None:
+def test_overlapping_trims_each_log_their_own_position(
+    monkeypatch: pytest.MonkeyPatch, other: str
+) -> None:
     """While a trim is being synced, another trim or a new base advances the log's start further.
 
     Found in the cell `lock, all`, seed 60008: the first trim looked up an entry that had been
@@ -199,8 +207,8 @@ def test_a_trim_that_another_overtakes(monkeypatch: pytest.MonkeyPatch, other: s
         if other == "trim":
             second = asyncio.ensure_future(store.trim(17, 21))
         else:
-            base = Base(30, 2, 1, 30, 1, dict.fromkeys(AZS, 0))
-            second = asyncio.ensure_future(store.install(base))
+            base = LogBase(30, 2, 1, 30, 1, dict.fromkeys(AZS, 0))
+            second = asyncio.ensure_future(store.install_base(base))
         await asyncio.sleep(0.01)
         assert store.base.last > 12
         assert not first.done()
@@ -210,13 +218,13 @@ def test_a_trim_that_another_overtakes(monkeypatch: pytest.MonkeyPatch, other: s
         assert len(reports) == 2
         assert all(any(begin in line for line in reports) for begin in begins), reports
 
-    with_a_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario, monkeypatch)
 
 
 # --- a last segment that is emptied
 
 
-def test_a_trim_after_the_last_segment_was_emptied(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emptied_last_segment_is_reused_and_can_be_trimmed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A trim closes the last segment, whose uncommitted records are then all truncated.
 
     The store must reuse the empty segment, because the next segment would have the same name.
@@ -238,15 +246,17 @@ def test_a_trim_after_the_last_segment_was_emptied(monkeypatch: pytest.MonkeyPat
         assert len(store._segments) == len(set(store._segments)) > 2
         await store.trim(before + 9, before + 9)
         assert store.base.index > before
-        await check(store, dict.fromkeys(range(store.base.index + 1, before + 11), 2))
+        await check_stored_records(
+            store, dict.fromkeys(range(store.base.index + 1, before + 11), 2)
+        )
 
-    with_a_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario, monkeypatch)
 
 
 # --- a log that is trimmed while one AZ does not respond to the audit
 
 
-def test_an_az_that_does_not_respond_delays_no_other(tmp_path: Path) -> None:
+def test_slow_az_does_not_delay_the_audit_of_other_azs(tmp_path: Path) -> None:
     """The log is trimmed several times a second. The audit reads each AZ independently, so every
     entry is read before it is trimmed.
 
@@ -286,7 +296,7 @@ def test_an_az_is_readmitted_although_another_lacked_the_log_of_a_new_shard(tmp_
     The shard is removed again, and az1 loses its disk. In the bug that this test covers, which was
     found by reading the code, no AZ readmitted az1, so the fault could not be healed.
     """
-    done = played(
+    done = run_with_faults(
         tmp_path, 6,
         fault(1.0, "pause", 3.0, victim="az3"),
         fault(1.5, "membership", 3.0, slot=100, count=3000, to=0, replica="replica 1 of s2",

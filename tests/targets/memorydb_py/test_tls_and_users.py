@@ -12,7 +12,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness.redis.bench import servers
-from tests.targets.memorydb_py.test_command_line import refusal
+from tests.targets.memorydb_py.test_command_line import usage_error_of
 
 USERS = (
     "\ufeffuser default off\r\n\r\n# the shop\r\nuser shop on >pw ~order:* +@all -@dangerous\r\n"
@@ -33,7 +33,7 @@ def files(tmp_path):
 
 
 @pytest.mark.real
-def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
+def test_clients_need_both_a_certificate_and_a_login(files, tmp_path):
     with servers.running([servers.REFERENCE], tmp_path) as (server,):
         with server.processes.pop() as first:
             first.kill()
@@ -43,9 +43,9 @@ def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
         server.processes.append(server.run("n1", [*server.commands["n1"], *more]))
         plain = {"host": "127.0.0.1", "port": server.port, "retry": Retry(NoBackoff(), 0)}
         tls = {**plain, "ssl": True, "ssl_ca_certs": files["cert"]}
-        known = {**tls, "ssl_certfile": files["cert"], "ssl_keyfile": files["key"]}
+        with_certificate = {**tls, "ssl_certfile": files["cert"], "ssl_keyfile": files["key"]}
         login = {"username": "shop", "password": "pw"}
-        with redis.Redis(**known, **login) as shop:
+        with redis.Redis(**with_certificate, **login) as shop:
             while True:
                 server.check()
                 with contextlib.suppress(redis.RedisError):
@@ -55,7 +55,7 @@ def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
             assert len(shop.get("order:1")) == 1_000_000
             with pytest.raises(redis.exceptions.NoPermissionError):
                 shop.get("other")
-        for refused in ({**plain, **login}, {**tls, **login}, known):
+        for refused in ({**plain, **login}, {**tls, **login}, with_certificate):
             with pytest.raises(redis.ConnectionError), redis.Redis(**refused) as client:
                 client.get("order:1")
 
@@ -73,4 +73,4 @@ def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
 )
 def test_wrong_files_are_refused_in_one_line(given, reason, files, capsys):
     argv = ["node", "--name", "n1", "--listen", "127.0.0.1:7001", *given.format(**files).split()]
-    assert reason in refusal(capsys, *argv)
+    assert reason in usage_error_of(capsys, *argv)

@@ -11,18 +11,18 @@ from typing import Any
 import pytest
 
 from harness.cli import run_command
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.errors import Unreachable, UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from targets.replicated import discovery
 from targets.replicated.discovery import (
-    cluster_nodes,
+    discover_cluster_nodes,
+    discover_sentinel_nodes,
     find_monitored_primary,
-    members,
-    watched_nodes,
+    parse_cluster_nodes,
 )
-from tests.conftest import server
+from tests.conftest import require_server_binary
 
 DOWN_AFTER = {"down-after-milliseconds": "30000"}
 NODES = (
@@ -37,18 +37,20 @@ def said(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """Stub the seed server; tests fill the returned dict with its replies, keyed by command."""
     replies: dict[str, Any] = {}
 
-    def answering(given: Any, credentials: Credentials) -> Any:
-        return given[0], credentials, lambda *command: replies[" ".join(command[:2])]
+    def fake_seed(seeds: Any, credentials: Credentials) -> Any:
+        return seeds[0], credentials, lambda *command: replies[" ".join(command[:2])]
 
-    monkeypatch.setattr(discovery, "_first_responsive_seed", answering)
+    monkeypatch.setattr(discovery, "_first_responsive_seed", fake_seed)
     return replies
 
 
-def test_with_tls_nodes_are_called_by_the_names_in_their_certificates(said: dict[str, Any]) -> None:
+def test_tls_discovery_addresses_nodes_by_hostname(said: dict[str, Any]) -> None:
     said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
-    found = cluster_nodes([("db1.example", 7000)], Credentials(tls=True))
+    found = discover_cluster_nodes([("db1.example", 7000)], Credentials(tls=True))
     assert found == [("127.0.0.1", 7001), ("127.0.0.1", 7002), ("db1.example", 7000)]
-    assert [m.address for m in members(NODES)] == [("127.0.0.1", p) for p in (7000, 7001, 7002)]
+    assert [m.address for m in parse_cluster_nodes(NODES)] == [
+        ("127.0.0.1", p) for p in (7000, 7001, 7002)
+    ]
 
 
 A, B = ("127.0.0.1", 7000), ("10.0.0.2", 7000)
@@ -62,7 +64,7 @@ def at(monkeypatch: pytest.MonkeyPatch) -> dict[Address, Any]:
     """
     replies: dict[Address, Any] = {}
 
-    def asker(address: Address, credentials: Credentials) -> Any:
+    def fake_query_function(address: Address, credentials: Credentials) -> Any:
         def ask(*command: str) -> Any:
             if address not in replies:
                 raise Unreachable(f"{address[0]} does not answer")
@@ -70,7 +72,7 @@ def at(monkeypatch: pytest.MonkeyPatch) -> dict[Address, Any]:
 
         return ask
 
-    monkeypatch.setattr(discovery, "make_query_function", asker)
+    monkeypatch.setattr(discovery, "make_query_function", fake_query_function)
     return replies
 
 
@@ -79,38 +81,38 @@ def test_nodes_of_two_clusters_are_refused_with_both_names(
 ) -> None:
     said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
     at[B] = "bb"  # the id of a cluster member, reached through another address
-    assert len(cluster_nodes([A, B], Credentials())) == 3
+    assert len(discover_cluster_nodes([A, B], Credentials())) == 3
     at[B] = "ff"
     with pytest.raises(UsageError, match=r"10\.0\.0\.2:7000 is not in .* as 127\.0\.0\.1:7000"):
-        cluster_nodes([A, B], Credentials())
+        discover_cluster_nodes([A, B], Credentials())
 
 
 def test_unreachable_named_node_is_rejected(said: dict[str, Any], at: dict[Address, Any]) -> None:
     said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
-    assert len(cluster_nodes([A, ("127.0.0.1", 7002)], Credentials())) == 3
+    assert len(discover_cluster_nodes([A, ("127.0.0.1", 7002)], Credentials())) == 3
     with pytest.raises(
         UsageError, match=r"does not answer, and 127\.0\.0\.1:7000 lists no running"
     ):
-        cluster_nodes([A, B], Credentials())
+        discover_cluster_nodes([A, B], Credentials())
 
 
-def flat(**fields: str) -> list[str]:
+def flat_fields(**fields: str) -> list[str]:
     return [part for name, value in fields.items() for part in (name.replace("_", "-"), value)]
 
 
-def test_a_replica_that_sentinels_find_down_is_left_out(
+def test_replica_that_sentinel_reports_as_down_is_skipped(
     said: dict[str, Any], capfd: pytest.CaptureFixture[str]
 ) -> None:
     said |= {
         "INFO server": "# Server\r\nserver_mode:sentinel\r\n",
-        "SENTINEL MASTERS": [flat(name="shop", **DOWN_AFTER)],
+        "SENTINEL MASTERS": [flat_fields(name="shop", **DOWN_AFTER)],
         "SENTINEL GET-MASTER-ADDR-BY-NAME": ["10.0.0.1", "6379"],
         "SENTINEL REPLICAS": [
-            flat(ip="10.0.0.3", port="6379", flags="slave"),
-            flat(ip="10.0.0.2", port="6379", flags="s_down,slave,disconnected"),
+            flat_fields(ip="10.0.0.3", port="6379", flags="slave"),
+            flat_fields(ip="10.0.0.2", port="6379", flags="s_down,slave,disconnected"),
         ],
     }
-    found = watched_nodes([("10.0.0.9", 26379)], Credentials())
+    found = discover_sentinel_nodes([("10.0.0.9", 26379)], Credentials())
     assert found == [("10.0.0.1", 6379), ("10.0.0.3", 6379)]
     assert "skipping the replica 10.0.0.2:6379" in capfd.readouterr().err
 
@@ -120,16 +122,16 @@ def test_sentinels_of_two_primaries_are_refused(
 ) -> None:
     said |= {
         "INFO server": "redis_mode:sentinel",
-        "SENTINEL MASTERS": [flat(name="shop", port="1", runid="a", **DOWN_AFTER)],
+        "SENTINEL MASTERS": [flat_fields(name="shop", port="1", runid="a", **DOWN_AFTER)],
         "SENTINEL GET-MASTER-ADDR-BY-NAME": ["10.0.0.1", "1"],
         "SENTINEL REPLICAS": [],
     }
     # A second Sentinel that has just started (no run id yet), and one that knows the same run id at
     # another port.
     for port, runid in (("1", ""), ("2", "a")):
-        at[B] = [flat(name="other"), flat(name="shop", port=port, runid=runid)]
-        assert watched_nodes([A, B], Credentials()) == [("10.0.0.1", 1)]
-    at[B] = [flat(name="shop", port="2", runid="b")]
+        at[B] = [flat_fields(name="other"), flat_fields(name="shop", port=port, runid=runid)]
+        assert discover_sentinel_nodes([A, B], Credentials()) == [("10.0.0.1", 1)]
+    at[B] = [flat_fields(name="shop", port="2", runid="b")]
     with pytest.raises(UsageError, match="do not monitor the same primary"):
         find_monitored_primary([A, B], Credentials())
 
@@ -138,24 +140,24 @@ def test_sentinels_of_two_primaries_are_refused(
 def sentinel(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Address, Address]]:
     """Start a primary and a Sentinel that monitors it; yield (Sentinel address, primary
     address)."""
-    binary, reserved = server(request.param), Ports()
-    primary, own = reserved.take(), reserved.take()
+    binary, reserved = require_server_binary(request.param), PortReservations()
+    primary, sentinel_port = reserved.take(), reserved.take()
     config = tmp_path / "sentinel.conf"
-    config.write_text(f"port {own}\nsentinel monitor shop {LOOPBACK} {primary} 1\n")
+    config.write_text(f"port {sentinel_port}\nsentinel monitor shop {LOOPBACK} {primary} 1\n")
     log = (tmp_path / "log").open("wb")
     processes = [
-        subprocess.Popen([binary, *map(str, words)], cwd=tmp_path, stdout=log)
-        for words in (["--port", primary, "--save", ""], [config, "--sentinel"])
+        subprocess.Popen([binary, *map(str, arguments)], cwd=tmp_path, stdout=log)
+        for arguments in (["--port", primary, "--save", ""], [config, "--sentinel"])
     ]
     try:
         while True:
             assert all(each.poll() is None for each in processes), (tmp_path / "log").read_text()
             try:
-                find_monitored_primary([(LOOPBACK, own)], Credentials())
+                find_monitored_primary([(LOOPBACK, sentinel_port)], Credentials())
                 break
             except Unreachable:
                 time.sleep(0.05)
-        yield (LOOPBACK, own), (LOOPBACK, primary)
+        yield (LOOPBACK, sentinel_port), (LOOPBACK, primary)
     finally:
         for process in processes:
             process.kill()
@@ -165,11 +167,19 @@ def sentinel(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[A
 
 
 @pytest.mark.real
-def test_sentinels_of_both_vendors_are_known(
+def test_redis_and_valkey_sentinels_are_recognized(
     sentinel: tuple[Address, Address], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    own, primary = sentinel
-    assert watched_nodes([own], Credentials()) == [primary]
-    assert find_monitored_primary([own], Credentials()).down_after_ms == 30_000
-    code = run_command(["run", "--nodes", f"{own[0]}:{own[1]}", "--results", str(tmp_path)])
+    sentinel_address, primary = sentinel
+    assert discover_sentinel_nodes([sentinel_address], Credentials()) == [primary]
+    assert find_monitored_primary([sentinel_address], Credentials()).down_after_ms == 30_000
+    code = run_command(
+        [
+            "run",
+            "--nodes",
+            f"{sentinel_address[0]}:{sentinel_address[1]}",
+            "--results",
+            str(tmp_path),
+        ]
+    )
     assert (code, "use --target sentinel" in capfd.readouterr().err) == (254, True)

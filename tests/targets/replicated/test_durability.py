@@ -33,20 +33,20 @@ def test_weak_persistence_settings_are_described(
     assert why is None if said is None else said in str(why)
 
 
-class Servers:
+class FakeServers:
     """Fake nodes that reply to CONFIG GET."""
 
     async def ask_all(self, node: str, *commands: tuple[str, ...]) -> list[Any]:
         if node == "silent":
             raise EnvironmentFailed("silent does not answer")
-        answers: dict[str, Any] = {"none": [], "polite": "OK", "counts": 1}
-        kept = {"appendonly": "no", "appendfsync": "always", "save": ""}
-        return [answers.get(node, [name, kept[name]]) for *_, name in commands]
+        unusable_replies: dict[str, Any] = {"none": [], "polite": "OK", "counts": 1}
+        settings = {"appendonly": "no", "appendfsync": "always", "save": ""}
+        return [unusable_replies.get(node, [name, settings[name]]) for *_, name in commands]
 
 
 def test_servers_that_hide_their_persistence_settings_are_skipped() -> None:
     nodes = ["silent", "none", "polite", "counts", "n1", "n2"]
-    found = asyncio.run(query_persistence_settings(cast(ControlPath, Servers()), nodes))
+    found = asyncio.run(query_persistence_settings(cast(ControlPath, FakeServers()), nodes))
     assert [*found] == ["n1", "n2"]
     assert str(data_loss_reason_of_nodes(found)).startswith("n1, n2 run without persistence ")
     assert data_loss_reason_of_nodes({}) is None

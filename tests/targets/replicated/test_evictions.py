@@ -15,10 +15,10 @@ from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.control import ControlPath
-from targets.replicated.vanilla import Evictions
+from targets.replicated.vanilla import EvictionCounter
 
 
-class Servers:
+class FakeServers:
     """Fake nodes that reply to INFO. A node without an eviction count does not reply."""
 
     def __init__(self) -> None:
@@ -27,18 +27,18 @@ class Servers:
     async def ask(self, node: str, command: str, section: str, timeout_s: float) -> Any:
         if node not in self.evicted:
             raise EnvironmentFailed(f"{node} does not answer")
-        said = {"stats": f"evicted_keys:{self.evicted[node]}", "memory": "maxmemory_policy:p"}
-        return f"# Section\r\n{said[section]}\r\n"
+        sections = {"stats": f"evicted_keys:{self.evicted[node]}", "memory": "maxmemory_policy:p"}
+        return f"# Section\r\n{sections[section]}\r\n"
 
 
 def test_evictions_before_the_run_are_ignored() -> None:
-    servers = Servers()
-    evictions = Evictions(cast(ControlPath, servers), [*servers.evicted, "silent"])
+    servers = FakeServers()
+    evictions = EvictionCounter(cast(ControlPath, servers), [*servers.evicted, "silent"])
 
     async def scenario() -> list[Evicted]:
-        await evictions.begin()
+        await evictions.record_baseline()
         servers.evicted |= {"full": 12, "restarted": 3}
-        return await evictions.found()
+        return await evictions.evictions_since_baseline()
 
     assert asyncio.run(scenario()) == [
         Evicted(node="full", keys=2, policy="p"),
@@ -52,9 +52,9 @@ def test_possibly_evicted_key_is_not_a_violation(
 ) -> None:
     spec = Spec(target=f"tests.extensions.full_cache:{target}", environment="simulated",
                 workload="register", time_limit_s=3, rate=200, seed=1)  # fmt: skip
-    made = plan_run(tmp_path / "results", spec.directory_name)
-    execute(spec, made)
-    results = pipeline.judge(made).results
+    run = plan_run(tmp_path / "results", spec.directory_name)
+    execute(spec, run)
+    results = pipeline.judge(run).results
     assert results.valid == valid, results.why
-    said = "linearizable: n1 evicted 7 keys under maxmemory-policy allkeys-lru"
-    assert (said in results.why) == (valid == "unknown")
+    message = "linearizable: n1 evicted 7 keys under maxmemory-policy allkeys-lru"
+    assert (message in results.why) == (valid == "unknown")

@@ -12,7 +12,7 @@ import pytest
 
 from harness.db import TargetOptions
 from harness.environments.external import ExternalEnvironment
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed
 from harness.redis.client import Credentials
@@ -22,12 +22,14 @@ from tests.simulation.worlds import world
 from tests.support.daemon import Daemon, redis_process
 
 
-def start(binary: Path, root: Path, port: int, *more: str) -> Daemon:
-    return redis_process(binary, root / str(port), port, "--repl-ping-replica-period", "1", *more)
+def start_redis(binary: Path, root: Path, port: int, *options: str) -> Daemon:
+    return redis_process(
+        binary, root / str(port), port, "--repl-ping-replica-period", "1", *options
+    )
 
 
 @contextlib.asynccontextmanager
-async def attached(ports: list[int], folder: Path) -> AsyncIterator[Redis]:
+async def attached_target(ports: list[int], folder: Path) -> AsyncIterator[Redis]:
     addresses = ",".join(f"{LOOPBACK}:{port}" for port in ports)
     env = ExternalEnvironment(
         EnvironmentOptions(nodes=len(ports), run_dir=folder, addresses=addresses)
@@ -49,19 +51,19 @@ def test_split_brain_is_reported_before_a_misdirected_replica(
     tmp_path: Path, redis_server: Path
 ) -> None:
     """An operator may restart the former primary, and forget to make it a replica."""
-    reserved = Ports()
+    reserved = PortReservations()
     ports = [reserved.take() for _ in range(3)]
     # Without pings both primaries have the same replication offset, so the first counts as the
     # current primary.
-    of_the_second = ("--replicaof", LOOPBACK, str(ports[1]))
-    silent = ("--repl-ping-replica-period", "100")
+    replica_of_second = ("--replicaof", LOOPBACK, str(ports[1]))
+    no_pings = ("--repl-ping-replica-period", "100")
     servers = [
-        start(redis_server, tmp_path, port, *more)
-        for port, more in zip(ports, ((), silent, of_the_second), strict=True)
+        start_redis(redis_server, tmp_path, port, *options)
+        for port, options in zip(ports, ((), no_pings, replica_of_second), strict=True)
     ]
 
     async def scenario() -> None:
-        async with attached(ports, tmp_path / "run") as target:
+        async with attached_target(ports, tmp_path / "run") as target:
             with pytest.raises(EnvironmentFailed, match=r"n1 and n2 each claim to .*, and "):
                 await target._attached.wait_for_replica("n3", 0.5)
 
@@ -73,7 +75,7 @@ def test_split_brain_is_reported_before_a_misdirected_replica(
 
 
 @pytest.mark.real
-def test_replicas_are_waited_for_while_their_primary_begins_another_history(
+def test_settle_succeeds_when_the_primary_changes_its_replication_id(
     tmp_path: Path, redis_server: Path
 ) -> None:
     """A restarted primary takes a new replication id when its first replica reconnects.
@@ -82,15 +84,15 @@ def test_replicas_are_waited_for_while_their_primary_begins_another_history(
     appeared to follow the primary. On existing containers, half of the runs with `kill` ended as
     unknown.
     """
-    reserved = Ports()
+    reserved = PortReservations()
     primary_port, replica_port = reserved.take(), reserved.take()
-    server = partial(start, redis_server, tmp_path)
+    server = partial(start_redis, redis_server, tmp_path)
     primary = server(primary_port)
     replica = server(replica_port, "--replicaof", LOOPBACK, str(primary_port))
 
     async def scenario() -> None:
         nonlocal primary
-        async with attached([primary_port, replica_port], tmp_path / "run") as target:
+        async with attached_target([primary_port, replica_port], tmp_path / "run") as target:
             await target.settle(10)
             assert "restarts empty; set appendonly yes" in str(target.volatile)
             primary.stop()
@@ -123,17 +125,17 @@ def test_stale_role_query_does_not_overwrite_a_newer_reply(
     )
     target = Redis(env, TargetOptions())
     dead = asyncio.Event()
-    answers = iter((dead, None))
+    gates = iter((dead, None))
 
     async def replication(control: object, node: str) -> dict[str, str]:
-        waits = next(answers)
+        waits = next(gates)
         if waits is None:
             return {"role": "master", "master_replid": "a", "master_repl_offset": "1"}
         await waits.wait()
         return {}
 
     async def scenario() -> None:
-        monkeypatch.setattr("targets.replicated.attached.replication_info", replication)
+        monkeypatch.setattr("targets.replicated.attached.query_replication_info", replication)
         before = asyncio.create_task(target._attached.claims.now())
         await asyncio.sleep(0)
         after = asyncio.create_task(target._attached.claims.now())
@@ -169,7 +171,7 @@ def test_stale_role_query_does_not_undo_a_promotion(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-def test_a_replica_that_is_promoted_before_its_first_copy_stays_the_primary(
+def test_replica_promoted_before_its_first_sync_stays_the_primary(
     tmp_path: Path, redis_server: Path
 ) -> None:
     """This can happen right after `docker compose up`.
@@ -177,16 +179,16 @@ def test_a_replica_that_is_promoted_before_its_first_copy_stays_the_primary(
     The replica's replication history does not continue that of the old primary, which is unaware of
     the promotion.
     """
-    reserved = Ports()
+    reserved = PortReservations()
     ports = [reserved.take() for _ in range(2)]
     servers = [
-        start(redis_server, tmp_path, ports[0], "--repl-diskless-sync", "yes",
+        start_redis(redis_server, tmp_path, ports[0], "--repl-diskless-sync", "yes",
               "--repl-diskless-sync-delay", "600"),
-        start(redis_server, tmp_path, ports[1], "--replicaof", LOOPBACK, str(ports[0])),
+        start_redis(redis_server, tmp_path, ports[1], "--replicaof", LOOPBACK, str(ports[0])),
     ]  # fmt: skip
 
     async def scenario() -> None:
-        async with attached(ports, tmp_path / "run") as target:
+        async with attached_target(ports, tmp_path / "run") as target:
             await target.promote("n2")
             await target.doubts()  # queries the role of every node
             assert target.primary_of("n1") == "n2"

@@ -12,7 +12,7 @@ from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.topology import slot_of
 from targets.replicated.cluster import Cluster
-from tests.conftest import server
+from tests.conftest import require_server_binary
 
 pytestmark = pytest.mark.real
 
@@ -22,7 +22,9 @@ def test_slots_without_an_owner_go_to_the_node_that_has_their_keys(nothing_left:
 
     async def main() -> None:
         env = LocalEnvironment(EnvironmentOptions(nodes=2, run_dir=nothing_left / "run"))
-        options = TargetOptions(binary=str(server("redis-7.0")), options={"shards": "2"})
+        options = TargetOptions(
+            binary=str(require_server_binary("redis-7.0")), options={"shards": "2"}
+        )
         target = Cluster(env, options)
         try:
             await env.open()

@@ -10,15 +10,15 @@ import pytest
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from targets.replicated import discovery
-from targets.replicated.discovery import find_unchecked_replicas, replicas_of
-from tests.conftest import server
+from targets.replicated.discovery import find_unchecked_replicas, listed_replica_addresses
+from tests.conftest import require_server_binary
 from tests.support.external_servers import Servers, addresses, send_command
-from tests.test_runs import run
+from tests.test_runs import run_and_check
 
 A, B, C, D = (("10.0.0.1", port) for port in (1, 2, 3, 4))
 
 
-def primary(*replicas: Address, replid: str = "x") -> dict[str, str]:
+def primary_info(*replicas: Address, replid: str = "x") -> dict[str, str]:
     """Return the INFO fields of a primary with the given replicas."""
     lines = {
         f"slave{i}": f"ip={host},port={port},state=online,offset=1,lag=0"
@@ -27,50 +27,59 @@ def primary(*replicas: Address, replid: str = "x") -> dict[str, str]:
     return {"role": "master", "master_replid": replid, "run_id": "a", **lines}
 
 
-def replica(of: Address, *replicas: Address, run: str, replid: str = "x") -> dict[str, str]:
-    its = {"master_host": of[0], "master_port": str(of[1]), "master_link_status": "up"}
-    return primary(*replicas, replid=replid) | {"role": "slave", "run_id": run} | its
+def replica_info(of: Address, *replicas: Address, run: str, replid: str = "x") -> dict[str, str]:
+    upstream_fields = {"master_host": of[0], "master_port": str(of[1]), "master_link_status": "up"}
+    return (
+        primary_info(*replicas, replid=replid) | {"role": "slave", "run_id": run} | upstream_fields
+    )
 
 
-def test_programs_that_copy_the_stream_are_no_replicas() -> None:
+def test_tools_that_read_the_replication_stream_are_not_replicas() -> None:
     copying = {"slave1": "ip=10.0.0.9,port=0,state=online", "slave2": "ip=b,port=7,state=send_bulk"}
-    assert [*replicas_of(primary(B) | copying)] == [B]
+    assert [*listed_replica_addresses(primary_info(B) | copying)] == [B]
 
 
-def test_replicas_of_replicas_are_found_and_none_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chained_replicas_are_found_without_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:
     local = ("localhost", 2)  # the same server as B
-    said = {
-        A: primary(B, C), B: replica(A, D, run="b"), local: replica(A, D, run="b"),
-        D: replica(B, run="d"), C: replica(A, run="c", replid="of somebody else"),
+    infos = {
+        A: primary_info(B, C), B: replica_info(A, D, run="b"), local: replica_info(A, D, run="b"),
+        D: replica_info(B, run="d"), C: replica_info(A, run="c", replid="of somebody else"),
     }  # fmt: skip
-    monkeypatch.setattr(discovery, "_info", lambda address, credentials: said.get(address, {}))
-    assert discovery.with_replicas([A], Credentials()) == [A, B, D]
-    assert discovery.with_replicas([A, local], Credentials()) == [A, local, D]
-    assert discovery.with_replicas([("10.0.0.7", 7)], Credentials()) == [("10.0.0.7", 7)]
+    monkeypatch.setattr(
+        discovery, "_query_info_fields", lambda address, credentials: infos.get(address, {})
+    )
+    assert discovery.discover_replicas([A], Credentials()) == [A, B, D]
+    assert discovery.discover_replicas([A, local], Credentials()) == [A, local, D]
+    assert discovery.discover_replicas([("10.0.0.7", 7)], Credentials()) == [("10.0.0.7", 7)]
 
 
 def test_only_unchecked_replicas_are_reported() -> None:
-    said = {"n1": primary(B, C), "n2": replica(A, run="b")}
-    assert find_unchecked_replicas(said, {"n1": A, "n2": B}) == {C: "n1"}
+    infos = {"n1": primary_info(B, C), "n2": replica_info(A, run="b")}
+    assert find_unchecked_replicas(infos, {"n1": A, "n2": B}) == {C: "n1"}
     assert (
-        find_unchecked_replicas(said | {"n3": replica(A, run="c")}, {"n1": A, "n2": B, "n3": C})
+        find_unchecked_replicas(
+            infos | {"n3": replica_info(A, run="c")}, {"n1": A, "n2": B, "n3": C}
+        )
         == {}
     )
     # The harness reaches the nodes at other addresses than they announce, as with published Docker
     # ports.
     mapped = {"n1": ("127.0.0.1", 71), "n2": ("127.0.0.1", 72)}
-    assert find_unchecked_replicas({"n1": primary(B), "n2": replica(A, run="b")}, mapped) == {}
-    assert len(find_unchecked_replicas(said, mapped)) == 1
+    assert (
+        find_unchecked_replicas({"n1": primary_info(B), "n2": replica_info(A, run="b")}, mapped)
+        == {}
+    )
+    assert len(find_unchecked_replicas(infos, mapped)) == 1
     # n2 replicates from B, which is not a node of the run. B must still be reported as unchecked.
     assert find_unchecked_replicas(
-        {"n1": primary(B), "n2": replica(B, run="c")}, {"n1": A, "n2": C}
+        {"n1": primary_info(B), "n2": replica_info(B, run="c")}, {"n1": A, "n2": C}
     ) == {B: "n1"}
 
 
 @pytest.mark.real
-def test_a_replica_is_a_node_although_only_its_primary_was_named(nothing_left: Path) -> None:
+def test_replicas_are_discovered_when_only_the_primary_is_named(nothing_left: Path) -> None:
     """A replica that is unreachable at its announced address makes the verdict unknown."""
-    servers = Servers(nothing_left, server("redis-7.0"))
+    servers = Servers(nothing_left, require_server_binary("redis-7.0"))
     try:
         first, *others = (servers.ports.take() for _ in range(3))
         servers.start(first)
@@ -80,19 +89,24 @@ def test_a_replica_is_a_node_although_only_its_primary_was_named(nothing_left: P
             servers.wait(
                 lambda port: send_command(port, "ROLE")[3] == "connected", port, "does not follow"
             )
-        results, made = run(nothing_left, time_limit_s=1, environment="external", rate=200,
-                            addresses=addresses([first]))  # fmt: skip
+        results, stored_run = run_and_check(
+            nothing_left,
+            time_limit_s=1,
+            environment="external",
+            rate=200,
+            addresses=addresses([first]),
+        )
     finally:
         servers.close()
-    assert made.read_record().nodes == ["n1", "n2"]
+    assert stored_run.read_record().nodes == ["n1", "n2"]
     assert results.claims["copies"].valid is True, results.claims["copies"].why
     assert results.valid == "unknown"
     assert "127.0.0.1:1, a replica of n1, was not checked" in results.why
 
 
 @pytest.mark.real
-def test_a_failover_of_the_users_own_is_decided_without_the_old_primary(nothing_left: Path) -> None:
-    servers = Servers(nothing_left, server("redis-7.0"))
+def test_user_driven_failover_is_checked_without_the_old_primary(nothing_left: Path) -> None:
+    servers = Servers(nothing_left, require_server_binary("redis-7.0"))
     old, new, third = (servers.ports.take() for _ in range(3))
 
     def has_writes(port: int) -> bool:
@@ -116,10 +130,16 @@ def test_a_failover_of_the_users_own_is_decided_without_the_old_primary(nothing_
                 lambda port: send_command(port, "ROLE")[3] == "connected", port, "does not follow"
             )
         with ThreadPoolExecutor() as pool:
-            failed = pool.submit(fail_over)
-            results, _ = run(nothing_left, workload="set", time_limit_s=5, environment="external",
-                             addresses=addresses([old, new, third]), max_loss_s=2)  # fmt: skip
-            failed.result()
+            failover = pool.submit(fail_over)
+            results, _ = run_and_check(
+                nothing_left,
+                workload="set",
+                time_limit_s=5,
+                environment="external",
+                addresses=addresses([old, new, third]),
+                max_loss_s=2,
+            )
+            failover.result()
     finally:
         servers.close()
     assert results.valid is True, results.why

@@ -33,7 +33,7 @@ def primaries_per_round(rounds: list[list[Report]]) -> list[str | None]:
 
     async def query(replies: list[Report]) -> str | None:
         target._query_sentinel_master = lambda sentinel: asyncio.sleep(0, replies[sentinel])
-        (await target._ask_sentinels())()
+        (await target._query_sentinels())()
         return target._known.current.shards[0].primary
 
     return [asyncio.run(query(replies)) for replies in rounds]

@@ -24,11 +24,11 @@ from harness.running import driving
 from harness.spec import Spec
 from harness.topology import slot_of
 from targets.replicated.sentinel import Sentinel
-from tests.conftest import require, server
+from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments.whole_plan import interpret_whole_plan
 from tests.support import external_servers
 from tests.support.external_servers import addresses, send_command
-from tests.test_runs import DURABLE, run
+from tests.test_runs import DURABLE, run_and_check
 
 pytestmark = pytest.mark.real
 STALE_READS = {"element-stale-read", "observed-element-stale-read"}
@@ -38,17 +38,19 @@ DOWN_AFTER = "down-after-milliseconds"
 LONG_TIMEOUT = {DOWN_AFTER: "30000"}
 
 
-def with_fault(
-    folder: Path, fault: str, arguments: dict, until_s: float, **given
+def run_with_fault(
+    folder: Path, fault: str, arguments: dict, until_s: float, **spec_fields
 ) -> tuple[Results, Recorded]:
     """Run with one fault, which begins after 1.5 s; return the results and the history."""
     planned = PlannedFault(at_s=1.5, fault=fault, arguments=arguments, until_s=until_s)
-    given.setdefault("rate", 200)
-    results, made = run(folder, workload="set", plan=Plan(faults=(planned,)), **given)
-    return results, Recorded(read_history(made.history)[0])
+    spec_fields.setdefault("rate", 200)
+    results, stored_run = run_and_check(
+        folder, workload="set", plan=Plan(faults=(planned,)), **spec_fields
+    )
+    return results, Recorded(read_history(stored_run.history)[0])
 
 
-def primaries(recorded: Recorded, shard: str = "s1") -> list[str | None]:
+def primary_sequence(recorded: Recorded, shard: str = "s1") -> list[str | None]:
     """Return the successive primaries of a shard."""
     changes = [change for e in recorded.events.of(Primaries) for change in e.what.changes]
     return [node for _, name, node in changes if name == shard]
@@ -62,11 +64,13 @@ def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     primary, so a busy machine causes no other failover. Until then the fault is not healed, and the
     clock of the fault plan is stopped.
     """
-    inject = Nemesis._inject
+    inject = Nemesis._inject_after_election
 
     async def set_timeout(target: Sentinel, ms: str) -> None:
         for sentinel in target.sentinels:
-            await target._ask(sentinel, "SENTINEL", "SET", target.watched_as, DOWN_AFTER, ms)
+            await target._send_to_sentinel(
+                sentinel, "SENTINEL", "SET", target.watched_as, DOWN_AFTER, ms
+            )
 
     async def inject_until_failover(nemesis: Nemesis, name: str, arguments: dict):
         target = nemesis._system.target
@@ -78,37 +82,47 @@ def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         await set_timeout(target, LONG_TIMEOUT[DOWN_AFTER])
         return injected
 
-    monkeypatch.setattr(Nemesis, "_inject", inject_until_failover)
-    monkeypatch.setattr(driving, "_interpret", interpret_whole_plan)
+    monkeypatch.setattr(Nemesis, "_inject_after_election", inject_until_failover)
+    monkeypatch.setattr(driving, "_run_generators", interpret_whole_plan)
     monkeypatch.setattr("targets.replicated.sentinel.QUERY_TIMEOUT_S", 5.0)
     return LONG_TIMEOUT
 
 
 def test_sentinels_replace_a_killed_primary(nothing_left: Path, one_failover: dict) -> None:
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "kill", {"victim": "primary"}, 4, target="sentinel", time_limit_s=4,
-        binary=str(server("valkey-9.1")), options=DURABLE | one_failover,
+        binary=str(require_server_binary("valkey-9.1")), options=DURABLE | one_failover,
     )  # fmt: skip
-    assert len(set(primaries(recorded))) == 2
+    assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["copies"].valid is True, results.claims["copies"].why
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     found = results.claims["set"].evidence
     assert found["lost"] < found["acknowledged"] / 4, "only unreplicated writes may be lost"
 
 
-def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(
+def test_sentinel_clients_keep_using_a_partitioned_primary(
     nothing_left: Path, one_failover: dict
 ) -> None:
     """The old primary keeps acknowledging writes, which are lost when a Sentinel demotes it."""
-    results, recorded = with_fault(
-        nothing_left, "partition-primary",
-        {"kind": "primary", "grudge": {
-            "primary": ["replica 1", "replica 2"], "replica 1": ["primary"],
-            "replica 2": ["primary"]}},
-        3, target="sentinel", time_limit_s=4, binary=str(server("redis-7.0")), options=one_failover,
-    )  # fmt: skip
-    assert primaries(recorded)[0] == "n1"
-    assert len(set(primaries(recorded))) == 2
+    results, recorded = run_with_fault(
+        nothing_left,
+        "partition-primary",
+        {
+            "kind": "primary",
+            "grudge": {
+                "primary": ["replica 1", "replica 2"],
+                "replica 1": ["primary"],
+                "replica 2": ["primary"],
+            },
+        },
+        3,
+        target="sentinel",
+        time_limit_s=4,
+        binary=str(require_server_binary("redis-7.0")),
+        options=one_failover,
+    )
+    assert primary_sequence(recorded)[0] == "n1"
+    assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["set"].valid is False
     nodes = {p.done.node for p in recorded.pairs if p.done is not None and p.done.type == "ok"}
     assert len(nodes) == 2
@@ -116,11 +130,11 @@ def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(
 
 @pytest.mark.soak
 def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "failover", {"to": "replica 1"}, 3, target="sentinel", time_limit_s=4,
-        binary=str(server("redis-7.0")), options=LONG_TIMEOUT,
+        binary=str(require_server_binary("redis-7.0")), options=LONG_TIMEOUT,
     )  # fmt: skip
-    assert len(set(primaries(recorded))) == 2
+    assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["coverage"].evidence["faults"]["failover"]["effective"] == 1
 
 
@@ -132,15 +146,15 @@ def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
         pytest.param("redis-7.0", "takeover", {"to": "replica 1 of s1"}, marks=pytest.mark.soak),
     ],
 )
-def test_a_shard_of_a_cluster_gets_another_primary(
+def test_cluster_shard_fails_over(
     nothing_left: Path, binary: str, fault: str, arguments: dict
 ) -> None:
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, fault, arguments, 5, target="cluster", time_limit_s=5.5,
-        binary=str(server(binary)), options=DURABLE,
+        binary=str(require_server_binary(binary)), options=DURABLE,
     )  # fmt: skip
-    assert primaries(recorded) == ["n1", "n4"]
-    assert primaries(recorded, "s2") == ["n2"]
+    assert primary_sequence(recorded) == ["n1", "n4"]
+    assert primary_sequence(recorded, "s2") == ["n2"]
     for claim in ("coverage", "copies", "slots"):
         assert results.claims[claim].valid is True, results.claims[claim].why
     if fault == "failover":  # CLUSTER FAILOVER waits until the replica has caught up
@@ -148,13 +162,15 @@ def test_a_shard_of_a_cluster_gets_another_primary(
 
 
 @pytest.mark.parametrize(("binary", "moves"), [("redis-7.0", "classic"), ("valkey-9.1", "atomic")])
-def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves: str) -> None:
+def test_clients_follow_redirects_during_slot_migration(
+    nothing_left: Path, binary: str, moves: str
+) -> None:
     # At this rate the clients use one key throughout. The slots around that key migrate back and
     # forth.
     moved = {"slot": slot_of("h:s0"), "count": 100, "to": 0}
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "move-slots", moved, 5, target="cluster", time_limit_s=5.5, rate=60,
-        binary=str(server(binary)), options={"moves": moves},
+        binary=str(require_server_binary(binary)), options={"moves": moves},
     )  # fmt: skip
     failed = {name for name, claim in results.claims.items() if claim.valid is not True}
     if moves == "atomic" and failed:
@@ -172,10 +188,10 @@ def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves:
 
 def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) -> None:
     """The node rejoins with a new id, and the shard that it leaves keeps no slots."""
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "membership",
         {"slot": 0, "count": 500, "to": 0, "replica": "replica 1 of s1", "founds": True},
-        5, target="cluster", time_limit_s=5.5, binary=str(server("redis-7.0")),
+        5, target="cluster", time_limit_s=5.5, binary=str(require_server_binary("redis-7.0")),
     )  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["slots"].valid is True, results.claims["slots"].why
@@ -184,25 +200,30 @@ def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) ->
     assert ended.what.effect == {"node": "n4", "joined": "s1"}
 
 
-def test_a_primary_off_the_bus_is_replaced_though_its_replica_follows_it(
+def test_primary_partitioned_on_the_cluster_bus_is_replaced_without_data_loss(
     nothing_left: Path,
 ) -> None:
     """Only the cluster bus is partitioned. Replication continues, so no write is lost."""
     others = ["primary of s2", "primary of s3", "replica 1 of s1"]
     grudge = {"primary of s1": others, **{o: ["primary of s1"] for o in others}}
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "partition-bus", {"kind": "bus", "grudge": grudge}, 9, target="cluster",
-        time_limit_s=9.5, binary=str(server("redis-7.0")),
+        time_limit_s=9.5, binary=str(require_server_binary("redis-7.0")),
     )  # fmt: skip
-    assert primaries(recorded) == ["n1", "n4"]
+    assert primary_sequence(recorded) == ["n1", "n4"]
     assert results.valid is True, results.why
     (ended,) = recorded.events.of(FaultEnded)
     assert set(ended.what.effect["by_link"]) >= {"n1/bus>n4/bus", "n4/bus>n1/bus"}
 
 
-def test_a_cluster_needs_a_server_that_announces_its_bus(nothing_left: Path) -> None:
+def test_cluster_target_requires_redis_7(nothing_left: Path) -> None:
     with pytest.raises(UsageError, match=r"requires Redis 7\.0 or later"):
-        run(nothing_left, target="cluster", time_limit_s=1, binary=str(server("redis-6.2")))
+        run_and_check(
+            nothing_left,
+            target="cluster",
+            time_limit_s=1,
+            binary=str(require_server_binary("redis-6.2")),
+        )
 
 
 @pytest.mark.parametrize(
@@ -218,69 +239,73 @@ def test_wrong_options_are_refused(
     nothing_left: Path, target: str, options: dict, message: str
 ) -> None:
     with pytest.raises(UsageError, match=message):
-        run(nothing_left, target=target, time_limit_s=1, options=options)
+        run_and_check(nothing_left, target=target, time_limit_s=1, options=options)
 
 
 # --- External deployments
 
 
-def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
-    with external_servers.sentinels(nothing_left, server("redis-7.0")) as ports:
+def test_failover_of_external_sentinels_is_followed(nothing_left: Path) -> None:
+    with external_servers.sentinels(nothing_left, require_server_binary("redis-7.0")) as ports:
         for port in ports:
             send_command(port, "SENTINEL", "SET", "own", DOWN_AFTER, LONG_TIMEOUT[DOWN_AFTER])
-        results, recorded = with_fault(
+        results, recorded = run_with_fault(
             nothing_left, "server-failover", {"to": "replica 1"}, 4, target="sentinel",
             time_limit_s=5, environment="external", addresses=addresses(ports),
         )  # fmt: skip
-    assert len(set(primaries(recorded))) == 2
+    assert len(set(primary_sequence(recorded))) == 2
     for claim in ("coverage", "copies", "recovers"):
         assert results.claims[claim].valid is True, results.claims[claim].why
 
 
-def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
+def test_failover_of_an_external_cluster_is_followed(nothing_left: Path) -> None:
     """One node address is enough, and the run leaves no data in the cluster."""
     # The clients use their first key until after the failover, and are redirected only if that key
     # is in the shard that fails over. The key contains the name of the run's folder, so choose a
     # suitable name.
     names = (f"run{number}" for number in range(100))
-    made = Run(nothing_left / next(n for n in names if slot_of(f"harness:{n}:s0") < 16384 // 3))
+    planned_run = Run(
+        nothing_left / next(n for n in names if slot_of(f"harness:{n}:s0") < 16384 // 3)
+    )
     failover = PlannedFault(
         at_s=1.5, fault="server-failover", arguments={"to": "replica 1 of s1"}, until_s=4
     )
-    with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
+    with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
         spec = Spec(target="cluster", workload="set", environment="external", rate=100,
                     time_limit_s=5, addresses=addresses(ports[4:5]))  # fmt: skip
-        pipeline.execute(spec, made, plan=Plan(faults=(failover,)))
-        results = pipeline.judge(made).results
-        recorded = Recorded(read_history(made.history)[0])
+        pipeline.execute(spec, planned_run, plan=Plan(faults=(failover,)))
+        results = pipeline.judge(planned_run).results
+        recorded = Recorded(read_history(planned_run.history)[0])
         assert [send_command(port, "DBSIZE") for port in ports] == [0] * 6
     assert results.valid is True, results.why
-    assert len(primaries(recorded)) == 2
+    assert len(primary_sequence(recorded)) == 2
     assert {p.done.redirected for p in recorded.pairs if p.done is not None} == {None, "MOVED"}
 
 
-def until(condition: Callable[[], object], failure: str) -> None:
+def wait_until(condition: Callable[[], object], failure: str) -> None:
     deadline = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < deadline, failure
         time.sleep(0.02)
 
 
-def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_left: Path) -> None:
+def test_replica_of_an_external_cluster_may_change_its_shard(nothing_left: Path) -> None:
     """Redis moves replicas to primaries that have none. Here the moved replica is then promoted."""
-    with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
+    with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
         other, mover = ports[1], ports[3]
 
         def change() -> None:
-            until(lambda: any(send_command(p, "DBSIZE") for p in ports), "no client has written")
+            wait_until(
+                lambda: any(send_command(p, "DBSIZE") for p in ports), "no client has written"
+            )
             send_command(mover, "CLUSTER", "REPLICATE", send_command(other, "CLUSTER", "MYID"))
             following = ["slave", LOOPBACK, other, "connected"]
-            until(
+            wait_until(
                 lambda: send_command(mover, "ROLE")[:4] == following, "the replica does not follow"
             )
             announced = f"slave {send_command(other, 'CLUSTER', 'MYID')}"
             for port in ports[:3]:  # a primary votes only for a replica that it knows in that shard
-                until(
+                wait_until(
                     lambda port=port: send_command(port, "CLUSTER", "NODES").count(announced) == 2,
                     "a primary does not know of the change",
                 )
@@ -288,7 +313,7 @@ def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_l
 
         with ThreadPoolExecutor() as pool:
             changed = pool.submit(change)
-            results, _ = run(
+            results, _ = run_and_check(
                 nothing_left, workload="set", target="cluster", time_limit_s=5,
                 environment="external", addresses=addresses(ports[4:5]),
             )  # fmt: skip
@@ -299,13 +324,13 @@ def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_l
 
 
 def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) -> None:
-    asked = {"environment": "external", "time_limit_s": 1}
-    with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
-        given = addresses(ports)
+    spec_fields = {"environment": "external", "time_limit_s": 1}
+    with external_servers.cluster(nothing_left, require_server_binary("redis-7.0")) as ports:
+        node_addresses = addresses(ports)
         with pytest.raises(UsageError, match="is a cluster node; use --target cluster"):
-            run(nothing_left, target="redis", addresses=given, **asked)
+            run_and_check(nothing_left, target="redis", addresses=node_addresses, **spec_fields)
         with pytest.raises(UsageError, match="is not a Sentinel"):
-            run(nothing_left, target="sentinel", addresses=given, **asked)
+            run_and_check(nothing_left, target="sentinel", addresses=node_addresses, **spec_fields)
 
 
 # --- Servers whose failovers the harness performs
@@ -316,73 +341,75 @@ def test_unsupported_topology_error_names_a_suitable_target(nothing_left: Path) 
     ["redis-7.0", *(pytest.param(s, marks=pytest.mark.soak) for s in ("redis-6.2", "valkey-9.1"))],
 )
 def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> None:
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "server-failover", {"to": "replica 2"}, 3, time_limit_s=4,
-        binary=str(server(binary)),
+        binary=str(require_server_binary(binary)),
     )  # fmt: skip
     assert results.valid is True, results.why
-    assert primaries(recorded) == ["n1", "n3"]
+    assert primary_sequence(recorded) == ["n1", "n3"]
     (began,) = recorded.events.of(FaultBegan)
     assert len(began.what.did["continues"]) == 40, "expected the previous replication id"
 
 
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
     """Redis 7.0 and later need an option to enable DEBUG, which older versions lack."""
-    results, _ = with_fault(
+    results, _ = run_with_fault(
         nothing_left, "debug-sleep", {"victim": "n2", "ms": 600}, 2.5, time_limit_s=3,
-        binary=f"n1={server('redis-6.2')},n2={server('redis-7.0')},n3={server('redis-7.0')}",
+        binary=f"n1={require_server_binary('redis-6.2')},n2={require_server_binary('redis-7.0')},n3={require_server_binary('redis-7.0')}",
     )  # fmt: skip
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
 
 
 def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
-    old, new = str(server("redis-6.2")), str(server("redis-7.0"))
-    results, recorded = with_fault(
+    old, new = str(require_server_binary("redis-6.2")), str(require_server_binary("redis-7.0"))
+    results, recorded = run_with_fault(
         nothing_left, "upgrade", {"between_ms": 100}, 5, time_limit_s=6,
         binary=f"n1={old},n2={new},n3={old}", options={"upgrade-to": new},
     )  # fmt: skip
     assert results.valid is True, results.why
     (ended,) = recorded.events.of(FaultEnded)
     assert ended.what.effect == {"version": "Redis 7.0.15"}
-    assert primaries(recorded) == ["n1", "n2"], "the primary must fail over before it is stopped"
+    assert primary_sequence(recorded) == ["n1", "n2"], (
+        "the primary must fail over before it is stopped"
+    )
 
 
 @pytest.mark.parametrize("given", ["n9=/x", "n1=", "n1=/x,/y"])
 def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -> None:
     with pytest.raises(UsageError, match=r"--binary .*: expected a path, .* n1=PATH,n2=PATH"):
-        run(nothing_left, binary=given, time_limit_s=1)
+        run_and_check(nothing_left, binary=given, time_limit_s=1)
 
 
 def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
     options = {"failover": "coordinated", **LONG_TIMEOUT}
-    results, recorded = with_fault(
+    results, recorded = run_with_fault(
         nothing_left, "failover", {}, 4, target="sentinel", time_limit_s=6,
-        binary=str(server("valkey-9.1")), options=options,
+        binary=str(require_server_binary("valkey-9.1")), options=options,
     )  # fmt: skip
-    assert len(set(primaries(recorded))) == 2
+    assert len(set(primary_sequence(recorded))) == 2
     assert results.claims["set"].valid is True, results.why
 
 
 @pytest.mark.parametrize("balancer", ["role", "sentinels"])
 def test_clients_follow_a_failover_through_haproxy(nothing_left: Path, balancer: str) -> None:
-    require(shutil.which("haproxy") is not None, "haproxy is missing")
-    results, recorded = with_fault(
+    skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
+    results, recorded = run_with_fault(
         nothing_left, "kill", {"victim": "primary"}, 9, target="sentinel", time_limit_s=9,
         options={**DURABLE, "balancer": balancer},
     )  # fmt: skip
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     served = [p.done.node for p in recorded.pairs if p.type == "ok"]
-    assert (served[0], served[-1]) == ("n1", primaries(recorded)[-1])
+    assert (served[0], served[-1]) == ("n1", primary_sequence(recorded)[-1])
     assert served[-1] != "n1"
 
 
-def test_clients_have_no_way_around_haproxy(nothing_left: Path) -> None:
-    require(shutil.which("haproxy") is not None, "haproxy is missing")
-    _, recorded = with_fault(
+def test_clients_cannot_bypass_haproxy(nothing_left: Path) -> None:
+    skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
+    _, recorded = run_with_fault(
         nothing_left, "kill", {"victim": "balancer"}, 4, target="sentinel", time_limit_s=4,
         options={"balancer": "role"},
     )  # fmt: skip
     ((began, healed),) = recorded.events.faults()
-    meanwhile = [p for p in recorded.pairs if began.ended < p.invoke.time < healed.time - 10**8]
-    assert meanwhile
-    assert "ok" not in {p.type for p in meanwhile}
+    during_outage = [p for p in recorded.pairs if began.ended < p.invoke.time < healed.time - 10**8]
+    assert during_outage
+    assert "ok" not in {p.type for p in during_outage}

@@ -5,24 +5,24 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from targets.replicated.guides import QueryCoalescer
+from targets.replicated.client_discovery import QueryCoalescer
 from tests.simulation.worlds import world
 
 
 def test_concurrent_clients_share_one_topology_query() -> None:
     """The query completes even if the client that started it gives up."""
-    asked: list[str] = []
+    queried: list[str] = []
 
     async def answer(server: str) -> str:
-        asked.append(server)
+        queried.append(server)
         await asyncio.sleep(0.01)
-        return f"{server} {len(asked)}"
+        return f"{server} {len(queried)}"
 
     async def scenario() -> None:
-        questions = QueryCoalescer()
+        coalescer = QueryCoalescer()
 
         def ask(server: str) -> asyncio.Task[str]:
-            return asyncio.create_task(questions.ask(server, partial(answer, server)))
+            return asyncio.create_task(coalescer.query(server, partial(answer, server)))
 
         first, *others = [ask("n1") for _ in range(100)]
         other = ask("n2")
@@ -33,4 +33,4 @@ def test_concurrent_clients_share_one_topology_query() -> None:
         assert await ask("n1") == "n1 3", "a later query must be sent again"
 
     world().run(scenario())
-    assert asked == ["n1", "n2", "n1"]
+    assert queried == ["n1", "n2", "n1"]

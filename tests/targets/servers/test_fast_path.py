@@ -18,7 +18,7 @@ from tests.support.conditions import TIMEOUT_S
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="the native fast path requires Linux")
 
 
-class Server:
+class StubServer:
     """A server that replies to each command with the command's name.
 
     The command LOOK also updates the idle state of every session and uses up the time slice.
@@ -43,14 +43,14 @@ class Server:
     def may_answer(self):
         return True
 
-    def take(self, news, replies):
+    def handle_events(self, news, replies):
         for session, what in news:
-            session.front.hear(what)
+            session.front.deliver_event(what)
 
     def poll(self):
         """Handle the input that has arrived, without returning to the event loop."""
         assert select.select([self.front.core], [], [], TIMEOUT_S)[0]
-        self.take(self.front.core.poll(self.may_answer), None)
+        self.handle_events(self.front.core.poll(self.may_answer), None)
 
 
 BIG = pack([b"SET", b"a", b"v" * 20_000])
@@ -62,11 +62,11 @@ GET = pack([b"GET", b"a"])
     [(BIG, GET), (pack([b"SET"]), GET), (b"*2\r\n$3\r\nSET\r\n$20\r\n", GET, b"\r\n" + GET)],
     ids=["big", "small", "its value looks like a request"],
 )
-def test_nothing_overtakes_a_request_that_waits_for_its_turn(pieces):
+def test_later_input_does_not_overtake_a_request_that_waits_for_a_time_slice(pieces):
     async def scenario(stack):
-        server, loop = Server(), asyncio.get_running_loop()
+        server, loop = StubServer(), asyncio.get_running_loop()
 
-        async def lines(client, count):
+        async def read_lines(client, count):
             data = b""
             while data.count(b"\n") < count:
                 data += await loop.sock_recv(client, 100)
@@ -80,7 +80,7 @@ def test_nothing_overtakes_a_request_that_waits_for_its_turn(pieces):
                 each.setblocking(False)
                 each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 each.send(pack([b"PING"]))
-                await lines(each, 1)
+                await read_lines(each, 1)
             other, client = clients
             # Clear epoll's list of ready connections, so that they are reported in the order of the
             # sends below.
@@ -90,7 +90,10 @@ def test_nothing_overtakes_a_request_that_waits_for_its_turn(pieces):
                 client.send(data)
                 server.poll()
             try:
-                assert await asyncio.wait_for(lines(client, 2), TIMEOUT_S) == [b"+SET", b"+GET"]
+                assert await asyncio.wait_for(read_lines(client, 2), TIMEOUT_S) == [
+                    b"+SET",
+                    b"+GET",
+                ]
             finally:
                 for session in list(server.sessions):
                     session.abort()

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from targets.servers.session import SHARE_NS, SLICE_NS, SessionScheduler
+from targets.servers.session import QUANTUM_NS, SLICE_NS, SessionScheduler
 
 
 class Workers:
@@ -24,17 +24,17 @@ class Workers:
         self.turns = SessionScheduler(lambda: self.now)
 
     def worker(self, name: str, commands: int, ns: int) -> Callable[[], bool]:
-        left = commands
+        remaining = commands
 
         def work() -> bool:
-            nonlocal left
-            while left:
-                left -= 1
+            nonlocal remaining
+            while remaining:
+                remaining -= 1
                 self.now += ns
                 self.done.append((name, self.turn))
                 if self.turns.over():
                     break
-            return left > 0
+            return remaining > 0
 
         return work
 
@@ -48,17 +48,17 @@ def test_workers_share_one_time_slice_per_loop_iteration() -> None:
     async def main() -> None:
         workers = Workers()
         for name in "abc":
-            workers.turns.run_or_enqueue(workers.worker(name, 40, SHARE_NS // 2))
+            workers.turns.run_or_enqueue(workers.worker(name, 40, QUANTUM_NS // 2))
         await workers.finish(120)
         per_turn = [sum(turn == each for _, turn in workers.done) for each in range(workers.turn)]
-        assert max(per_turn) <= SLICE_NS // (SHARE_NS // 2)
+        assert max(per_turn) <= SLICE_NS // (QUANTUM_NS // 2)
         early = [name for name, _ in workers.done[:60]]
         assert all(early.count(name) == 20 for name in "abc")
 
     asyncio.run(main())
 
 
-def test_after_a_long_command_the_others_wait_for_the_next_turn() -> None:
+def test_other_workers_wait_for_the_next_iteration_after_a_long_command() -> None:
     async def main() -> None:
         workers = Workers()
         workers.turns.run_or_enqueue(workers.worker("first", 1, 1))

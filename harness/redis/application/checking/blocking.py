@@ -37,7 +37,7 @@ def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> N
             anywhere = op.f == "other" or op.is_scripted
             for key in (None,) if anywhere else op.keys:
                 writes.setdefault(key, []).append(op)
-    intervals = {key: _Intervals(on_key) for key, on_key in writes.items()}
+    intervals = {key: _InFlightIntervals(on_key) for key, on_key in writes.items()}
     for op in operations:
         if op.call in narrowed:
             args = narrowed[op.call]
@@ -46,7 +46,7 @@ def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> N
                 op.value, op.keys = (args, *op.value[1:]), keys
 
 
-class _Intervals:
+class _InFlightIntervals:
     """The intervals in which operations were in flight, indexed for fast overlap queries.
 
     The operations must be given in order of invocation.

@@ -108,16 +108,20 @@ class Analyzer:
 
     def describe(self, pair: Pair) -> str:
         """Return a short description of an operation's command, with the writes of its scripts."""
-        return describe_command(pair, self._writes_of)
+        return describe_command(pair, self._traced_writes)
 
-    def _writes_of(self, call: Sequence[Any]) -> list[Sequence[Any]]:
+    def _traced_writes(self, call: Sequence[Any]) -> list[Sequence[Any]]:
         """Return the commands in a script call's trace that may write, including unknown
         commands."""
         trace = self._model.trace_of(call) or ()
-        uses = (
-            self._model.key_access_of([str(word).encode() for word in each[:2]]) for each in trace
+        accesses = (
+            self._model.key_access_of([str(arg).encode() for arg in each[:2]]) for each in trace
         )
-        return [each for each, use in zip(trace, uses, strict=True) if use is None or use[0]]
+        return [
+            each
+            for each, access in zip(trace, accesses, strict=True)
+            if access is None or access[0]
+        ]
 
     def _analyze(self, recorded: Recorded) -> Analysis:
         model = self._model
@@ -151,7 +155,7 @@ class Analyzer:
             ):  # existing servers may have replicas that the run does not know
                 search.found.wrong += _impossible_waits(recorded, operations)
             if replay.unexplained or replay.bound:
-                self._search(search, operations, replay, unknown, failovers)
+                self._search_unexplained(search, operations, replay, unknown, failovers)
             if search.found.lost:
                 if sum(e.write.is_undelivered for e in search.found.lost) == search.found.count:
                     # The application received no acknowledgement for any of the lost writes. Such
@@ -160,7 +164,9 @@ class Analyzer:
                     delivered = list(as_delivered(operations))
                     delivered_replay = Replay(model, model.keyspace(unknown))
                     delivered_replay.run(delivered)
-                    self._search(search, delivered, delivered_replay, unknown, failovers)
+                    self._search_unexplained(
+                        search, delivered, delivered_replay, unknown, failovers
+                    )
                 replay.ignore_scripts_after_loss(operations)
             coverage.add(operations, replay)
             self._add_expected_replies(analysis, operations, unknown)
@@ -188,7 +194,7 @@ class Analyzer:
                     self._model, operations, unknown, wrong_in_database, lost
                 )
 
-    def _search(
+    def _search_unexplained(
         self,
         search: Search,
         operations: list[AppOperation],
@@ -200,7 +206,7 @@ class Analyzer:
         not."""
         all_operations = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
         unexplained, previous_count = replay.unexplained, search.found.count
-        if unexplained and not self._explained_by_failovers(
+        if unexplained and not self._try_explain_by_failovers(
             search, all_operations, unexplained, unknown, failovers
         ):
             search.check(all_operations, unexplained, unknown)
@@ -209,7 +215,7 @@ class Analyzer:
             # full search must confirm them.
             search.check(all_operations, replay.bound, unknown)
 
-    def _explained_by_failovers(
+    def _try_explain_by_failovers(
         self,
         search: Search,
         operations: list[AppOperation],
@@ -349,7 +355,7 @@ class AcknowledgedWritesChecker:
                 time=start,
                 effects=effects,
                 total=len(lost),
-                keys=_named_keys(each.keys),
+                keys=_counterexample_keys(each.keys),
             )
         evidence["lost_commands"] = _losses_by_command(lost)
         evidence["terms"] = msgspec.to_builtins(losses_by_term(recorded, lost, describe))
@@ -385,7 +391,7 @@ class LinearizableReplies:
                     reply=describe_reply(pair),
                     expected=expected and expected.reply,
                     reason=expected and expected.reason(describe),
-                    keys=_named_keys(op.keys),
+                    keys=_counterexample_keys(op.keys),
                 )
         lost = len(_merge_duplicate_losses(analysis.found.lost))
         evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
@@ -417,7 +423,7 @@ def _describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: 
     return f"{'the final read ' * is_final}{describe(pair)} returned {describe_reply(pair)}"
 
 
-def _named_keys(keys: Iterable[bytes]) -> list[str]:
+def _counterexample_keys(keys: Iterable[bytes]) -> list[str]:
     """Return the key names to store in a counterexample, sorted and limited in number.
 
     The names must be stored because the history labels an operation only with its group of keys.

@@ -36,10 +36,10 @@ def without_model_defects(operations: list[AppOperation], recorded: Recorded) ->
     defects = set(model_defects(recorded))
     if not defects:
         return operations
-    return [_unknown_effect(op) if op.call in defects else op for op in operations]
+    return [_as_unmodelled_operation(op) if op.call in defects else op for op in operations]
 
 
-def _unknown_effect(op: AppOperation) -> AppOperation:
+def _as_unmodelled_operation(op: AppOperation) -> AppOperation:
     """Return a copy of an operation as an `other` operation, which makes its keys unknown."""
     keys = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
     return replace(op, f="other", value=(op.value[0], keys, *op.value[2:]))
@@ -60,7 +60,7 @@ class WithConfirmation:
         if defects:
             verdict = replace(verdict, evidence={**verdict.evidence, "model_defects": defects})
         if verdict.valid is False:
-            outcome, text = _confirmation(recorded)
+            outcome, text = _confirmation_outcome(recorded)
             evidence = {**verdict.evidence, "confirmation": outcome}
             return replace(verdict, why=f"{verdict.why}; {text}", evidence=evidence)
         if not defects:
@@ -75,7 +75,7 @@ class WithConfirmation:
         return replace(verdict, valid=UNKNOWN, why=why)
 
 
-def _confirmation(recorded: Recorded) -> tuple[str, str]:
+def _confirmation_outcome(recorded: Recorded) -> tuple[str, str]:
     """Return the outcome of the last confirmation replay, and a clause that describes the
     outcome."""
     events = recorded.events.of(Replayed)

@@ -60,20 +60,22 @@ def interruptions(writes: Sequence[Pair]) -> list[Interruption]:
         if began is None and (p.type != "ok" or done - p.invoke.time >= SLOW_WRITE_NS):
             began = p
         if began is not None and p.type == "ok":
-            found.append(_interruption(began, done, done))
+            found.append(_make_interruption(began, done, done))
             began = None
     if began is not None:
-        found.append(_interruption(began, last, None))
+        found.append(_make_interruption(began, last, None))
     return found
 
 
-def _interruption(began: Pair, last: int, until: int | None) -> Interruption:
-    begin = began.invoke.time
+def _make_interruption(
+    first_write: Pair, last_completion_ns: int, recovered_ns: int | None
+) -> Interruption:
+    begin = first_write.invoke.time
     return Interruption(
-        connection=connection_of(began),
+        connection=connection_of(first_write),
         from_s=begin / 1e9,
-        until_s=None if until is None else until / 1e9,
-        waited_s=(last - begin) / 1e9,
+        until_s=None if recovered_ns is None else recovered_ns / 1e9,
+        waited_s=(last_completion_ns - begin) / 1e9,
     )
 
 

@@ -19,7 +19,9 @@ PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "S
 # A valid verdict requires that at least this fraction of the acknowledged writes was checked or
 # overwritten.
 MIN_CHECKED_FRACTION: Final = 0.5
-MAX_NAMED: Final = 3  # The maximum number of commands, keys or reasons that one message lists.
+MAX_LISTED_NAMES: Final = (
+    3  # The maximum number of commands, keys or reasons that one message lists.
+)
 
 
 class EnoughWritesChecked:
@@ -85,18 +87,19 @@ def _describe_unchecked(groups: Sequence[UncheckedWrites]) -> str:
         commands[each.command] += each.writes
     keys = [*dict.fromkeys(key for each in groups for key in each.keys)]
     reasons = [*dict.fromkeys(each.reason for each in groups)]
-    names = join_with_and([brief(key, MAX_NAME_CHARS) for key in keys], MAX_NAMED)
+    names = join_with_and([brief(key, MAX_NAME_CHARS) for key in keys], MAX_LISTED_NAMES)
     where = f" on the key{'s' * (len(keys) > 1)} {names}" if keys else ""
     if commands.keys() >= set(reasons) and len(commands) == len(reasons):
         return f"{_format_command_counts(commands)}{where}, which the checker cannot model"
     return (
-        f"{_format_command_counts(commands)}{where}, because of {join_with_and(reasons, MAX_NAMED)}"
+        f"{_format_command_counts(commands)}{where}, "
+        f"because of {join_with_and(reasons, MAX_LISTED_NAMES)}"
     )
 
 
 def _format_command_counts(commands: Counter[str]) -> str:
     return join_with_and(
-        [f"{name} ({count:,})" for name, count in commands.most_common()], MAX_NAMED
+        [f"{name} ({count:,})" for name, count in commands.most_common()], MAX_LISTED_NAMES
     )
 
 

@@ -78,7 +78,11 @@ class _ExpectedReplyReplay(Replay):
 
     def _on_reply(self, op: AppOperation) -> None:
         for wrong in self._wrong:
-            if wrong.call == op.call and wrong.keys & op.keys and (reply := self._expected(op)):
+            if (
+                wrong.call == op.call
+                and wrong.keys & op.keys
+                and (reply := self._describe_expected_reply(op))
+            ):
                 writes = [self._last_write[key] for key in wrong.keys if key in self._last_write]
                 last = max(writes, key=lambda write: write.ret, default=None)
                 self.found[wrong] = Expectation(reply, last, len(self._state.concurrent_writes(op)))
@@ -88,7 +92,7 @@ class _ExpectedReplyReplay(Replay):
         if op.f != "read":
             self._last_write.update(dict.fromkeys(self._last_write if op.whole else op.keys, op))
 
-    def _expected(self, op: AppOperation) -> str | None:
+    def _describe_expected_reply(self, op: AppOperation) -> str | None:
         """Execute an operation and undo it; return the model's reply if the recorded reply
         differs."""
         keyspace, (args, reply) = self._state.keyspace, op.value[:2]

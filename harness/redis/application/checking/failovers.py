@@ -45,7 +45,7 @@ from harness.redis.application.checking.replay import Replay
 
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
 # The maximum number of times that a primary's term is replayed while searching for lost writes.
-MAX_ROUNDS: Final = 40
+MAX_REPLAYS_PER_TERM: Final = 40
 # The number of rollback points to try, going backwards from the start of a fault.
 CUTS_NEAR_FAULT: Final = 64
 FAULT_DELAY_NS: Final = 50_000_000  # The time allowed for a fault to take effect.
@@ -55,7 +55,7 @@ MAX_EXECUTED_PER_START: Final = 50_000
 # The operations that a shard may execute to try rollback points without reordering.
 MAX_EXECUTED: Final = 100_000
 # The operations that a shard may execute to try rollback points that need reordering.
-MAX_SEARCHED: Final = 30_000
+MAX_EXECUTED_WITH_REORDERING: Final = 30_000
 SCRIPT_COST: Final = 20  # a script is charged to the budgets as this many operations
 # The number of operations before a rollback point that a search may reorder.
 SEARCH_WINDOW: Final = 128
@@ -146,14 +146,14 @@ class _UndoableReplay(Replay):
         super().__init__(
             model, keyspace, searches=searches, may_execute=self._may_execute, independent_keys=True
         )
-        self._former = former
-        self._touched: set[bytes] = set()  # keys that the current primary has written
+        self._sent_to_old_primaries = former
+        self._written_keys: set[bytes] = set()  # keys that the current primary has written
         self._executed = UndoSpan(keyspace)
 
     def _on_reply(self, op: AppOperation) -> None:
         super()._on_reply(op)
         if not op.is_read:
-            self._touched |= op.keys
+            self._written_keys |= op.keys
 
     def _may_execute(self, op: AppOperation) -> bool:
         """Return whether an operation in flight may still take effect at this point of the replay.
@@ -161,7 +161,7 @@ class _UndoableReplay(Replay):
         An unanswered write that was sent to an old primary cannot take effect after the current
         primary has written one of its keys.
         """
-        return op.call not in self._former or self._touched.isdisjoint(op.keys)
+        return op.call not in self._sent_to_old_primaries or self._written_keys.isdisjoint(op.keys)
 
     def _finalize(self, spans: Sequence[UndoSpan]) -> None:
         for span in spans:
@@ -188,11 +188,11 @@ class _UndoLog:
         After an incorrect reply, the values of the operation's keys become unknown.
         """
         keyspace = self.keyspace
-        near = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
+        maybe_expired = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
         changed = keyspace.keys if op.whole else op.keys if may_change(keyspace, op) else ()
         savepoint = Savepoint(keyspace, changed)
         keyspace.written.clear()
-        correct = (try_execute if near else execute_and_check)(keyspace, op)
+        correct = (try_execute if maybe_expired else execute_and_check)(keyspace, op)
         if not correct:
             savepoint.save(op.keys)
             keyspace.forget(op.keys)
@@ -272,57 +272,63 @@ class _ShardReplay:
         self._model = model
         self._log = log
         self._faults = faults
-        self._open: list[AppOperation] = []  # Unanswered operations that may have taken effect.
+        self._unanswered: list[
+            AppOperation
+        ] = []  # Unanswered operations that may have taken effect.
         # The unanswered operations sent to old primaries, by invocation index.
-        self._former: set[int] = set()
+        self._sent_to_old_primaries: set[int] = set()
         # Lost writes that no read has revealed yet.
-        self._unseen: list[tuple[AppOperation, dict[bytes, KeyLoss]]] = []
+        self._unrevealed_losses: list[tuple[AppOperation, dict[bytes, KeyLoss]]] = []
         # The replies that no rollback explains, as (the `whole` mode of `_try_rollback`, invocation
         # index). They are not tried again.
         self._unexplainable: set[tuple[bool, int]] = set()
-        self._executed = 0  # The number of operations executed while trying rollback points.
+        self._executed_count = 0  # The number of operations executed while trying rollback points.
         # The number of operations executed while reordering operations around rollback points.
-        self._searched = 0
-        self._reordered = 0  # The number of successful reorderings.
+        self._reordering_cost = 0
+        self._reordering_count = 0  # The number of successful reorderings.
         # For each primary's term: its first index in the log, and its end time in ns.
         self._terms: list[tuple[int, int]] = []
 
     def add_term(self, term: Term) -> None:
         """Replay the next primary's term, rolling back earlier terms as far as necessary."""
         completed = [op for op in term.operations if op.known]
-        self._former.update(op.call for op in self._open)
-        self._open += [op for op in term.operations if not op.known]
+        self._sent_to_old_primaries.update(op.call for op in self._unanswered)
+        self._unanswered += [op for op in term.operations if not op.known]
         before = len(self.discarded)
         self._undo_after(min((op.ret for op in completed), default=OPEN))
         # Searching for another order is expensive, so it is enabled only when no rollback helps.
         # Each rollback changes the state, so the term is then replayed again.
         searches = False
-        for _ in range(MAX_ROUNDS):
-            trial = _UndoableReplay(
-                self._model, self._log.keyspace, self._former, searches=searches
+        for _ in range(MAX_REPLAYS_PER_TERM):
+            replay = _UndoableReplay(
+                self._model, self._log.keyspace, self._sent_to_old_primaries, searches=searches
             )
-            operations = sorted([*completed, *self._unexecuted()], key=lambda op: op.call)
-            trial.run(operations)
-            order = _sort_by_real_time(trial.roll_back())
-            if not trial.unexplained:
+            operations = sorted(
+                [*completed, *self._unexecuted_unanswered_ops()], key=lambda op: op.call
+            )
+            replay.run(operations)
+            order = _sort_by_real_time(replay.roll_back())
+            if not replay.unexplained:
                 break
-            with_listings = [*operations, *trial.listing_reads]
+            with_listings = [*operations, *replay.listing_reads]
             rolled_back = (
-                self._try_rollback(with_listings, trial.unexplained, whole=True)
-                or self._try_rollback(with_listings, trial.unexplained, whole=False)
+                self._try_rollback(with_listings, replay.unexplained, whole=True)
+                or self._try_rollback(with_listings, replay.unexplained, whole=False)
                 or self._try_total_loss(with_listings)
             )
             if searches and not rolled_back:
                 break
             searches = not rolled_back
-        self.unexplained += trial.unexplained
+        self.unexplained += replay.unexplained
         self._terms.append((len(self._log.done), term.until))
         self._apply_and_report(self.discarded[before:], order)
-        touched = set[bytes]().union(*(op.keys for op in order if not op.is_read))
+        written_keys = set[bytes]().union(*(op.keys for op in order if not op.is_read))
         # An unanswered write to an old primary can no longer take effect once the new primary has
         # written one of its keys.
-        self._open = [
-            op for op in self._open if op.call not in self._former or touched.isdisjoint(op.keys)
+        self._unanswered = [
+            op
+            for op in self._unanswered
+            if op.call not in self._sent_to_old_primaries or written_keys.isdisjoint(op.keys)
         ]
 
     def _undo_after(self, end: int) -> None:
@@ -336,9 +342,9 @@ class _ShardReplay:
         while len(done) > first:
             self.discarded.append(self._log.undo())
 
-    def _unexecuted(self) -> list[AppOperation]:
+    def _unexecuted_unanswered_ops(self) -> list[AppOperation]:
         done = set(map(id, self._log.done))
-        return [op for op in self._open if id(op) not in done]
+        return [op for op in self._unanswered if id(op) not in done]
 
     def _try_rollback(
         self,
@@ -358,7 +364,7 @@ class _ShardReplay:
             whole: Whether all replies on the keys must fit, not only those up to the unexplained
                 reply. That is impossible if two failovers have lost writes to the same keys.
         """
-        log, before, reordered = self._log, len(self.discarded), self._reordered
+        log, before, reordered = self._log, len(self.discarded), self._reordering_count
         groups = _connected_key_groups(operations)
         # Try only the first unexplained reply of each key group, because its rollback may explain
         # the group's other replies.
@@ -392,7 +398,7 @@ class _ShardReplay:
                     or (not later_terms and self._advance_cut(discarded_count, keys, members, end))
                     or (
                         whole
-                        and self._cut_with_search(
+                        and self._roll_back_with_reordering(
                             self._cut_search_starts(start, until), keys, members
                         )
                     )
@@ -409,13 +415,13 @@ class _ShardReplay:
             for op in members:
                 log.execute(op)
         self._unexplainable.update((whole, op.call) for op in unexplained)
-        return len(self.discarded) > before or self._reordered > reordered
+        return len(self.discarded) > before or self._reordering_count > reordered
 
     def _try_total_loss(self, operations: Sequence[AppOperation]) -> bool:
         """Undo the whole log if the new primary's replies fit an empty server; return whether they
         do."""
         undone = [self._log.undo() for _ in range(len(self._log.done))]
-        if undone and self._can_follow(operations, OPEN - 1):
+        if undone and self._replies_fit_current_state(operations, OPEN - 1):
             self.discarded += undone
             self._terms = [(0, until) for _, until in self._terms]
             return True
@@ -462,24 +468,26 @@ class _ShardReplay:
 
         Returns whether such a rollback point exists. If not, the log is unchanged.
         """
-        if self._executed > MAX_EXECUTED:
+        if self._executed_count > MAX_EXECUTED:
             return False
-        if self._can_follow(later, until, searches=True):
+        if self._replies_fit_current_state(later, until, searches=True):
             return True
         for start in starts:
-            limit = min(self._executed + MAX_EXECUTED_PER_START, MAX_EXECUTED)
+            limit = min(self._executed_count + MAX_EXECUTED_PER_START, MAX_EXECUTED)
             undone: list[AppOperation] = []
-            for _ in self._iterate_cuts(start, keys, undone) if self._executed <= limit else ():
-                if self._can_follow(later, until):
+            for _ in (
+                self._iterate_cuts(start, keys, undone) if self._executed_count <= limit else ()
+            ):
+                if self._replies_fit_current_state(later, until):
                     self.discarded += self._retain_concurrent(undone, keys)
                     return True
-                if self._executed > limit:
+                if self._executed_count > limit:
                     break
-            self._executed += len(undone)
+            self._executed_count += len(undone)
             self._log.redo(undone)
         return False
 
-    def _cut_with_search(
+    def _roll_back_with_reordering(
         self, starts: Iterable[_CutSearchStart], keys: set[bytes], later: Sequence[AppOperation]
     ) -> bool:
         """Like `_roll_back_to_cut`, but also reorder the operations around each rollback point.
@@ -490,14 +498,14 @@ class _ShardReplay:
         for start in starts:
             undone: list[AppOperation] = []
             cuts = self._iterate_cuts(start._replace(tries=SEARCHES_PER_START), keys, undone)
-            for _ in cuts if self._searched <= MAX_SEARCHED else ():
+            for _ in cuts if self._reordering_cost <= MAX_EXECUTED_WITH_REORDERING else ():
                 for also_lost in ([], *([op] for op in self._possible_last_writes(start, keys))):
-                    if self._reorder(later, also_lost):
+                    if self._reorder_log_tail(later, also_lost):
                         self.discarded += self._retain_concurrent([*undone, *also_lost], keys)
                         return True
-                if self._searched > MAX_SEARCHED:
+                if self._reordering_cost > MAX_EXECUTED_WITH_REORDERING:
                     break
-            self._searched += len(undone)
+            self._reordering_cost += len(undone)
             self._log.redo(undone)
         return False
 
@@ -536,7 +544,9 @@ class _ShardReplay:
             connections.add(op.connection)
         return found[:MAX_ALTERNATIVES]
 
-    def _reorder(self, later: Sequence[AppOperation], without: Sequence[AppOperation]) -> bool:
+    def _reorder_log_tail(
+        self, later: Sequence[AppOperation], omitted: Sequence[AppOperation]
+    ) -> bool:
         """Reorder the last logged operations, except `omitted`, so that the replies of `later` are
         valid.
 
@@ -544,22 +554,22 @@ class _ShardReplay:
         """
         log = self._log
         window = [log.undo() for _ in range(min(len(log.done), SEARCH_WINDOW))][::-1]
-        in_window = set(window).difference(without)
-        trial = _UndoableReplay(self._model, log.keyspace, (), searches=True)
-        trial.run(sorted({*in_window, *later}, key=lambda op: op.call), OPEN - 1)
-        order = trial.roll_back()
-        self._searched += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
-        self._reordered += not trial.unexplained
+        in_window = set(window).difference(omitted)
+        replay = _UndoableReplay(self._model, log.keyspace, (), searches=True)
+        replay.run(sorted({*in_window, *later}, key=lambda op: op.call), OPEN - 1)
+        order = replay.roll_back()
+        self._reordering_cost += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
+        self._reordering_count += not replay.unexplained
         for op in (
             window
-            if trial.unexplained
+            if replay.unexplained
             else _sort_by_real_time([op for op in order if op in in_window])
         ):
             log.execute(op)
-        return not trial.unexplained
+        return not replay.unexplained
 
     def _advance_cut(
-        self, known: int, keys: set[bytes], members: Sequence[AppOperation], until: int
+        self, first_restorable: int, keys: set[bytes], later: Sequence[AppOperation], until: int
     ) -> bool:
         """Restore discarded operations one by one until the replies of `later` become valid.
 
@@ -568,11 +578,11 @@ class _ShardReplay:
         on are restored. On failure, nothing changes and False is returned.
         """
         log, restored = self._log, list[AppOperation]()
-        while len(self.discarded) > known:
+        while len(self.discarded) > first_restorable:
             restored.append(self.discarded.pop())
             log.execute(restored[-1])
             touches = restored[-1].whole or not keys.isdisjoint(restored[-1].keys)
-            if touches and self._can_follow(members, until):
+            if touches and self._replies_fit_current_state(later, until):
                 return True
         while restored:
             log.undo()
@@ -598,20 +608,22 @@ class _ShardReplay:
         near_faults = [_CutSearchStart(start, position, CUTS_NEAR_FAULT) for position in positions]
         return [*near_faults, _CutSearchStart(start, len(done), len(done))]
 
-    def _can_follow(
-        self, members: Sequence[AppOperation], until: int, *, searches: bool = False
+    def _replies_fit_current_state(
+        self, operations: Sequence[AppOperation], until: int, *, searches: bool = False
     ) -> bool:
         """Return whether the replies up to history index `until` are valid after the logged
         operations.
 
         The keyspace is restored afterwards, and the work is charged to the budget.
         """
-        trial = _UndoableReplay(self._model, self._log.keyspace, self._former, searches=searches)
-        trial.run(members, until)
-        order = trial.roll_back()
+        replay = _UndoableReplay(
+            self._model, self._log.keyspace, self._sent_to_old_primaries, searches=searches
+        )
+        replay.run(operations, until)
+        order = replay.roll_back()
         scripts = sum(op.f == "script" for op in order)
-        self._executed += len(order) + SCRIPT_COST * scripts
-        return not trial.unexplained
+        self._executed_count += len(order) + SCRIPT_COST * scripts
+        return not replay.unexplained
 
     # --- reporting
 
@@ -627,16 +639,16 @@ class _ShardReplay:
         """
         log = self._log
         # Execute the discarded operations temporarily, to learn which of them had a lasting effect.
-        self._unseen += effective_lost_writes(
+        self._unrevealed_losses += effective_lost_writes(
             self._model, log.keyspace, log.execute, reversed(discarded)
         )
         for _ in discarded:
             log.undo()
-        late = _late_reads(
+        late = _stale_read_candidates(
             order, [op for op in discarded if op.known and op.f == "read" and op.is_read]
         )
         uses_by_key: dict[bytes, list[_KeyAccess]] = {
-            key: [] for _, losses in self._unseen for key in losses
+            key: [] for _, losses in self._unrevealed_losses for key in losses
         }
         for position, op in enumerate(order):
             for key in uses_by_key if op.whole else op.keys:
@@ -648,15 +660,15 @@ class _ShardReplay:
             ]
         for uses in uses_by_key.values():
             uses.sort(key=_reply_index)
-        unseen, self._unseen = self._unseen, []
+        unseen, self._unrevealed_losses = self._unrevealed_losses, []
         for write, losses in unseen:
-            self._find_reader(write, losses, uses_by_key)
+            self._report_if_revealed(write, losses, uses_by_key)
 
-    def _find_reader(
+    def _report_if_revealed(
         self,
         write: AppOperation,
         losses: Mapping[bytes, KeyLoss],
-        later: Mapping[bytes, list[_KeyAccess]],
+        uses_by_key: Mapping[bytes, list[_KeyAccess]],
     ) -> None:
         """Report a lost write if the new primary used one of its keys while the loss was visible.
 
@@ -670,7 +682,7 @@ class _ShardReplay:
         """
         readers, remaining = [], {}
         for key, loss in losses.items():
-            op, remaining[key] = self._next_use(write, key, loss, later[key])
+            op, remaining[key] = self._next_use(write, key, loss, uses_by_key[key])
             if op is None:
                 continue
             if remaining[key].effect_at(op.value[3]) is None or overwrites(self._model, op, key):
@@ -681,7 +693,7 @@ class _ShardReplay:
             first = min(readers, key=_reply_index)
             self.lost.append(LostWrite(write, first, visible_losses(remaining, first)))
         elif remaining:
-            self._unseen.append((write, remaining))
+            self._unrevealed_losses.append((write, remaining))
 
     def _next_use(
         self, write: AppOperation, key: bytes, loss: KeyLoss, uses: Sequence[_KeyAccess]
@@ -727,7 +739,7 @@ def _sort_by_real_time(order: Sequence[AppOperation]) -> list[AppOperation]:
     return sorted(order, key=positions.__getitem__)
 
 
-def _late_reads(
+def _stale_read_candidates(
     order: Sequence[AppOperation], reads: Sequence[AppOperation]
 ) -> Mapping[int, Sequence[AppOperation]]:
     """Return the old primary's reads that began after the new primary had written one of their

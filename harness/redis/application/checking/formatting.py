@@ -10,21 +10,21 @@ from harness.history.operations import Pair
 from harness.history.script_events import strip_call_numbers
 
 # A history's process number, modulo this value, is the number of the connection.
-CONNECTIONS: Final = 1_000_000
+CONNECTION_NUMBER_MODULUS: Final = 1_000_000
 # The display limit for a command's key, and separately for its remaining arguments.
 MAX_ARGUMENT_CHARS: Final = 48
 MAX_REPLY_CHARS: Final = 80
-MAX_NESTED: Final = 3  # maximum commands displayed for a transaction or script
+MAX_NESTED_COMMANDS: Final = 3  # maximum commands displayed for a transaction or script
 # Matches a long value that the recorder shortened to its beginning, its size and its hash.
-_DIGEST: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
+_SHORTENED_VALUE: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
 # Commands into which the recorder inserts a call number (`#n`) as the first argument.
-_NUMBERED: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
+_NUMBERED_COMMANDS: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
 Words = Sequence[Any]
 WritesOf = Callable[[Words], Sequence[Words]]  # returns the writes that a script call executed
 
 
 def connection_of(pair: Pair) -> int:
-    return int(pair.invoke.process) % CONNECTIONS
+    return int(pair.invoke.process) % CONNECTION_NUMBER_MODULUS
 
 
 def connection_label(pair: Pair) -> str:
@@ -61,7 +61,7 @@ def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
     name = str(args[0]).upper()
     if name == "EXEC":
         return f"MULTI {_join_commands([command_text(each, writes_of) for each in args[2]])} EXEC"
-    if name in _NUMBERED and args[1:] and str(args[1]).startswith("#"):
+    if name in _NUMBERED_COMMANDS and args[1:] and str(args[1]).startswith("#"):
         return _format_plain_command([args[0], *args[2:]])
     if not name.startswith(("EVAL", "FCALL")) or len(args) < 3:
         return _format_plain_command(args)
@@ -116,7 +116,7 @@ def _format_value(arg: Any) -> str:
     """
     is_text = isinstance(arg, str)
     text = arg if is_text else str(arg[0])
-    digest = _DIGEST.fullmatch(text)
+    digest = _SHORTENED_VALUE.fullmatch(text)
     start = " ".join((digest[1] if digest else text).split())
     if is_text and start.isprintable():
         return f"{start}…" if digest else start or '""'
@@ -124,7 +124,9 @@ def _format_value(arg: Any) -> str:
 
 
 def _join_commands(commands: Sequence[str]) -> str:
-    return "; ".join([*commands[:MAX_NESTED], *(["…"] if commands[MAX_NESTED:] else [])])
+    return "; ".join(
+        [*commands[:MAX_NESTED_COMMANDS], *(["…"] if commands[MAX_NESTED_COMMANDS:] else [])]
+    )
 
 
 def _truncate(text: str, max_chars: int) -> str:

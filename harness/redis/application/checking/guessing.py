@@ -23,7 +23,7 @@ from harness.redis.application.checking.write_coverage import TrackingReplay, Wr
 
 MAX_ATTEMPTS: Final = 16
 # The maximum number of operations that all attempts together may replay.
-MAX_REPLAYED: Final = 200_000
+MAX_REPLAYED_OPS: Final = 200_000
 # For each database: its operations, and the keys whose initial value is unknown.
 Databases = Sequence[tuple[list[AppOperation], set[bytes]]]
 
@@ -47,9 +47,9 @@ def improved_coverage(
     if not _count_unchecked_at_risk(coverage):
         return coverage
     with model.guessing() as guesses:
-        for _ in range(min(MAX_ATTEMPTS, MAX_REPLAYED // operations)):
+        for _ in range(min(MAX_ATTEMPTS, MAX_REPLAYED_OPS // operations)):
             attempt = WriteCoverage(model, windows)
-            unexplained = _replay(model, prepare(), attempt)
+            unexplained = _replay_databases(model, prepare(), attempt)
             if unexplained is None:
                 coverage = min(coverage, attempt, key=_count_unchecked_at_risk)
                 names = {key for each in attempt.unchecked() if each.at_risk for key in each.keys}
@@ -63,7 +63,7 @@ def improved_coverage(
     return coverage
 
 
-def _replay(
+def _replay_databases(
     model: ServerModel, databases: Databases, coverage: WriteCoverage
 ) -> frozenset[bytes] | None:
     """Replay each database and add its writes to `coverage`.

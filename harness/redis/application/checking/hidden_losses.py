@@ -37,12 +37,14 @@ MAX_STEPS: Final = 20_000
 STEPS_PER_OPERATION: Final = 2
 # Commands that never make two different values equal. The set is only an optimization and may be
 # incomplete.
-_PRESERVING: Final = frozenset({b"LPUSH", b"RPUSH", *map(str.encode, ACCUMULATING_COMMANDS)})
+_DIFFERENCE_PRESERVING_COMMANDS: Final = frozenset(
+    {b"LPUSH", b"RPUSH", *map(str.encode, ACCUMULATING_COMMANDS)}
+)
 _TTL_UNITS_MS: Final = {b"EXPIRE": 1000, b"PEXPIRE": 1}
 Commands = Callable[[AppOperation], Iterable[Sequence[bytes]]]
 
 
-class _Loss(msgspec.Struct, eq=False):
+class _SimulatedLoss(msgspec.Struct, eq=False):
     """The simulated loss of one write.
 
     Attributes:
@@ -131,18 +133,18 @@ class _LossSimulation:
         self._end_ms = max(op.value[3] or op.value[2] for op in order)
         self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
         # Simulated losses whose fault has not taken effect yet, by risk window and node.
-        self._pending: dict[tuple[RiskWindow, str | None], list[_Loss]] = {}
+        self._pending: dict[tuple[RiskWindow, str | None], list[_SimulatedLoss]] = {}
         # For each key, the simulated losses that currently affect it. The inner dict is an ordered
         # set.
-        self._active: dict[bytes, dict[_Loss, None]] = {}
-        self._seen: set[_Loss] = set()  # The active losses that a script has observed.
+        self._active: dict[bytes, dict[_SimulatedLoss, None]] = {}
+        self._seen: set[_SimulatedLoss] = set()  # The active losses that a script has observed.
         self._hidden: dict[AppOperation, frozenset[bytes]] = {}
         self._last_flush = max((i for i, op in enumerate(order) if op.whole), default=-1)
         self._last_replaced = {
             key: position
             for position, op in enumerate(order)
             for command in commands_of(op)
-            for key in self._replaced_by(command, op)
+            for key in self._keys_possibly_replaced(command, op)
         }
 
     @property
@@ -175,17 +177,17 @@ class _LossSimulation:
         keyspace = self._keyspace
         # A loss takes effect when another node replies, or when the fault's effect becomes visible.
         for window, node in [*self._pending]:
-            if op.known and (_node(op) != node or _completion_time(op) >= window.visible_at):
+            if op.known and (_node_of(op) != node or _completion_time(op) >= window.visible_at):
                 for loss in self._pending.pop((window, node)):
                     current = {key: keyspace.copy(key) for key in loss.values}
-                    self._update(loss, dict(loss.values), current, position - 1)
+                    self._update_loss(loss, dict(loss.values), current, position - 1)
         losses = {loss: None for key in keys for loss in self._active.get(key, ())}
         before = {key: keyspace.copy(key) for key in keys} if losses or windows else {}
         keyspace.partial_scripts = [] if losses else None
         is_explained = try_execute(keyspace, op)
         if not is_explained:
             keyspace.forget(keys)
-        writes = self._writes(op, keys) if before else []
+        writes = self._keys_per_write_command(op, keys) if before else []
         if losses:
             after = {key: keyspace.copy(key) for key in keys}
             step = _LosslessStep(
@@ -194,13 +196,15 @@ class _LossSimulation:
             for loss in losses:
                 self._execute_with_loss(loss, step, position)
         for window in windows:
-            pending = self._pending.setdefault((window, _node(op)), [])
+            pending = self._pending.setdefault((window, _node_of(op)), [])
             values = {
                 key: before[key] for command_keys in writes for key in command_keys if key in before
             }
-            pending.append(_Loss(op, window, values))
+            pending.append(_SimulatedLoss(op, window, values))
 
-    def _writes(self, op: AppOperation, keys: Collection[bytes]) -> list[Collection[bytes]]:
+    def _keys_per_write_command(
+        self, op: AppOperation, keys: Collection[bytes]
+    ) -> list[Collection[bytes]]:
         """Return the keys of each write command in an operation.
 
         If some of its commands are unknown, the operation counts as one write to all of `keys`.
@@ -208,10 +212,14 @@ class _LossSimulation:
         model = self._model
         if op.whole or op.f == "other" or has_untraced_script(model, op):
             return [keys]
-        uses = [*map(model.key_access_of, self._commands_of(op))]
-        return [keys] if None in uses else [use[1] for use in uses if use and use[0]]
+        accesses = [*map(model.key_access_of, self._commands_of(op))]
+        return (
+            [keys]
+            if None in accesses
+            else [access[1] for access in accesses if access and access[0]]
+        )
 
-    def _execute_with_loss(self, loss: _Loss, step: _LosslessStep, position: int) -> None:
+    def _execute_with_loss(self, loss: _SimulatedLoss, step: _LosslessStep, position: int) -> None:
         """Execute an operation on the values that its keys would have after a simulated loss."""
         self._steps_left -= 1
         if self._steps_left < 0:
@@ -233,7 +241,7 @@ class _LossSimulation:
                 self._finish_loss(loss, is_hidden=False)
                 return
             scratch.forget(step.before)
-        if _may_be_seen(loss, step, scripts):
+        if _may_have_affected_script(loss, step, scripts):
             loss.seen = True
             self._seen.add(loss)
         elif is_optional:
@@ -243,16 +251,20 @@ class _LossSimulation:
         # The operation replaces the only affected key with data from other keys. The result is the
         # same with and without the loss, even if the model cannot compute it.
         if affected == {replaced}:
-            self._drop(loss, affected.pop())
+            self._stop_tracking_key(loss, affected.pop())
         # Only a command that names two keys can carry a difference from one key to the other.
         for command_keys in step.writes:
             if not affected.isdisjoint(command_keys):
                 affected |= step.before.keys() & command_keys
         values = {key: scratch.copy(key) for key in sorted(affected)}
-        self._update(loss, values, step.after, position)
+        self._update_loss(loss, values, step.after, position)
 
-    def _update(
-        self, loss: _Loss, values: Mapping[bytes, Any], lossless: Mapping[bytes, Any], position: int
+    def _update_loss(
+        self,
+        loss: _SimulatedLoss,
+        values: Mapping[bytes, Any],
+        lossless: Mapping[bytes, Any],
+        position: int,
     ) -> None:
         """Store the values that keys have with a loss, and finish the loss if its outcome is
         decided.
@@ -267,7 +279,7 @@ class _LossSimulation:
             states = [self._model.state_of({key: v}, ((), ())) for v in (value, lossless[key])]
             is_known = not any(map(self._model.is_open, states))
             if is_known and states[0] == states[1]:
-                self._drop(loss, key)
+                self._stop_tracking_key(loss, key)
             elif is_known and self._stays_different(key, value, lossless[key], position):
                 self._finish_loss(loss, is_hidden=False)
                 return
@@ -277,7 +289,7 @@ class _LossSimulation:
         if not loss.values:
             self._finish_loss(loss, is_hidden=loss.seen)
 
-    def _drop(self, loss: _Loss, key: bytes) -> None:
+    def _stop_tracking_key(self, loss: _SimulatedLoss, key: bytes) -> None:
         """Stop tracking a key for a loss, because its value is the same with and without the
         loss."""
         loss.values.pop(key, None)
@@ -295,22 +307,28 @@ class _LossSimulation:
                 return False
         return self._model.totals_differ(value, lossless)
 
-    def _replaced_by(self, command: Sequence[bytes], op: AppOperation) -> Iterable[bytes]:
+    def _keys_possibly_replaced(
+        self, command: Sequence[bytes], op: AppOperation
+    ) -> Iterable[bytes]:
         """Return the keys on which a command may erase the difference that a lost write left."""
-        name, use = (
+        name, access = (
             command[0].upper(),
             None if op.f == "other" else self._model.key_access_of(command),
         )
-        if op.f == "read" or name in _PRESERVING or (use is not None and not use[0]):
+        if (
+            op.f == "read"
+            or name in _DIFFERENCE_PRESERVING_COMMANDS
+            or (access is not None and not access[0])
+        ):
             return ()
         # A TTL that ends after the last operation cannot remove the key during the run.
         if name in _TTL_UNITS_MS and len(command) > 2 and command[2].isdigit():
             expires_ms = op.value[2] + int(command[2][:20]) * _TTL_UNITS_MS[name]
             if expires_ms - self._model.slack_ms > self._end_ms:
                 return ()
-        return op.keys if use is None or name.startswith((b"EVAL", b"FCALL")) else use[1]
+        return op.keys if access is None or name.startswith((b"EVAL", b"FCALL")) else access[1]
 
-    def _finish_loss(self, loss: _Loss, *, is_hidden: bool) -> None:
+    def _finish_loss(self, loss: _SimulatedLoss, *, is_hidden: bool) -> None:
         """Stop simulating a loss. If the loss is hidden, add its write to the result."""
         self._seen.discard(loss)
         for key in loss.values:
@@ -319,7 +337,9 @@ class _LossSimulation:
             self._hidden[loss.write] = loss.write.keys or frozenset(loss.values)
 
 
-def _may_be_seen(loss: _Loss, step: _LosslessStep, with_loss: Sequence[PartialScript]) -> bool:
+def _may_have_affected_script(
+    loss: _SimulatedLoss, step: _LosslessStep, with_loss: Sequence[PartialScript]
+) -> bool:
     """Return whether a loss may have changed what a script did, unnoticed by the model.
 
     Args:
@@ -351,7 +371,7 @@ def has_untraced_script(model: ServerModel, op: AppOperation) -> bool:
 
 def completed_in_window(window: RiskWindow, op: AppOperation) -> bool:
     """Return whether an operation completed in a fault's risk window, on an affected node."""
-    return window.start <= _completion_time(op) < window.end and window.node in (None, _node(op))
+    return window.start <= _completion_time(op) < window.end and window.node in (None, _node_of(op))
 
 
 def _connected_keys(operations: Iterable[AppOperation], keys: set[bytes]) -> set[bytes]:
@@ -368,7 +388,7 @@ def _connected_keys(operations: Iterable[AppOperation], keys: set[bytes]) -> set
     return found
 
 
-def _node(op: AppOperation) -> str | None:
+def _node_of(op: AppOperation) -> str | None:
     return (op.pair.done or op.pair.invoke).node
 
 

@@ -15,7 +15,7 @@ LISTED_CONSUMER: Final = "a deleted consumer that may have been created again"
 MOVED_STREAM: Final = "a stream that moved to another key"
 UNREAD_TTL: Final = "a final read without TTLs"
 UNREAD_GROUPS: Final = "a final read without consumer groups"
-_MOVING: Final = frozenset({b"COPY", b"RENAME", b"RENAMENX"})
+_MOVING_COMMANDS: Final = frozenset({b"COPY", b"RENAME", b"RENAMENX"})
 _TTL_READS: Final = frozenset({b"EXPIRETIME", b"PEXPIRETIME", b"PTTL", b"TTL"})
 _TTL_WRITES: Final = frozenset(
     {b"EXPIRE", b"EXPIREAT", b"GETEX", b"PERSIST", b"PEXPIRE", b"PEXPIREAT"}
@@ -60,7 +60,7 @@ def invisible_writes(
     consumers: dict[bytes, Any] = {}  # The last reply to XINFO CONSUMERS for each group.
     has_moved = False
     for op, commands in reversed(history):
-        has_moved = has_moved or any(command[0].upper() in _MOVING for command in commands)
+        has_moved = has_moved or any(command[0].upper() in _MOVING_COMMANDS for command in commands)
         for command in commands:
             name = command[0].upper()
             if name == b"XIDMPRECORD" and not counts_records():

@@ -36,7 +36,7 @@ class Lookahead:
         self._attempts_left = 0
         self._follows_sightings = True
         # The operations that were tentatively executed to explain the current reply.
-        self._trail: list[tuple[AppOperation, Savepoint]] = []
+        self._tentative_ops: list[tuple[AppOperation, Savepoint]] = []
 
     @cached_property
     def _sightings(self) -> dict[int, Sighting]:
@@ -66,7 +66,7 @@ class Lookahead:
         # If that fails, allow any order.
         for self._follows_sightings in (True, False):
             self._attempts_left = MAX_ATTEMPTS
-            if self._search(op, frozenset({op.connection})):
+            if self._search_depth_first(op, frozenset({op.connection})):
                 self._commit(op)
                 return True
             if not any(o.call in self._sightings for o in writes):
@@ -99,7 +99,7 @@ class Lookahead:
         if not, all pipelines are undone.
         """
         for pipeline in pipelines:
-            start, self._attempts_left = len(self._trail), len(pipeline)
+            start, self._attempts_left = len(self._tentative_ops), len(pipeline)
             if not all(map(self._try_execute_early, pipeline)):
                 self._undo(start)
             if pipeline[0].connection == op.connection:
@@ -148,7 +148,7 @@ class Lookahead:
 
     # --- depth-first search
 
-    def _search(self, op: AppOperation, waiting: frozenset[int]) -> bool:
+    def _search_depth_first(self, op: AppOperation, waiting: frozenset[int]) -> bool:
         """Execute a pipeline up to `op`, together with the concurrent writes that its replies need.
 
         Returns whether that succeeded. On failure, the keyspace is unchanged.
@@ -158,12 +158,12 @@ class Lookahead:
             waiting: The connections whose operations must not be executed as concurrent writes,
                 because they have to follow `op`.
         """
-        start = len(self._trail)
+        start = len(self._tentative_ops)
         for each in (*self._state.sent_before(op), op):
             while not self._try_execute_early(each):
                 if not self._execute_enabling_write(each, waiting) and not any(
-                    self._search(write, waiting | {write.connection})
-                    for write in self._candidates(each, waiting)
+                    self._search_depth_first(write, waiting | {write.connection})
+                    for write in self._candidate_writes(each, waiting)
                 ):
                     self._undo(start)
                     return False
@@ -172,30 +172,35 @@ class Lookahead:
     def _execute_enabling_write(self, op: AppOperation, waiting: frozenset[int]) -> bool:
         """Find and execute a concurrent write after which `op` gets its reply; return whether one
         exists."""
-        start = len(self._trail)
-        for write in self._candidates(op, waiting):
-            if self._search(write, waiting | {write.connection}):
+        start = len(self._tentative_ops)
+        for write in self._candidate_writes(op, waiting):
+            if self._search_depth_first(write, waiting | {write.connection}):
                 if self._try_execute_early(op):
                     # `op` was executed only as a test. The caller executes it again.
-                    self._undo(len(self._trail) - 1)
+                    self._undo(len(self._tentative_ops) - 1)
                     return True
                 self._undo(start)
         return False
 
-    def _candidates(self, op: AppOperation, waiting: frozenset[int]) -> Iterator[AppOperation]:
+    def _candidate_writes(
+        self, op: AppOperation, waiting: frozenset[int]
+    ) -> Iterator[AppOperation]:
         """Yield the concurrent writes that may explain a reply, ordered by when their values first
         appeared in replies.
         """
         writes = [o for o in self._state.concurrent_writes(op) if o.connection not in waiting]
-        writes.sort(key=lambda o: (self._sighting(o), o.ret))
+        writes.sort(key=lambda o: (self._first_sighting_of(o), o.ret))
         for write in writes:
             if self._attempts_left > 0 and (
                 not self._follows_sightings
-                or all(self._sighting(o) >= self._sighting(write) for o in (*writes, op))
+                or all(
+                    self._first_sighting_of(o) >= self._first_sighting_of(write)
+                    for o in (*writes, op)
+                )
             ):
                 yield write
 
-    def _sighting(self, op: AppOperation) -> Sighting:
+    def _first_sighting_of(self, op: AppOperation) -> Sighting:
         return self._sightings.get(op.call, NEVER_SEEN)
 
     # --- tentative execution
@@ -212,7 +217,7 @@ class Lookahead:
         if not try_execute(keyspace, op):
             return False
         savepoint.save_unnamed()
-        self._trail.append((op, savepoint))
+        self._tentative_ops.append((op, savepoint))
         state.add_unnamed_keys(op)
         state.early.add(op.call)
         state.spans[-1].done.append(op)
@@ -220,16 +225,16 @@ class Lookahead:
 
     def _undo(self, start: int) -> None:
         """Undo the tentatively executed operations from index `start` on."""
-        self._state.reexecutions_left -= len(self._trail) - start
-        while len(self._trail) > start:
-            op, savepoint = self._trail.pop()
+        self._state.reexecutions_left -= len(self._tentative_ops) - start
+        while len(self._tentative_ops) > start:
+            op, savepoint = self._tentative_ops.pop()
             savepoint.restore()
             self._state.early.remove(op.call)
             self._state.spans[-1].done.pop()
 
     def _commit(self, op: AppOperation) -> None:
         """Accept the tentatively executed operations, because they explain the reply of `op`."""
-        self._trail.clear()
+        self._tentative_ops.clear()
         self._state.early.remove(op.call)
 
 

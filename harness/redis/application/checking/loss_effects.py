@@ -104,13 +104,13 @@ class _KeyPart:
                 matter.
         """
         if type(difference) is int:
-            self._count(op, difference)
+            self._change_occurrences(op, difference)
         elif difference[1] == self._before:
             self.writes = []
         else:  # an undelivered write is not reported, so it must not hide the earlier writes
             self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
 
-    def _count(self, op: AppOperation, delta: int) -> None:
+    def _change_occurrences(self, op: AppOperation, delta: int) -> None:
         """Record that a write added or removed occurrences of a list element.
 
         A push and a pop of the same element cancel out, so neither is reported as lost.
@@ -132,22 +132,22 @@ class _KeyChanges:
         """
         self._model, self._keyspace, self._key, self._absent = model, keyspace, key, absent
         self._first = self._current = keyspace.copy(key)
-        self._first_until = self._until = keyspace.lifetime(key)
-        self._last: AppOperation | None = None
+        self._initial_expires_at = self._expires_at = keyspace.lifetime(key)
+        self._last_write: AppOperation | None = None
         self._parts: dict[Hashable, _KeyPart] = {}
 
     def update(self, op: AppOperation) -> None:
         """Record that the key changed or expired during an operation."""
         after = self._keyspace.copy(self._key)
         # A read changes a key only by deleting it when it has expired.
-        expired = op.is_read or 0 < self._until <= op.value[2]
-        if expired and self._last is not None:
-            self._change(self._last, self._absent, adds=False)
+        expired = op.is_read or 0 < self._expires_at <= op.value[2]
+        if expired and self._last_write is not None:
+            self._record_change(self._last_write, self._absent, adds=False)
         if not op.is_read:
-            self._change(op, after, adds=_adds_to_value(self._model, op, self._key))
-            self._until = self._keyspace.lifetime(self._key)
+            self._record_change(op, after, adds=_adds_to_value(self._model, op, self._key))
+            self._expires_at = self._keyspace.lifetime(self._key)
 
-    def _change(self, op: AppOperation, after: Any, *, adds: bool) -> None:
+    def _record_change(self, op: AppOperation, after: Any, *, adds: bool) -> None:
         """Attribute to `op` each part of the key that differs between the current snapshot and
         `after`."""
         differences = self._model.differences(self._current, after)
@@ -156,7 +156,7 @@ class _KeyChanges:
             # The value is unknown, so no difference can be attributed to a write.
             self._parts.clear()
         elif differences:
-            self._last = op
+            self._last_write = op
         for name, difference in (differences or {}).items():
             # None marks a pure reordering of a list; elements are tracked individually.
             if name is None:
@@ -168,13 +168,13 @@ class _KeyChanges:
     def writes(self) -> list[AppOperation]:
         """Return the writes that still have an effect."""
         found = [op for part in self._parts.values() for op in part.writes]
-        if not found and self._last and self._model.differences(self._first, self._current):
-            return [self._last]  # The list has the same elements in another order.
+        if not found and self._last_write and self._model.differences(self._first, self._current):
+            return [self._last_write]  # The list has the same elements in another order.
         return found
 
     def loss(self) -> KeyLoss:
         differences = self._model.differences(self._first, self._current) or {}
-        return KeyLoss(self._until, self._first_until, _classify_change(differences))
+        return KeyLoss(self._expires_at, self._initial_expires_at, _classify_change(differences))
 
 
 def _classify_change(differences: Mapping[Hashable, Any]) -> Change:

@@ -24,11 +24,11 @@ MAX_GROUPS: Final = 8  # The maximum number of key groups reported for each term
 MAX_KEYS: Final = 1000  # The maximum number of keys listed for each group.
 NO_TTL_S: Final = 10**11  # A lifetime above this number of seconds means that the key has no TTL.
 # A random token after a colon: at least 20 characters, with upper case, lower case and digits.
-_TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
+_RANDOM_TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
 # A part of a key name, between separators, that contains a digit.
-_VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
+_PART_WITH_DIGIT: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
 # Several wildcards in a row, which is what a UUID turns into.
-_REPEATED: Final = re.compile(r"\*([-_.]\*)+")
+_WILDCARD_RUN: Final = re.compile(r"\*([-_.]\*)+")
 
 
 def key_name_pattern(key: str) -> str:
@@ -36,7 +36,7 @@ def key_name_pattern(key: str) -> str:
 
     Random tokens, and parts that contain a digit, count as variable.
     """
-    return _REPEATED.sub("*", _VARIES.sub("*", _TOKEN.sub("*", key)))
+    return _WILDCARD_RUN.sub("*", _PART_WITH_DIGIT.sub("*", _RANDOM_TOKEN.sub("*", key)))
 
 
 def losses_by_term(

@@ -66,17 +66,17 @@ def moved_writes(
             if overwrites(model, op, key):
                 del moved[key]
         reasons.update(unchecked.get(op, {}))
-        for sources, destinations in reversed([*_flows(model, op, commands_of, written)]):
+        for sources, destinations in reversed([*_data_flows(model, op, commands_of, written)]):
             changed.update(destinations)
-            gaps = sorted(key for key in destinations if key in reasons)
-            for key in sources if gaps else ():
+            unchecked_destinations = sorted(key for key in destinations if key in reasons)
+            for key in sources if unchecked_destinations else ():
                 # A source that stays unchanged until the end is checked by the final read.
-                if gaps != [key] and (key in changed or not exists(key)):
-                    moved[key] = reasons[key] = reasons[gaps[0]]
+                if unchecked_destinations != [key] and (key in changed or not exists(key)):
+                    moved[key] = reasons[key] = reasons[unchecked_destinations[0]]
                     read_at.pop(key, None)
 
 
-def _flows(
+def _data_flows(
     model: ServerModel, op: AppOperation, commands_of: Commands, keys: Collection[bytes]
 ) -> Iterator[Flow]:
     """Yield (source keys, destination keys) for each command of an operation.

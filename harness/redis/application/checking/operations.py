@@ -16,7 +16,7 @@ from harness.redis.application.checking.model import ServerModel
 
 NO_CONNECTION: Final = -1
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
-_CALLS: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
+_SCRIPT_COMMAND_PREFIXES: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
 
 
 class AppOperation(msgspec.Struct, eq=False, gc=False):
@@ -62,7 +62,9 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
         """Whether the operation runs a script, which may use keys that the operation does not
         name."""
         if self.f == "exec":
-            return any(str(args[0]).startswith(_CALLS) for args in self.value[0][2])
+            return any(
+                str(args[0]).startswith(_SCRIPT_COMMAND_PREFIXES) for args in self.value[0][2]
+            )
         return self.f == "script"
 
     @property

@@ -91,7 +91,7 @@ def pipeline_keys(operations: Iterable[AppOperation]) -> list[frozenset[bytes]]:
     return [*finished, *current.values()]
 
 
-class _Position(NamedTuple):
+class _PipelinePosition(NamedTuple):
     """The position of an operation in a pipeline.
 
     Attributes:
@@ -125,14 +125,14 @@ class _SearchModel:
     def __init__(self, model: ServerModel, state: Any, budget: Budget) -> None:
         self._model = model
         self._initial = state
-        self._left = ALTERNATIVES_PER_CONFIGURATION * budget.configurations
+        self._alternatives_left = ALTERNATIVES_PER_CONFIGURATION * budget.configurations
 
     def init(self) -> Any:
         return self._initial
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        self._left -= self._model.width(state) - 1
-        if self._left < 0:
+        self._alternatives_left -= self._model.width(state) - 1
+        if self._alternatives_left < 0:
             raise _BudgetExceeded
         return self._model.step(state, f, value, known)
 
@@ -172,9 +172,9 @@ def search_linearization(
         The operations in order of invocation, and the outcome, whose indexes refer to that list.
     """
     by_call = sorted(operations, key=lambda op: op.call)
-    entries = [_entry(op, until) for op in by_call]
+    entries = [_to_search_entry(op, until) for op in by_call]
     searched = _SearchModel(model, state, budget)
-    if positions := _positions(by_call):
+    if positions := _pipeline_positions(by_call):
         count = 1 + max(position.pipeline for position in positions.values())
         searched = _PipelinedModel(model, (state, (0,) * count), budget)
         entries = [replace(e, value=(positions.get(i), e.value)) for i, e in enumerate(entries)]
@@ -184,13 +184,13 @@ def search_linearization(
         return by_call, Outcome(None, "configurations", configurations=budget.configurations)
 
 
-def _positions(operations: Sequence[AppOperation]) -> dict[int, _Position]:
+def _pipeline_positions(operations: Sequence[AppOperation]) -> dict[int, _PipelinePosition]:
     """Return the pipeline position of each operation on a pipelining connection, by list index."""
     by_connection: dict[int, list[int]] = {}
     for i, op in enumerate(operations):
         if op.connection != NO_CONNECTION:
             by_connection.setdefault(op.connection, []).append(i)
-    found: dict[int, _Position] = {}
+    found: dict[int, _PipelinePosition] = {}
     pipeline = 0
     for indexes in by_connection.values():
         # Without overlapping operations, real time already enforces the connection's order.
@@ -198,13 +198,13 @@ def _positions(operations: Sequence[AppOperation]) -> dict[int, _Position]:
             continue
         required = 0
         for place, i in enumerate(indexes):
-            found[i] = _Position(pipeline, place, required)
+            found[i] = _PipelinePosition(pipeline, place, required)
             if operations[i].known:
                 required = place + 1
         pipeline += 1
     return found
 
 
-def _entry(op: AppOperation, until: int) -> Entry:
+def _to_search_entry(op: AppOperation, until: int) -> Entry:
     """Convert an operation to an entry for the search, as if the history ended at index `until`."""
     return Entry(op.f, op.value, op.known, op.call, op.ret if op.ret <= until else OPEN)

@@ -28,7 +28,7 @@ MAX_REEXECUTED: Final = 2_000
 # Each operation of a replay adds this many steps to the budget for searches with pipelines.
 STEPS_PER_OP: Final = 20
 # When an operation is moved earlier, at most this many later commands of its pipeline move too.
-MAX_FOLLOWING: Final = 32
+MAX_FOLLOWING_COMMANDS: Final = 32
 BUDGET: Final = Budget(configurations=2_000)
 # The smallest budget worth spending on a search that involves pipelines.
 MIN_CONFIGURATIONS: Final = 100
@@ -49,11 +49,11 @@ class Reordering:
         self._model = model
         self._state = state
         self._budget = BUDGET  # The current budget of a search that involves pipelines.
-        self._steps = 0  # The remaining budget for all searches that involve pipelines.
+        self._steps_left = 0  # The remaining budget for all searches that involve pipelines.
 
     def start(self, operations: Sequence[AppOperation]) -> None:
         """Start a replay of operations, given in order of invocation."""
-        self._steps = 1_000_000 + STEPS_PER_OP * len(operations)
+        self._steps_left = 1_000_000 + STEPS_PER_OP * len(operations)
 
     def note_unexplained(self, op: AppOperation) -> None:
         """Record an unexplained operation in `bound` if pipelines or other operations link it to
@@ -83,7 +83,7 @@ class Reordering:
         budget_left = MAX_REEXECUTED
         own: list[AppOperation] = []  # The earlier operations of the same connection.
         following = [o for o in self._state.pipelines.after(op) if o.call not in self._state.early][
-            :MAX_FOLLOWING
+            :MAX_FOLLOWING_COMMANDS
         ]
         for position in range(len(recent) - 1, -1, -1):
             other = recent[position]
@@ -127,10 +127,10 @@ class Reordering:
         """
         if self._search_spans(op, pipelined=True):
             return True
-        bound = self._keys_linked_by_pipelines(
+        linked_keys = self._keys_linked_by_pipelines(
             op, self._state.merge_last_spans(len(self._state.spans))
         )
-        return bool(bound) and self._search_spans(op, pipelined=False)
+        return bool(linked_keys) and self._search_spans(op, pipelined=False)
 
     def _search_spans(self, op: AppOperation, *, pipelined: bool) -> bool:
         """Search ever more of the recent spans for an order that explains the reply of `op`.
@@ -183,7 +183,7 @@ class Reordering:
         """
         key_sets = [o.keys for o in others]
         if pipelined:
-            key_sets += _writing_pipelines([*others, *self._state.pipelines])
+            key_sets += _keys_of_order_dependent_pipelines([*others, *self._state.pipelines])
         keys, before = set(op.keys), 0
         while len(keys) > before:
             before = len(keys)
@@ -213,7 +213,7 @@ class Reordering:
         pipelined = self._state.pipelines.is_pipelined(op)
         budget = SCRIPT_BUDGET if scripted else BUDGET
         if pipelined:
-            max_configurations = self._steps // (1 + len(others))
+            max_configurations = self._steps_left // (1 + len(others))
             if max_configurations < MIN_CONFIGURATIONS:
                 return False
             max_configurations = min(
@@ -222,7 +222,7 @@ class Reordering:
             budget = Budget(configurations=max_configurations)
         operations, outcome = search_linearization(model, state, [*others, op], op.ret, budget)
         if pipelined:
-            self._steps -= outcome.configurations * len(operations)
+            self._steps_left -= outcome.configurations * len(operations)
             # After a loss every search fails, so each failure halves the budget.
             half = max(MIN_CONFIGURATIONS, self._budget.configurations // 2)
             self._budget = BUDGET if outcome.valid else Budget(configurations=half)
@@ -242,7 +242,9 @@ class Reordering:
         return True
 
 
-def _writing_pipelines(operations: Sequence[AppOperation]) -> list[frozenset[bytes]]:
+def _keys_of_order_dependent_pipelines(
+    operations: Sequence[AppOperation],
+) -> list[frozenset[bytes]]:
     """Return the keys of each pipeline that uses a key that one of the operations writes.
 
     In other pipelines, such as those of the final read, the order does not matter.

@@ -32,7 +32,7 @@ from harness.redis.application.checking.unnamed_keys import UnnamedKeyTracker
 OPS_PER_SPAN: Final = 16
 MAX_SPANS: Final = 32  # Only this many recent spans of operations can still be reordered.
 # Commands after which it is known whether a key exists.
-SHOWING_EXISTENCE: Final = frozenset(
+COMMANDS_SHOWING_EXISTENCE: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
      "LPUSH", "MSET", "RPUSH", "SADD", "SCARD", "SET", "SETEX", "SMEMBERS", "TYPE", "UNLINK"}
 )  # fmt: skip
@@ -164,7 +164,7 @@ class Replay:
             elif (
                 op.call > last >= 0
                 and not in_flight
-                and str(op.value[0][0]).upper() in SHOWING_EXISTENCE
+                and str(op.value[0][0]).upper() in COMMANDS_SHOWING_EXISTENCE
             ):
                 del self._contended[key]
 

@@ -36,24 +36,26 @@ class _WrittenValues:
         self._values: dict[tuple[bytes | None, str], int] = {}
         # The history index from which each key may hold any value. The entry None applies to all
         # keys.
-        self._anything: dict[bytes | None, int] = {}
+        self._unknown_since: dict[bytes | None, int] = {}
         if not all(event.what.empty for event in recorded.events.of(TrafficSeen)):
             # The servers had data before the run, so any key may hold any value from the start.
-            self._anything[None] = 0
+            self._unknown_since[None] = 0
         for p in recorded.pairs:
             if p.type == "fail" or p.invoke.f == "read":
                 continue
             for key, values in model.values_written(p.invoke.f, p.invoke.value[1][0]):
                 if values is None:
-                    self._anything.setdefault(key, p.invoke.index)
+                    self._unknown_since.setdefault(key, p.invoke.index)
                 for value in values or ():
                     self._values.setdefault((key, value), p.invoke.index)
 
     def is_unknown(self, key: bytes, position: int) -> bool:
         """Return whether a key may have held an arbitrary value before a history index."""
-        return min(self._anything.get(key, OPEN), self._anything.get(None, OPEN)) < position
+        return (
+            min(self._unknown_since.get(key, OPEN), self._unknown_since.get(None, OPEN)) < position
+        )
 
-    def has(self, key: bytes, value: str, position: int) -> bool:
+    def was_written(self, key: bytes, value: str, position: int) -> bool:
         """Return whether a write of `value` to `key` was invoked before a history index."""
         return self._values.get((key, value), OPEN) < position
 
@@ -98,7 +100,7 @@ class ReplicaValuesChecker:
             if written.is_unknown(key, position):
                 continue
             compared = True
-            if not written.has(key, value, position):
+            if not written.was_written(key, value, position):
                 findings.report(
                     NEVER_WRITTEN, [(read, f"{describe_command(read)}: {value}")], wrong=read,
                     value=value, command=describe_command(read), connection=connection_label(read),

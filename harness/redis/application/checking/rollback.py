@@ -129,7 +129,7 @@ class Rollback:
                     if self._indexes.get(id(op), prefix) >= prefix and op not in survivors
                 ]
                 self._cut_steps_left = MAX_STEPS_PER_CUT
-                follows = self._can_follow(state, completed, [*in_flight, *optional])
+                follows = self._has_order_quickly(state, completed, [*in_flight, *optional])
                 self._steps_left -= MAX_STEPS_PER_CUT - self._cut_steps_left
                 if self._cut_steps_left <= 0 and not follows and self._searches_left > 0:
                     self._searches_left -= 1
@@ -142,7 +142,7 @@ class Rollback:
             self._cut = next(self._cuts, None)
         return False
 
-    def _can_follow(
+    def _has_order_quickly(
         self, state: Any, required: Sequence[AppOperation], optional: Sequence[AppOperation]
     ) -> bool:
         """Return whether a small depth-first search finds a valid order that begins in `state`.
@@ -158,7 +158,7 @@ class Rollback:
             if op.call < end and self._cut_steps_left > 0:
                 self._cut_steps_left -= 1
                 after = self._step(state, op.f, op.value, op.known)
-                if after is not INCONSISTENT and self._can_follow(
+                if after is not INCONSISTENT and self._has_order_quickly(
                     after,
                     [each for each in required if each is not op],
                     [each for each in optional if each is not op],

@@ -59,7 +59,7 @@ MAX_DROPPED_CANDIDATES: Final = 64
 DROPPED_BUDGET_OPS: Final = 20_000
 # Each change of the replying node may be the failover. At most this many of the most recent changes
 # are tried.
-MAX_TERMS: Final = 4
+MAX_FAILOVER_CANDIDATES: Final = 4
 # How many later operations are used to test whether a key listing was correct.
 OPS_AFTER_LISTING: Final = 8
 # The maximum number of key groups that are searched for a proof that writes were lost.
@@ -168,20 +168,20 @@ class Search:
         """
         self._unexplained = frozenset(op.call for op in unexplained)
         group_of: dict[bytes, frozenset[bytes]] = {}
-        wrong: set[frozenset[bytes]] = set()
+        invalid_groups: set[frozenset[bytes]] = set()
         for keys, subset in connected_key_components(
             operations, {k for d in unexplained for k in d.keys}, self._model
         ):
             group_of |= dict.fromkeys(keys, keys)
-            if not self._is_valid(keys, subset, unknown):
-                wrong.add(keys)
+            if not self._check_group(keys, subset, unknown):
+                invalid_groups.add(keys)
         joined: set[frozenset[bytes]] = set()
         for suspect in unexplained:  # Key groups that are each valid alone may be invalid together.
             groups = {group_of[key] for key in suspect.keys}
             together = frozenset().union(*groups)
-            if len(groups) > 1 and not groups & wrong and together not in joined:
+            if len(groups) > 1 and not groups & invalid_groups and together not in joined:
                 joined.add(together)
-                self._is_valid(
+                self._check_group(
                     together, [*_restrict_to_keys(operations, together, self._model)], unknown
                 )
 
@@ -252,7 +252,7 @@ class Search:
         """Return whether some order explains the replies up to history index `until`; None if
         undecided."""
         valid: bool | None = False
-        for subset in _with_unanswered([op for op in operations if op.call < until]):
+        for subset in _variants_with_unanswered_ops([op for op in operations if op.call < until]):
             valid = _SegmentChecker(
                 self._model, self.found, state, subset, 0
             ).is_linearizable_until(until)
@@ -265,18 +265,18 @@ class Search:
         keyspace = self._model.keyspace(keys.intersection(unknown))
         return self._model.state_of({key: keyspace.copy(key) for key in keys}, ((), ()))
 
-    def _is_valid(
+    def _check_group(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], unknown: Collection[bytes]
     ) -> bool:
         """Check a key group, and return whether that found no violation and was decided."""
         before = self.found.count
-        self._check_keys(keys, operations, self._initial_state(keys, unknown))
+        self._check_segments(keys, operations, self._initial_state(keys, unknown))
         return self.found.count == before
 
-    def _check_keys(
+    def _check_segments(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
     ) -> None:
-        for subset, initial in self._segments(keys, operations, state):
+        for subset, initial in self._split_into_segments(keys, operations, state):
             explained = (
                 min((op.ret for op in subset if op.call in self._unexplained), default=0) - 1
             )
@@ -284,7 +284,7 @@ class Search:
                 self.found.undecided.append(keys)
                 return
 
-    def _segments(
+    def _split_into_segments(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
     ) -> Iterator[tuple[list[AppOperation], Any]]:
         """Yield segments of a history that can be checked separately, each with its initial state.
@@ -294,7 +294,7 @@ class Search:
         segment, because they may take effect at any later time.
         """
         exec_at = {n: op.call for op in operations if op.f == "exec" for n in op.value[0][1]}
-        unknown: list[AppOperation] = []
+        unanswered: list[AppOperation] = []
         segment: list[AppOperation] = []
         # The history index of the latest reply so far, or of the EXEC that an open WATCH belongs
         # to.
@@ -302,22 +302,22 @@ class Search:
         for i, op in enumerate(operations):
             segment.append(op)
             if not op.known:
-                unknown.append(op)
+                unanswered.append(op)
                 continue
             alone = last < op.call and (i + 1 == len(operations) or operations[i + 1].call > op.ret)
             last = max(last, op.ret)
             if op.value[0][0] == "WATCH":
                 last = max(last, exec_at.get(op.value[0][1], -1))
-            if len(segment) > MIN_SEGMENT_OPS + len(unknown) and alone:
+            if len(segment) > MIN_SEGMENT_OPS + len(unanswered) and alone:
                 fixed = self._model.state_determined_by(op.f, op.value, keys)
                 if fixed is not None:
                     yield segment, state
-                    unknown = self._maybe_unexecuted(unknown, segment, state)
-                    segment, state = [*unknown], fixed
+                    unanswered = self._maybe_unexecuted(unanswered, segment, state)
+                    segment, state = [*unanswered], fixed
         yield segment, state
 
     def _maybe_unexecuted(
-        self, unknown: list[AppOperation], segment: list[AppOperation], state: Any
+        self, unanswered: list[AppOperation], segment: list[AppOperation], state: Any
     ) -> list[AppOperation]:
         """Return the unanswered operations that may still take effect after a segment.
 
@@ -330,12 +330,12 @@ class Search:
                 self._model, self._probes, state, others, 0
             ).is_linearizable_until(OPEN - 1)
 
-        if not unknown or is_valid_without(*unknown) or not is_valid_without():
-            return unknown
-        return [op for op in unknown if is_valid_without(op) is not False]
+        if not unanswered or is_valid_without(*unanswered) or not is_valid_without():
+            return unanswered
+        return [op for op in unanswered if is_valid_without(op) is not False]
 
 
-class _Loss(NamedTuple):
+class _LatestRollback(NamedTuple):
     """The most recent rollback in a segment, retained so that later replies can revise it.
 
     Attributes:
@@ -379,9 +379,9 @@ class _SegmentChecker:
         self._found = found
         self._state = state
         self._operations = operations
-        self._explained = explained
-        self._replaced: set[str] = set()
-        self._loss: _Loss | None = None
+        self._explained_until = explained
+        self._replaced_primaries: set[str] = set()
+        self._latest_rollback: _LatestRollback | None = None
 
     def check(self) -> bool:
         """Check the segment; return whether it could be decided within the budget."""
@@ -393,7 +393,7 @@ class _SegmentChecker:
             if suspect is None:
                 return False
             # A stale primary served the operation, so it is a stale read or a lost write.
-            if suspect.node in self._replaced:
+            if suspect.node in self._replaced_primaries:
                 self._operations.remove(suspect)
                 if suspect.is_read:
                     self._found.stale.append(suspect)
@@ -459,7 +459,7 @@ class _SegmentChecker:
     def _first_unexplained_operation(self) -> AppOperation | None:
         """Return the first operation whose reply no order explains; None if the budget runs out."""
         completed = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
-        low = bisect_right(completed, self._explained, key=lambda op: op.ret)
+        low = bisect_right(completed, self._explained_until, key=lambda op: op.ret)
         # Galloping binary search. The whole segment is known to be invalid, so its last reply is an
         # upper bound.
         high, ahead = len(completed) - 1, 1
@@ -472,12 +472,12 @@ class _SegmentChecker:
                 return None
             low, high = (low, middle) if valid is False else (middle + 1, high)
             ahead *= 2
-        self._explained = completed[high].ret - 1
+        self._explained_until = completed[high].ret - 1
         return completed[high]
 
     # --- finding lost writes
 
-    def _explain_by_rollback(self, suspect: AppOperation, since: Suffixes) -> bool:
+    def _explain_by_rollback(self, suspect: AppOperation, guess_suffixes: Suffixes) -> bool:
         """Try to explain a reply by a rollback to an earlier state; return whether that succeeded.
 
         Args:
@@ -485,28 +485,32 @@ class _SegmentChecker:
             guess_suffixes: Yields guesses for the operations that were executed after the rollback.
         """
         completed = [op for op in self._operations if op.known and op.ret <= suspect.ret]
-        unknown = [op for op in self._operations if not op.known and op.call < suspect.ret]
+        unanswered = [op for op in self._operations if not op.known and op.call < suspect.ret]
         in_flight = [op for op in self._operations if op.known and op.call < suspect.ret < op.ret]
-        for new in since(completed, suspect):
+        for new in guess_suffixes(completed, suspect):
             later = set(map(id, new))
             old = [op for op in completed if id(op) not in later]
             nodes = {op.node for op in new}
             new += [op for op in in_flight if op.node in nodes]
-            before = [*old, *unknown, *(op for op in in_flight if op.node not in nodes)]
+            before = [*old, *unanswered, *(op for op in in_flight if op.node not in nodes)]
             order = self._search_order(self._state, before, BUDGET, suspect.ret)
             if order.valid is not True:
                 continue
             by_call = sorted(before, key=lambda op: op.call)
             done = [by_call[i] for i in order.order if not by_call[i].is_read]
             rollback = Rollback(self._model, done, self._state)
-            explained = rollback.explains(new, unknown, suspect.ret, self._make_order_test(suspect))
+            explained = rollback.explains(
+                new, unanswered, suspect.ret, self._make_order_test(suspect)
+            )
             if explained and any(map(_is_write, rollback.lost)):
                 begins = min(op.ret for op in new)
-                self._replaced |= {op.node for op in old if op.ret > begins}
+                self._replaced_primaries |= {op.node for op in old if op.ret > begins}
                 preceding = set(map(id, old))
                 left = [op for op in self._operations if id(op) not in preceding]
                 old_nodes = {op.node for op in old}
-                self._loss = _Loss(rollback, left, len(self._found.lost), old_nodes - nodes)
+                self._latest_rollback = _LatestRollback(
+                    rollback, left, len(self._found.lost), old_nodes - nodes
+                )
                 self._continue_after_loss(
                     suspect if id(suspect) in later else min(new, key=lambda op: op.ret)
                 )
@@ -515,11 +519,13 @@ class _SegmentChecker:
 
     def _explain_by_longer_rollback(self, suspect: AppOperation) -> bool:
         """Explain a reply by extending the most recent rollback."""
-        if self._loss is None:
+        if self._latest_rollback is None:
             return False
         new = [op for op in self._operations if op.known and op.call < suspect.ret]
-        unknown = [op for op in self._loss.left if not op.known and op.call < suspect.ret]
-        found = self._loss.rollback.explains(
+        unknown = [
+            op for op in self._latest_rollback.left if not op.known and op.call < suspect.ret
+        ]
+        found = self._latest_rollback.rollback.explains(
             new, unknown, suspect.ret, self._make_order_test(suspect)
         )
         if found:
@@ -533,9 +539,9 @@ class _SegmentChecker:
         The writes of the intermediate primary are then lost, instead of the writes of the old
         primary. Returns whether this explains the reply.
         """
-        if self._loss is None or suspect.node not in self._loss.nodes:
+        if self._latest_rollback is None or suspect.node not in self._latest_rollback.nodes:
             return False
-        rollback, _, known, _ = self._loss
+        rollback, _, known, _ = self._latest_rollback
         new = [op for op in self._operations if op.known and op.node == suspect.node]
         if not self._make_order_test(suspect)(
             rollback.before, [op for op in new if op.call < suspect.ret]
@@ -546,7 +552,7 @@ class _SegmentChecker:
         if not lost:
             return False
         self._found.lost[known:] = lost
-        self._state, self._operations, self._loss = rollback.before, new, None
+        self._state, self._operations, self._latest_rollback = rollback.before, new, None
         return True
 
     def _make_order_test(self, suspect: AppOperation) -> Explains:
@@ -563,8 +569,8 @@ class _SegmentChecker:
 
         `suspect` is the operation that revealed the loss.
         """
-        assert self._loss is not None
-        rollback, left, known, _ = self._loss
+        assert self._latest_rollback is not None
+        rollback, left, known, _ = self._latest_rollback
         revealing_reads = {each.write.call: each.shown for each in self._found.lost[known:]}
         self._found.lost[known:] = [
             LostWrite(op, reader, losses)
@@ -591,9 +597,9 @@ class _SegmentChecker:
 
         `lost` must be in order of execution.
         """
-        assert self._loss is not None
+        assert self._latest_rollback is not None
         keyspace = self._model.keyspace()
-        self._model.load(keyspace, self._loss.rollback.state, ())
+        self._model.load(keyspace, self._latest_rollback.rollback.state, ())
         return effective_lost_writes(
             self._model, keyspace, lambda op: execute_and_check(keyspace, op), lost
         )
@@ -620,7 +626,9 @@ class _SegmentChecker:
         return False
 
 
-def _with_unanswered(operations: Sequence[AppOperation]) -> Iterator[list[AppOperation]]:
+def _variants_with_unanswered_ops(
+    operations: Sequence[AppOperation],
+) -> Iterator[list[AppOperation]]:
     """Yield variants of the history, one for each subset of the unanswered operations sent to an
     old primary.
 
@@ -628,17 +636,17 @@ def _with_unanswered(operations: Sequence[AppOperation]) -> Iterator[list[AppOpe
     open-ended would multiply the size of the search.
     """
     others: list[AppOperation] = []
-    ended: list[AppOperation] = []
+    bounded: list[AppOperation] = []
     known = [op for op in operations if op.known and not op.whole]
     for op in operations:
         later = (o.ret for o in known if o.call > op.call and o.node != op.node)
         end = OPEN if op.known else min(later, default=OPEN)
-        if end < OPEN and len(ended) < MAX_UNANSWERED:
-            ended.append(replace(op, ret=end))
+        if end < OPEN and len(bounded) < MAX_UNANSWERED:
+            bounded.append(replace(op, ret=end))
         else:
             others.append(op)
-    for count in range(len(ended) + 1):
-        for subset in combinations(ended, count):
+    for count in range(len(bounded) + 1):
+        for subset in combinations(bounded, count):
             yield sorted([*others, *subset], key=lambda op: op.call)
 
 
@@ -647,26 +655,28 @@ def _is_write(op: AppOperation) -> bool:
 
 
 def _suffixes_since_failover(
-    ended: Sequence[AppOperation], at: AppOperation
+    completed: Sequence[AppOperation], suspect: AppOperation
 ) -> Iterator[list[AppOperation]]:
     """Yield guesses for the operations that followed a failover.
 
     Each guess consists of one node's operations since it took over from another node. The node that
     served `suspect` is tried first.
     """
-    by_return = sorted(ended, key=lambda op: op.ret)
-    begins = [i for i in range(1, len(ended)) if by_return[i].node != by_return[i - 1].node]
-    for first in sorted(begins[-MAX_TERMS:], key=lambda i: by_return[i].node != at.node):
+    by_return = sorted(completed, key=lambda op: op.ret)
+    begins = [i for i in range(1, len(completed)) if by_return[i].node != by_return[i - 1].node]
+    for first in sorted(
+        begins[-MAX_FAILOVER_CANDIDATES:], key=lambda i: by_return[i].node != suspect.node
+    ):
         node = by_return[first].node
         yield [op for op in by_return[first:] if op.node == node]
 
 
 def _suffixes_since_restart(
-    ended: Sequence[AppOperation], at: AppOperation
+    completed: Sequence[AppOperation], suspect: AppOperation
 ) -> Iterator[list[AppOperation]]:
     """Yield guesses for the operations that followed a restart: ever longer suffixes of the
     history."""
-    by_return = sorted(ended, key=lambda op: op.ret)
+    by_return = sorted(completed, key=lambda op: op.ret)
     for count in OPS_SINCE_RESTART:
         if count < len(by_return):
             yield by_return[-count:]

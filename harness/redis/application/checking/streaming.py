@@ -43,7 +43,7 @@ from harness.redis.resp import Command
 # The number of operations that are sorted together; few enough to stay in the CPU cache.
 SORT_BATCH_SIZE: Final = 256
 # Commands that may read or change keys that they do not name.
-_ANY_KEY: Final = DATABASE_WIDE_COMMANDS | {
+_UNNAMED_KEY_COMMANDS: Final = DATABASE_WIDE_COMMANDS | {
     b"DBSIZE",
     b"DEBUG",
     b"KEYS",
@@ -52,7 +52,7 @@ _ANY_KEY: Final = DATABASE_WIDE_COMMANDS | {
     b"SCAN",
 }
 # Commands that make the streaming check give up if a transaction or script executes them.
-_ANY_KEY_IF_NESTED: Final = _ANY_KEY | {b"COPY", b"FUNCTION", b"SELECT"}
+_UNNAMED_KEY_COMMANDS_IF_NESTED: Final = _UNNAMED_KEY_COMMANDS | {b"COPY", b"FUNCTION", b"SELECT"}
 # Blocking commands. MONITOR shows them when they begin to wait, but they take effect when they
 # reply.
 _BLOCKING: Final = frozenset(
@@ -103,10 +103,10 @@ class StreamingVerifier:
         # Operations that await execution, as (time, database, exchange, operation). For a fast-path
         # command, the last item is only a flag that says whether it writes.
         self._waiting: list[tuple[int, _Database, Exchange, bool | AppOperation]] = []
-        self._due = SORT_BATCH_SIZE
+        self._next_batch_size = SORT_BATCH_SIZE
         self._executed_until = 0
         # The latest execution time of each connection that still has queued operations.
-        self._latest: dict[int, int] = {}
+        self._latest_by_connection: dict[int, int] = {}
         self._finished = False
 
     # --- classifying operations
@@ -123,13 +123,15 @@ class StreamingVerifier:
                 database.accepted[key] = writes
             self._enqueue(session, database, exchange, writes)
             return "write" if writes else "read"
-        if name in _ANY_KEY:
+        if name in _UNNAMED_KEY_COMMANDS:
             # The final read's KEYS is exempt, because it is not one of the application's commands.
             self.gave_up = self.gave_up or not self.in_final_read
-        if name in _ANY_KEY or (name in KEYLESS and name not in SCRIPT_CALLS):
+        if name in _UNNAMED_KEY_COMMANDS or (name in KEYLESS and name not in SCRIPT_CALLS):
             return None
         self._scratch.command(session, exchange)
-        return self._classify(session, exchange, [SentCommand(session.database, args, exchange.at)])
+        return self._accept_or_reject(
+            session, exchange, [SentCommand(session.database, args, exchange.at)]
+        )
 
     def transaction(
         self,
@@ -140,12 +142,12 @@ class StreamingVerifier:
         *,
         watched: bool,
     ) -> str | None:
-        if any(sent.words[0].upper() in _ANY_KEY_IF_NESTED for sent in commands):
+        if any(sent.words[0].upper() in _UNNAMED_KEY_COMMANDS_IF_NESTED for sent in commands):
             self.gave_up = True
         self._scratch.transaction(session, exchange, commands, ())
-        return self._classify(session, exchange, commands, watched=watched)
+        return self._accept_or_reject(session, exchange, commands, watched=watched)
 
-    def _classify(
+    def _accept_or_reject(
         self,
         session: Session,
         exchange: Exchange,
@@ -157,7 +159,7 @@ class StreamingVerifier:
 
         Returns the kind of a queued operation, or None if the operation is left to the full check.
         """
-        recorded, keys = self._take_scratch()
+        recorded, keys = self._drain_scratch_collector()
         if not recorded:
             return None
         number, database = session.database, self._databases[session.database]
@@ -177,10 +179,12 @@ class StreamingVerifier:
         if exchange.name in _BLOCKING:
             self.executed_ns = exchange.returned
         if not self._finished:
-            self._enqueue(session, database, exchange, self._operation(recorded[0], keys, sent))
+            self._enqueue(
+                session, database, exchange, self._to_app_operation(recorded[0], keys, sent)
+            )
         return recorded[0].f
 
-    def _take_scratch(self) -> tuple[list[RecordedOperation], set[bytes]]:
+    def _drain_scratch_collector(self) -> tuple[list[RecordedOperation], set[bytes]]:
         """Reset the temporary collector; return its operations that may have happened, and their
         keys."""
         scratch = self._scratch
@@ -198,12 +202,12 @@ class StreamingVerifier:
         self.gave_up = self.gave_up or exchange.traces is None
         for command in (command for trace in exchange.traces or () for command in trace):
             name, use = command[0].upper(), self._model.key_access_of(command)
-            if name in _ANY_KEY_IF_NESTED or (use is None and name not in KEYLESS):
+            if name in _UNNAMED_KEY_COMMANDS_IF_NESTED or (use is None and name not in KEYLESS):
                 self.gave_up = True
             keys.update(() if use is None else use[1])
         return keys
 
-    def _operation(
+    def _to_app_operation(
         self, recorded: RecordedOperation, keys: Iterable[bytes], sent: Sequence[SentCommand]
     ) -> AppOperation:
         """Convert a recorded operation to the form that the model executes, with long values in
@@ -241,15 +245,15 @@ class StreamingVerifier:
             return
         # Never schedule an operation before its connection's previous operation, or before
         # operations already executed. Neither bound is later than the reply.
-        time_ns = self._latest.get(session.number, self._executed_until)
+        time_ns = self._latest_by_connection.get(session.number, self._executed_until)
         # This is the hot path, and max() takes several times as long as a comparison.
         if self.executed_ns > time_ns:
             time_ns = self.executed_ns
-        self._latest[session.number] = time_ns
+        self._latest_by_connection[session.number] = time_ns
         self._waiting.append((time_ns, database, exchange, operation))
 
     def is_due(self) -> bool:
-        return len(self._waiting) >= self._due
+        return len(self._waiting) >= self._next_batch_size
 
     def execute_until(self, time_ns: int) -> None:
         waiting = self._waiting
@@ -273,20 +277,22 @@ class StreamingVerifier:
                 self.observed = reply[0] in b"$*%~" and reply[1] not in b"-0"
         del waiting[:count]
         until = self._executed_until = max(self._executed_until, time_ns)
-        self._latest = {number: ns for number, ns in self._latest.items() if ns > until}
+        self._latest_by_connection = {
+            number: ns for number, ns in self._latest_by_connection.items() if ns > until
+        }
         # Operations that remain queued are sorted again, so let the queue double before the next
         # sort.
-        self._due = 2 * len(waiting) + SORT_BATCH_SIZE
+        self._next_batch_size = 2 * len(waiting) + SORT_BATCH_SIZE
 
     def _execute_plain(self, database: _Database, exchange: Exchange) -> None:
         """Execute a plain command that the fast path could not decide."""
         self._scratch.command(Session(0, "", self._scratch), exchange)
-        recorded, keys = self._take_scratch()
+        recorded, keys = self._drain_scratch_collector()
         if len(recorded) != 1 or recorded[0].type != "ok":
             database.rejected.add(exchange.words[1])
             return
         sent = [SentCommand(0, exchange.words, exchange.at)]
-        self._execute(database, self._operation(recorded[0], keys, sent))
+        self._execute(database, self._to_app_operation(recorded[0], keys, sent))
 
     def _execute(self, database: _Database, op: AppOperation) -> None:
         keyspace = database.keyspace

@@ -27,8 +27,8 @@ from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 
 # The maximum number of operations that all rounds together may replay.
-MAX_REPLAYED: Final = 200_000
-MAX_TURNS: Final = 12
+MAX_REPLAYED_OPS: Final = 200_000
+MAX_ROUNDS: Final = 12
 Databases = dict[str, list[AppOperation]]
 
 
@@ -60,7 +60,7 @@ def follow_transfers(databases: Databases, model: ServerModel) -> None:
         transfers.clear_values()
 
 
-def _commands(op: AppOperation, model: ServerModel) -> Iterator[tuple[Any, Any]]:
+def _commands_with_replies(op: AppOperation, model: ServerModel) -> Iterator[tuple[Any, Any]]:
     """Yield (command, reply) for an answered operation. A script's commands have the reply None."""
     args, reply = op.value[:2]
     if op.f != "exec":
@@ -81,7 +81,7 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
         for name, operations in databases.items()
         for op in operations
         if op.known and op.f in ("write", "exec", "script")
-        for args, reply in _commands(op, model)
+        for args, reply in _commands_with_replies(op, model)
         if (target := transfers.target(args)) is not None
     ]
     if not sources:
@@ -120,7 +120,9 @@ def _link_dumps(databases: Databases, model: ServerModel, transfers: Transfers) 
     restores = []
     for name, operations in databases.items():
         for op in operations:
-            for args, reply in _commands(op, model) if op.known and op.f != "other" else ():
+            for args, reply in (
+                _commands_with_replies(op, model) if op.known and op.f != "other" else ()
+            ):
                 if type(reply) is str and str(args[0]).upper() == "DUMP":
                     dumps.setdefault(reply, (name, args, op.value[2:]))
                 elif (payload := transfers.unparsed_payload(args)) is not None:
@@ -184,8 +186,8 @@ def _replay_until_stable(
         model.forget_steps()
         return explained
 
-    turns = min(MAX_TURNS, MAX_REPLAYED // sum(map(len, databases.values())))
-    for _ in range(turns):
+    rounds = min(MAX_ROUNDS, MAX_REPLAYED_OPS // sum(map(len, databases.values())))
+    for _ in range(rounds):
         before = transfers.contents()
         explains(recording=True)
         if transfers.contents() == before:

@@ -67,13 +67,13 @@ def _first_unbounded_script(
         if op.known:
             try_execute(keyspace, op)
         elif op.call in candidates:
-            _try_unanswered(keyspace, op)
+            _execute_and_undo(keyspace, op)
         if keyspace.unbounded:
             return op
     return None
 
 
-def _try_unanswered(keyspace: Keyspace, op: AppOperation) -> None:
+def _execute_and_undo(keyspace: Keyspace, op: AppOperation) -> None:
     """Execute an operation and undo it, which leaves its undeclared keys in `keyspace.used`."""
     savepoint = Savepoint(keyspace, op.keys)
     execute_and_check(keyspace, op)
@@ -107,7 +107,7 @@ class UnnamedKeyTracker:
 
     def _add_undeclared_keys(self, op: AppOperation) -> None:
         """Add to an unanswered operation the undeclared keys that its scripts may have written."""
-        _try_unanswered(self._keyspace, op)
+        _execute_and_undo(self._keyspace, op)
         op.keys |= self._keyspace.used.keys()
 
     def end(self, op: AppOperation) -> None:

@@ -92,7 +92,7 @@ class TrackingReplay(Replay):
                 del reasons[key]
         for key in op.keys if unknown or reasons or self._existing else ():
             if key in unknown:
-                if reason := self._reason(op, key):
+                if reason := self._unknown_reason(op, key):
                     self.unknown_at.setdefault(key, {})[op.call] = reason
             elif reason := reasons.pop(key, EXISTING_DATA if key in self._existing else None):
                 # The key is known again. A write in flight may have made it unknown just before.
@@ -153,7 +153,7 @@ class TrackingReplay(Replay):
         """Return whether a final `KEYS *` suffices to check a key that was not read directly."""
         return not self._model.clustered or not self._keyspace.lifetime(key)
 
-    def _reason(self, op: AppOperation, key: bytes) -> str | None:
+    def _unknown_reason(self, op: AppOperation, key: bytes) -> str | None:
         """Return why a key is unknown after an operation.
 
         Returns None if the key is unknown only because this replay could not explain a reply. The
@@ -236,7 +236,7 @@ class WriteCoverage:
         written = {key for op in writes for key in op.keys}
         self.written_keys += len(written & replay.written)
         listed_at = max((op.pair.invoke.time for op in answered if _lists_all_keys(op)), default=-1)
-        keys, commands = set[bytes](), _CommandsByKey(self._model, replay)
+        keys_with_unchecked_writes, commands = set[bytes](), _CommandsByKey(self._model, replay)
         unread: dict[AppOperation, dict[bytes, str]] = {}
         for key, history in _since_last_flush(answered, written).items():
             unknown_at = replay.unknown_at.get(key, {})
@@ -246,21 +246,21 @@ class WriteCoverage:
             if self._windows and replay.exists(key):
                 reasons.update(unread_metadata(self._model, key, executed, visible_at.get))
             read_at = listed_at if is_listed else -1
-            for op, reason in self._unchecked_on(key, history, unknown_at, read_at):
+            for op, reason in self._unchecked_writes_to_key(key, history, unknown_at, read_at):
                 reasons[op] = unread.setdefault(op, {})[key] = reason
             reasons.update(invisible_writes(executed, replay.counts_records))
             unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
                 self._mark_unchecked(op, writes[op], reason, [key])
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
-            keys.update([key] if unchecked else ())
+            keys_with_unchecked_writes.update([key] if unchecked else ())
         for op, hidden, reason in (
             *((*each, UNCHECKED_READ) for each in self._hidden_losses(writes, replay).items()),
             *self._moved_writes(visible_at, unread, replay),
         ):
             self._mark_unchecked(op, writes[op], reason, hidden)
-            self.unchecked_keys.update(reason for _ in hidden - keys)
-            keys |= hidden
+            self.unchecked_keys.update(reason for _ in hidden - keys_with_unchecked_writes)
+            keys_with_unchecked_writes |= hidden
         for op in filter(_has_ambiguous_error, operations):
             self._visible_at[op.call] = self._loss_visible_at(op)
             self._mark_unchecked(op, op.call, AMBIGUOUS_ERROR, op.keys)
@@ -370,7 +370,7 @@ class WriteCoverage:
             if since is not None and (read_at < since or _may_only_set_ttl(op)):
                 yield op, frozenset([key]), reason
 
-    def _unchecked_on(
+    def _unchecked_writes_to_key(
         self,
         key: bytes,
         history: Sequence[AppOperation],
@@ -410,18 +410,18 @@ class _CommandsByKey:
 
     def __init__(self, model: ServerModel, replay: TrackingReplay) -> None:
         self._model, self._replay = model, replay
-        self._known: dict[AppOperation, dict[bytes, list[Sequence[bytes]]]] = {}
+        self._cache: dict[AppOperation, dict[bytes, list[Sequence[bytes]]]] = {}
 
     def commands_on(self, op: AppOperation, key: bytes) -> Sequence[Sequence[bytes]]:
         if len(op.keys) == 1:
             return self._replay.commands_of(op)
-        if op not in self._known:
-            by_key = self._known[op] = {}
+        if op not in self._cache:
+            by_key = self._cache[op] = {}
             for command in self._replay.commands_of(op):
                 use = self._model.key_access_of(command)
                 for each in op.keys if use is None else use[1]:
                     by_key.setdefault(each, []).append(command)
-        return self._known[op].get(key, ())
+        return self._cache[op].get(key, ())
 
 
 def _has_ambiguous_error(op: AppOperation) -> bool:
@@ -457,9 +457,9 @@ def _with_command_identities(
     for op in writes:
         if op.whole or op.f == "other":
             command = op.pair.invoke.time, op.connection, op.value[0]
-            place = command, repr(op.pair.invoke.value[0])
-            seen[place] += 1
-            yield op, (command, seen[place])
+            command_in_group = command, repr(op.pair.invoke.value[0])
+            seen[command_in_group] += 1
+            yield op, (command, seen[command_in_group])
         else:
             yield op, op.call
 

@@ -28,12 +28,12 @@ from harness.redis.application.recording.values import commands_in
 
 # Commands and options that may set an expiry time which `Keyspace.until` does not report: the
 # expiry time of a hash field, or a time in the past.
-_HIDDEN_EXPIRY: Final = frozenset(
+_HIDDEN_EXPIRY_ARGUMENTS: Final = frozenset(
     {"EXPIREAT", "PEXPIREAT", "EXAT", "PXAT", "ABSTTL", "HEXPIRE", "HPEXPIRE", "HEXPIREAT",
      "HPEXPIREAT", "HSETEX", "HGETEX"}
 )  # fmt: skip
 # The name suffixes of the commands whose replies contain times.
-_RETURNS_TIME: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")
+_TIME_COMMAND_SUFFIXES: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")
 
 
 def without_traces(scripts: Mapping[str, Any]) -> dict[str, Any]:
@@ -133,7 +133,9 @@ class ReplayComparison:
         differs."""
         if not self._expiring.isdisjoint(op.keys) or not self._server.is_deterministic(op):
             return True
-        if not any(each[0].upper().endswith(_RETURNS_TIME) for each in commands_in(op.value[0])):
+        if not any(
+            each[0].upper().endswith(_TIME_COMMAND_SUFFIXES) for each in commands_in(op.value[0])
+        ):
             return False
         # A negative number means that the key or its TTL is missing.
         return not any(type(each) is int and each < 0 for each in (reply, op.value[1]))
@@ -156,7 +158,7 @@ class ReplayComparison:
         # the recorded run, although it survives the faster replay.
         horizon_ms = called_ms + self._duration_ms
         if (
-            not _HIDDEN_EXPIRY.isdisjoint(arguments)
+            not _HIDDEN_EXPIRY_ARGUMENTS.isdisjoint(arguments)
             or not self._expiring.isdisjoint(op.keys)
             or any(self._keyspace.until(key) <= horizon_ms for key in op.keys)
         ):

@@ -25,10 +25,19 @@ from harness.redis.resp import Command, decode, pack, read_reply
 REPLY_TIMEOUT_S: Final = 5.0
 _NEVER_SENT: Final = KEYLESS | DATABASE_WIDE_COMMANDS | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
 # Denies the administrative commands and MIGRATE, so that a replayed script cannot call them.
-_RESTRICT: Final = (b"ACL", b"SETUSER", b"default", b"-@admin", b"-migrate")
+_RESTRICT_ACL_COMMAND: Final = (b"ACL", b"SETUSER", b"default", b"-@admin", b"-migrate")
 # A script whose source or arguments contain one of these strings may behave differently in a
 # replay.
-_NONDETERMINISTIC: Final = ("time", "ttl", "rand", "spop", "scan", "xadd", "xclaim", "xautoclaim")
+_NONDETERMINISTIC_SUBSTRINGS: Final = (
+    "time",
+    "ttl",
+    "rand",
+    "spop",
+    "scan",
+    "xadd",
+    "xclaim",
+    "xautoclaim",
+)
 
 
 def _arg_bytes(word: Any) -> bytes:
@@ -83,26 +92,26 @@ class FreshServer:
         self.sent = 0
         self._connect, self._model, self._traffic = connect, model, traffic
         self._deadline = deadline
-        self._open = ExitStack()
-        self._main = self._connection()
+        self._connections = ExitStack()
+        self._main = self._open_connection()
         # The connection that holds each transaction's WATCHes, keyed by the history index of its
         # EXEC.
         self._watchers: dict[int, _Connection] = {}
         self._exec_of: dict[str, int] = {}  # maps a WATCH's number to the history index of its EXEC
-        self._runs_scripts = False
-        self._library: str | None = None
+        self._scripts_allowed = False
+        self._loaded_library: str | None = None
 
     def close(self) -> None:
-        self._open.close()
+        self._connections.close()
 
     def begin(self, operations: Sequence[AppOperation]) -> None:
         """Restrict and empty the server, and prepare to send `operations`."""
         restricted, migrate, _ = self._main.send(
-            _RESTRICT, (b"COMMAND", b"INFO", b"MIGRATE"), (b"FLUSHALL",)
+            _RESTRICT_ACL_COMMAND, (b"COMMAND", b"INFO", b"MIGRATE"), (b"FLUSHALL",)
         )
         # Scripts may run only if the ACL is in place or the server has no MIGRATE. The restriction
         # also denies the ACL command, so it succeeds only the first time.
-        self._runs_scripts = self._runs_scripts or restricted == b"OK" or migrate == [None]
+        self._scripts_allowed = self._scripts_allowed or restricted == b"OK" or migrate == [None]
         self._exec_of = {
             number: op.call
             for op in operations
@@ -128,7 +137,9 @@ class FreshServer:
         """Return False if an operation has a script whose effects may differ in a replay."""
         calls = [each for each in commands_in(op.value[0]) if _is_script_call(each)]
         texts = [" ".join([self._script_source(each) or "", *map(str, each[2:])]) for each in calls]
-        return not any(word in text.lower() for text in texts for word in _NONDETERMINISTIC)
+        return not any(
+            word in text.lower() for text in texts for word in _NONDETERMINISTIC_SUBSTRINGS
+        )
 
     def send(self, op: AppOperation) -> Any:
         """Execute an operation that `can_send` allows; return the reply in the history's form."""
@@ -144,7 +155,7 @@ class FreshServer:
             return recorded
         commands = commands_in(args)
         replies = (recorded or [None] * len(commands)) if op.f == "exec" else [recorded]
-        requests = [self._request(*each) for each in zip(commands, replies, strict=False)]
+        requests = [self._replay_command(*each) for each in zip(commands, replies, strict=False)]
         watcher = self._watchers.pop(op.call, None)
         _, *queued, reply = (watcher or self._main).send((b"MULTI",), *requests, (b"EXEC",))
         if watcher is not None:
@@ -157,9 +168,9 @@ class FreshServer:
             reply = None
         return self._model.reply_to(op.f, args, reply)
 
-    def _connection(self) -> _Connection:
+    def _open_connection(self) -> _Connection:
         connection = _Connection(self._connect())
-        self._open.callback(connection.close)
+        self._connections.callback(connection.close)
         return connection
 
     def _watch(self, args: Sequence[Any]) -> None:
@@ -170,17 +181,17 @@ class FreshServer:
         index = self._exec_of.get(args[1])
         if index is not None:
             if index not in self._watchers:
-                self._watchers[index] = self._connection()
+                self._watchers[index] = self._open_connection()
             self._watchers[index].send((b"WATCH", *map(_arg_bytes, args[2:])))
 
     def _is_safe(self, args: Sequence[Any]) -> bool:
         """Return whether a command affects only keys in the replay's own database."""
         command = tuple(map(_arg_bytes, args))
         if _is_script_call(args):
-            return self._runs_scripts and self._script_source(args) is not None
-        use = None if command[0].upper() in _NEVER_SENT else self._model.key_access_of(command)
-        leaves = command[0].upper() == b"COPY" and b"DB" in map(bytes.upper, command[3:])
-        return use is not None and bool(use[1]) and not leaves
+            return self._scripts_allowed and self._script_source(args) is not None
+        access = None if command[0].upper() in _NEVER_SENT else self._model.key_access_of(command)
+        leaves_database = command[0].upper() == b"COPY" and b"DB" in map(bytes.upper, command[3:])
+        return access is not None and bool(access[1]) and not leaves_database
 
     def _script_source(self, args: Sequence[Any]) -> str | None:
         """Return the text of a call's script, or of its function's library, if it was recorded."""
@@ -193,12 +204,12 @@ class FreshServer:
         """Load the library of a function call unless it is already loaded; return whether it is
         loaded."""
         source = self._script_source(args)
-        if source != self._library:
+        if source != self._loaded_library:
             commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _arg_bytes(source))
-            self._library = source if type(self._main.send(*commands)[1]) is bytes else None
-        return self._library is not None
+            self._loaded_library = source if type(self._main.send(*commands)[1]) is bytes else None
+        return self._loaded_library is not None
 
-    def _request(self, args: Sequence[Any], recorded: Any) -> Command:
+    def _replay_command(self, args: Sequence[Any], recorded: Any) -> Command:
         """Return the command to send in place of a recorded command.
 
         EVALSHA becomes EVAL, because the fresh server has not loaded the script.

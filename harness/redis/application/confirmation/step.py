@@ -32,7 +32,7 @@ from harness.spec import Spec
 
 TIME_BUDGET_S: Final = 20.0  # The time limit for sending all operations of one confirmation replay.
 # For each target, the target that starts a single server of the same program.
-_SINGLE_SERVER: Final = {
+_SINGLE_SERVER_TARGETS: Final = {
     "redis": "redis",
     "sentinel": "redis",
     "cluster": "redis",
@@ -45,7 +45,7 @@ def reason_to_skip_confirmation(spec: Spec) -> str | None:
     """Return why the harness cannot start another instance of a run's server; None if it can."""
     if spec.environment != "local":
         return "the servers were not started from a local binary"
-    if spec.target not in _SINGLE_SERVER or spec.program is not None:
+    if spec.target not in _SINGLE_SERVER_TARGETS or spec.program is not None:
         return "the harness cannot start a single server of this target"
     if "=" in (spec.binary or "") or "upgrade-to" in spec.options:
         return "the nodes ran different binaries"
@@ -68,10 +68,12 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
     async def replay(run: RunContext) -> None:
         # Run in a thread so that the event loop can still handle Ctrl-C. Stopping the server then
         # ends the replay.
-        results.append(await asyncio.to_thread(_replay, run, record, recorded, found))
+        results.append(
+            await asyncio.to_thread(_replay_counterexamples, run, record, recorded, found)
+        )
 
     try:
-        fresh = Spec(target=_SINGLE_SERVER[spec.target], binary=spec.binary, nodes=1)
+        fresh = Spec(target=_SINGLE_SERVER_TARGETS[spec.target], binary=spec.binary, nodes=1)
         with tempfile.TemporaryDirectory(prefix="harness-replay-") as folder:
             parts = assemble(fresh, Path(folder) / "run")
             runner = Runner(parts, Run(Path(folder) / "run"), phases=(start, replay))
@@ -81,7 +83,7 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
     return results[0] if results else Replayed(skipped="the server for the replay crashed")
 
 
-def _replay(
+def _replay_counterexamples(
     run: RunContext, record: RunRecord, recorded: Recorded, found: SearchViolations
 ) -> Replayed:
     model = model_of_commands(record.target.version)

@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from harness.history.operations import NO_REPLY, OpType
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
-    CALLING,
     LIBRARIES_DATABASE,
     LIBRARIES_KEY,
+    SCRIPT_CALL_COMMANDS,
     may_raise,
 )
 from harness.redis.application.recording import scripts
@@ -34,7 +34,7 @@ from harness.redis.application.recording.replies import (
 )
 from harness.redis.application.recording.reply_matching import Exchange, Trace
 from harness.redis.application.recording.scripts import (
-    BY_TEXT,
+    EVAL_TO_EVALSHA,
     FLUSHALL,
     FUNCTION_CALLS,
     SCRIPTS,
@@ -54,14 +54,16 @@ from harness.redis.resp import Command, decode, error_text
 
 # Error codes that count as ordinary results: the server executed the command, and the model can
 # predict the error.
-_RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
+_RESULT_ERROR_CODES: Final = frozenset(
+    {"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"}
+)
 # Error codes with which the server refuses to run a command. If a script returns any other code,
 # the script itself may have produced it.
-_REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
+_REFUSAL_ERROR_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
 # Texts of errors with which a server refuses to execute a command that the model may know.
-_NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
+_NOT_EXECUTED_ERRORS: Final = ("ERR unknown command", "ERR Can't execute")
 # Errors with which a server rejects the arguments of a command before it changes anything.
-_BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
+_BAD_ARGUMENT_ERRORS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
 FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
 # Commands that affect all keys of a database. DEBUG POPULATE is treated the same way.
 DATABASE_WIDE_COMMANDS: Final = FLUSHES | {b"SWAPDB"}
@@ -71,10 +73,12 @@ WRITES_ALLOWED_ON_REPLICAS: Final = SCRIPTS | {b"PFCOUNT"}
 ANY: Final = b"(any key)"
 # A pseudo-key for traced scripts that used no key, because every operation needs a key group.
 NO_KEY: Final = b"(no key)"
-DATABASES: Final = 16  # The number of databases that Redis has by default.
-_WRITING_CALLS: Final = frozenset(name for name in CALLING if not name.endswith("_RO"))
+DEFAULT_DATABASE_COUNT: Final = 16  # The number of databases that Redis has by default.
+_WRITING_SCRIPT_CALLS: Final = frozenset(
+    name for name in SCRIPT_CALL_COMMANDS if not name.endswith("_RO")
+)
 # An argument of an unknown command is considered a possible key only up to this size.
-KEY_MAX: Final = 1024
+MAX_POSSIBLE_KEY_BYTES: Final = 1024
 # Commands that name no keys. The data model need not implement them.
 KEYLESS: Final = frozenset(
     b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
@@ -185,10 +189,10 @@ class OperationCollector:
         self.iterations = ScanTracker()
         self._server = server
         self._replies = ReplyConverter(server)
-        self._watches = count(1)
-        self._swept = count(1)
+        self._watch_numbers = count(1)
+        self._database_wide_op_numbers = count(1)
         # Operations with unknown commands, and their arguments that may be keys.
-        self._odd: list[tuple[RecordedOperation, set[tuple[int, bytes]]]] = []
+        self._unknown_command_ops: list[tuple[RecordedOperation, set[tuple[int, bytes]]]] = []
 
     # --- the commands of a session
 
@@ -208,7 +212,9 @@ class OperationCollector:
         operation = _new_operation(
             local_use, self._stored_args(sent, use, session, exchange), session, exchange
         )
-        self._finish(operation, exchange, "script" if exchange.name in SCRIPTS else "command")
+        self._add_with_outcome(
+            operation, exchange, "script" if exchange.name in SCRIPTS else "command"
+        )
         if use.f == "other":
             self._note_unknown_commands(operation, [sent])
             # A script that used SELECT gets an additional operation for each key in another
@@ -221,10 +227,12 @@ class OperationCollector:
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
         """Record a WATCH as a read with a unique number, by which its EXEC refers to it."""
-        number, names = str(next(self._watches)), exchange.words[1:]
+        number, names = str(next(self._watch_numbers)), exchange.words[1:]
         use = KeyUsage("read", self._key_numbers(session.database, names), False)
         args = ("WATCH", number, *map(to_history_arg, names))
-        self._finish(operation := _new_operation(use, args, session, exchange), exchange, "command")
+        self._add_with_outcome(
+            operation := _new_operation(use, args, session, exchange), exchange, "command"
+        )
         return Watch(number, operation.keys)
 
     def transaction(
@@ -282,7 +290,7 @@ class OperationCollector:
                 combined_use, ("EXEC", watch_numbers, tuple(stored_commands)), session, exchange
             )
             operation.at = at
-            self._finish(operation, exchange, "exec", [each.place for each in part])
+            self._add_with_outcome(operation, exchange, "exec", [each.place for each in part])
             if operation.f == "other":
                 self._note_unknown_commands(operation, [each.sent for each in part])
         for each in part:
@@ -327,7 +335,11 @@ class OperationCollector:
             if name == b"SELECT":
                 # In a trace, a failed SELECT looks like a successful one. So accept only the
                 # databases that exist by default.
-                if len(args) != 2 or not args[1].isdigit() or int(args[1]) >= DATABASES:
+                if (
+                    len(args) != 2
+                    or not args[1].isdigit()
+                    or int(args[1]) >= DEFAULT_DATABASE_COUNT
+                ):
                     return None
                 selected, f = int(args[1]), "other"
             elif name not in KEYLESS:
@@ -362,8 +374,8 @@ class OperationCollector:
             args = (name, b"%b#%d" % (args[1], number), *args[2:])
         elif name in SCRIPTS and len(args) > 1:
             sha = args[1].decode("latin-1").lower().replace("#", "?")
-            if name in BY_TEXT:
-                name, sha = BY_TEXT[name].encode(), self.scripts.learn(args[1])
+            if name in EVAL_TO_EVALSHA:
+                name, sha = EVAL_TO_EVALSHA[name].encode(), self.scripts.learn(args[1])
             self.scripts.used.add(sha)
             # The suffix `#n` links this call to its trace.
             if use.trace is not None:
@@ -396,8 +408,8 @@ class OperationCollector:
             self.operations.append(replace(operation, type="fail", error=shape_error))
             return True
         if name == SCAN:
-            place = session.node, sent.database
-            iteration = self.iterations.add_reply(place, args, reply, exchange.called)
+            node_and_database = session.node, sent.database
+            iteration = self.iterations.add_reply(node_and_database, args, reply, exchange.called)
             if iteration is None:
                 # The last SCAN completes the iteration, which is recorded as one read that spans
                 # all its commands.
@@ -409,7 +421,11 @@ class OperationCollector:
         return True
 
     def _record_keyless(
-        self, session: Session, exchange: Exchange, sent: SentCommand, place: int | None = None
+        self,
+        session: Session,
+        exchange: Exchange,
+        sent: SentCommand,
+        reply_index: int | None = None,
     ) -> bool:
         """Record a keyless command, and return whether it may have changed whole databases.
 
@@ -425,9 +441,9 @@ class OperationCollector:
             if name == b"SCRIPT" and len(args) == 3 and args[1].upper() == b"LOAD":
                 self.scripts.learn(args[2])
             elif name == b"FUNCTION" and len(args) > 1:
-                self._record_function_command(session, exchange, args, place)
+                self._record_function_command(session, exchange, args, reply_index)
             return False
-        if not _may_have_happened(exchange.reply, place):
+        if not _may_have_happened(exchange.reply, reply_index):
             return False
         databases = None if name == b"FLUSHALL" else frozenset({sent.database})
         swapped = [int(arg) for arg in args[1:] if arg.isdigit()] if name == b"SWAPDB" else []
@@ -438,7 +454,11 @@ class OperationCollector:
                 return False
         use = KeyUsage("write" if name in FLUSHES else "other", (), True, True)
         # Each key group gets a copy of this operation; the number identifies the original.
-        numbered = to_history_arg(name), f"#{next(self._swept)}", *map(str, swapped)
+        numbered = (
+            to_history_arg(name),
+            f"#{next(self._database_wide_op_numbers)}",
+            *map(str, swapped),
+        )
         operation = _new_operation(use, numbered, session, exchange)
         operation.at = sent.at
         self.sweeps.append(DatabaseWideOp(operation, databases))
@@ -446,18 +466,20 @@ class OperationCollector:
         # received the reply.
         if name in FLUSHES:
             self.operations.append(operation)
-        operation.type, operation.error, _ = _outcome(exchange, "command", writes=True)
+        operation.type, operation.error, _ = _classify_reply(exchange, "command", writes=True)
         operation.reply = "OK"
         return operation.type != "fail"
 
     def _record_function_command(
-        self, session: Session, exchange: Exchange, args: Command, place: int | None
+        self, session: Session, exchange: Exchange, args: Command, reply_index: int | None
     ) -> None:
         """Record a FUNCTION command that changes or lists the libraries."""
         action = args[1].upper()
-        if action in scripts.CHANGING and _may_have_happened(exchange.reply, place):
+        if action in scripts.LIBRARY_CHANGING_SUBCOMMANDS and _may_have_happened(
+            exchange.reply, reply_index
+        ):
             change = scripts.library_change(args)
-            use = KeyUsage("other" if change is None else "write", self._libraries(), True, True)
+            use = KeyUsage("other" if change is None else "write", self._library_keys(), True, True)
             operation = _new_operation(
                 use, change or ("FUNCTION", to_history_arg(action)), session, exchange
             )
@@ -470,16 +492,16 @@ class OperationCollector:
                 self.scripts.loads.append(scripts.LibraryLoad(period, sha, functions))
             elif action == b"RESTORE":
                 self.scripts.loads.append(scripts.LibraryLoad(period, None, None))
-        elif tuple(map(bytes.upper, args)) == scripts.LISTING and place is None:
+        elif tuple(map(bytes.upper, args)) == scripts.LISTING and reply_index is None:
             reply = scripts.parse_function_list(exchange.reply and decode(exchange.reply))
             if reply is not None:
-                use = KeyUsage("read", self._libraries(), False)
+                use = KeyUsage("read", self._library_keys(), False)
                 operation = _new_operation(
                     use, tuple(map(to_history_arg, scripts.LISTING)), session, exchange
                 )
                 self.operations.append(replace(operation, reply=reply))
 
-    def _libraries(self) -> tuple[int, ...]:
+    def _library_keys(self) -> tuple[int, ...]:
         """Return the number of the pseudo-key that represents the function libraries, as a key
         list."""
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
@@ -496,25 +518,29 @@ class OperationCollector:
 
     # --- outcomes
 
-    def _finish(
-        self, operation: RecordedOperation, exchange: Exchange, form: Form, kept: Sequence[int] = ()
+    def _add_with_outcome(
+        self,
+        operation: RecordedOperation,
+        exchange: Exchange,
+        form: Form,
+        result_indexes: Sequence[int] = (),
     ) -> None:
         """Add an operation and set its outcome from the reply.
 
         For a transaction, `result_indexes` selects the operation's results from the reply to EXEC.
         """
         self.operations.append(operation)
-        operation.type, operation.error, is_result = _outcome(
+        operation.type, operation.error, is_result = _classify_reply(
             exchange, form, writes=operation.writes
         )
         if form == "script" and operation.writes and not is_result and exchange.reply is not None:
-            is_result = self._settle_script_error(
+            is_result = self._resolve_script_error(
                 operation, exchange, error_text(exchange.reply) or ""
             )
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             # A single command that returns an error has no effect, unless its outcome is unknown.
             operation.writes = operation.writes and operation.type == "info"
-            if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
+            if operation.f == "other" and exchange.reply.startswith(_BAD_ARGUMENT_ERRORS):
                 operation.type, operation.error = "fail", error_text(exchange.reply)
         if not is_result or exchange.reply is None or operation.f == "other":
             return
@@ -527,18 +553,18 @@ class OperationCollector:
         if (shape_error := reply_shape_error(exchange.name, reply, exchange.reply)) is not None:
             operation.type, operation.error = "info" if operation.writes else "fail", shape_error
             return
-        if reply is not None and len(reply) <= kept[-1]:
+        if reply is not None and len(reply) <= result_indexes[-1]:
             operation.f = "other"  # the replies cannot be matched with the commands
             return
         if reply is not None:
             commands = operation.words[2]
             reply = [
                 to_resp2_shape(command[0].upper().encode(), reply[i])
-                for i, command in zip(kept, commands, strict=True)
+                for i, command in zip(result_indexes, commands, strict=True)
             ]
         operation.reply = self._server.reply_to(operation.f, operation.words, reply)
 
-    def _settle_script_error(
+    def _resolve_script_error(
         self, operation: RecordedOperation, exchange: Exchange, error: str
     ) -> bool:
         """Set the outcome of a possibly writing script whose error looks like a server's rejection.
@@ -550,12 +576,14 @@ class OperationCollector:
         Returns:
             Whether the error is the script's own result.
         """
-        is_unknown_command = error.startswith(_NOT_DONE)
+        is_unknown_command = error.startswith(_NOT_EXECUTED_ERRORS)
         start = b" ".join(error.encode().split()[: 2 if is_unknown_command else 1])
-        is_own = may_raise(start, self.scripts.sources(exchange.words), exchange.words[3:])
-        if is_own and exchange.traces:
+        script_may_raise = may_raise(
+            start, self.scripts.sources(exchange.words), exchange.words[3:]
+        )
+        if script_may_raise and exchange.traces:
             operation.type, operation.error = "ok", None
-        elif is_own or exchange.traces:
+        elif script_may_raise or exchange.traces:
             operation.type, operation.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
         return operation.type == "ok"
 
@@ -565,20 +593,25 @@ class OperationCollector:
         self, operation: RecordedOperation, commands: Sequence[SentCommand]
     ) -> None:
         """Remember the arguments of an unmodelled operation, because any of them may be a key."""
-        args = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
-        self._odd.append((operation, args))
+        args = {
+            (each.database, w)
+            for each in commands
+            for w in each.words
+            if len(w) <= MAX_POSSIBLE_KEY_BYTES
+        }
+        self._unknown_command_ops.append((operation, args))
 
     def resolve_unknown_commands(self) -> None:
         """Resolve the keys of unknown commands, and find the scripts that cannot be replayed.
 
         An argument of an unknown command counts as a key if another command used it as a key.
         """
-        for operation, args in self._odd:
+        for operation, args in self._unknown_command_ops:
             extra_keys = {self.keys.known(*each) for each in args} - {None, *operation.keys}
             all_keys = [*operation.keys, *sorted(key for key in extra_keys if key is not None)]
             database = self.keys.names[all_keys[0]][0] if all_keys else 0
             operation.keys = tuple(key for key in all_keys if self.keys.names[key][0] == database)
-        self._odd.clear()
+        self._unknown_command_ops.clear()
         self.scripts.find_libraries()
         wildcard_keys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
         databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
@@ -611,7 +644,7 @@ class OperationCollector:
         return [
             command
             for command in commands_in(operation.words)
-            if command[0] in _WRITING_CALLS
+            if command[0] in _WRITING_SCRIPT_CALLS
             and len(command) > 1
             and not self.scripts.is_traced(command)
         ]
@@ -694,7 +727,7 @@ def _new_operation(
     )  # fmt: skip
 
 
-def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
+def _may_have_happened(reply: bytes | None, reply_index: int | None) -> bool:
     """Return whether a command may have had an effect.
 
     For a command in a transaction, `reply` is the reply to EXEC (nil if the transaction was
@@ -703,12 +736,14 @@ def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
     if reply is None:
         return True
     result = decode(reply)
-    if place is not None and type(result) is list:
-        result = result[place] if place < len(result) else b""
+    if reply_index is not None and type(result) is list:
+        result = result[reply_index] if reply_index < len(result) else b""
     return result is not None and type(result) is not dict
 
 
-def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, str | None, bool]:
+def _classify_reply(
+    exchange: Exchange, form: Form, *, writes: bool
+) -> tuple[OpType, str | None, bool]:
     """Classify the reply to a command.
 
     Returns:
@@ -721,9 +756,13 @@ def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, s
     if error is None:
         return "ok", None, True
     code = error.partition(" ")[0]
-    if error.startswith(_NOT_DONE):
+    if error.startswith(_NOT_EXECUTED_ERRORS):
         return "fail", error[:100], False
-    if code in _RESULTS if form == "command" else form == "script" and code not in _REFUSALS:
+    if (
+        code in _RESULT_ERROR_CODES
+        if form == "command"
+        else form == "script" and code not in _REFUSAL_ERROR_CODES
+    ):
         return "ok", None, True
     type, text = outcome_of(rx.ResponseError(error), read=not writes, form=form)
     return type, text, False

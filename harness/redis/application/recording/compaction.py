@@ -30,10 +30,10 @@ from harness.redis.application.recording.values import (
 # and long replies occur in many operations. As separate objects they would take most of the memory
 # of a check, so equal values share one object.
 
-_MAX_NUMBERS: Final = 1000
+_MAX_INTERNED_NUMBERS: Final = 1000
 # Replies of at least this many bytes are cached, so that a repeated reply is decoded only once.
 _LONG_REPLY_BYTES: Final = 500
-_Text = msgspec.Raw
+_RawJson = msgspec.Raw
 
 
 class _RawOperation(msgspec.Struct):
@@ -42,7 +42,7 @@ class _RawOperation(msgspec.Struct):
     The value has the form (key group, (arguments, reply, request time, reply time)).
     """
 
-    value: tuple[_Text, tuple[_Text, _Text, _Text, _Text]]
+    value: tuple[_RawJson, tuple[_RawJson, _RawJson, _RawJson, _RawJson]]
 
 
 _decoder = msgspec.json.Decoder(Op)
@@ -54,13 +54,15 @@ class InterningDecoder:
 
     def __init__(self) -> None:
         # The invocation in flight for each process.
-        self._open: dict[int | str, Op] = {}
+        self._invocations: dict[int | str, Op] = {}
         self._replies: dict[bytes, Any] = {}  # long replies, by digest
         self._numbers: dict[int, int] = {}  # recent times and process numbers
 
     def decode(self, line: bytes) -> Op:
         """Return the operation in a line. Raises `msgspec.MsgspecError`."""
-        op = _decoder.decode(line) if len(line) < _LONG_REPLY_BYTES else self._decode_long(line)
+        op = (
+            _decoder.decode(line) if len(line) < _LONG_REPLY_BYTES else self._decode_long_line(line)
+        )
         op.f = intern(op.f)
         if op.node is not None:
             op.node = intern(op.node)
@@ -68,7 +70,7 @@ class InterningDecoder:
             self._intern(op)
         return op
 
-    def _decode_long(self, line: bytes) -> Op:
+    def _decode_long_line(self, line: bytes) -> Op:
         """Decode a long line, reusing the decoded reply if the same reply occurred before."""
         try:
             reply_json = bytes(_raw_decoder.decode(line).value[1][1])
@@ -94,7 +96,7 @@ class InterningDecoder:
         command[2:] = map(self._intern_number, command[2:])
         if op.type == "invoke":
             op.process = self._intern_number(op.process)
-            self._open[op.process] = op
+            self._invocations[op.process] = op
             if type(op.value[0]) is str:
                 op.value[0] = intern(op.value[0])
             args = command[0]
@@ -102,7 +104,7 @@ class InterningDecoder:
                 if type(arg) is str and len(arg) < MAX_INTERNED_CHARS:
                     args[i] = intern(arg)
             return
-        invocation = self._open.pop(op.process, None)
+        invocation = self._invocations.pop(op.process, None)
         if invocation is not None and invocation.value[1][0] == op.value[1][0]:
             op.process = invocation.process
             op.value[0] = invocation.value[0]
@@ -110,7 +112,7 @@ class InterningDecoder:
 
     def _intern_number(self, number: Any) -> Any:
         """Return the same object for a number that occurred recently."""
-        if len(self._numbers) > _MAX_NUMBERS:
+        if len(self._numbers) > _MAX_INTERNED_NUMBERS:
             self._numbers.clear()
         return self._numbers.setdefault(number, number)
 
@@ -133,7 +135,7 @@ def _has_command(op: Op) -> bool:
 # same way.
 
 # Matches a JSON string that is long enough to be a long argument.
-_MAY_BE_LONG: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (MAX_INLINE_VALUE_BYTES + 1))
+_LONG_JSON_STRING: Final = re.compile(rb'"(?:[^"\\]|\\.){%d}' % (MAX_INLINE_VALUE_BYTES + 1))
 
 
 def remove_long_values(path: Path, server: Server) -> int:
@@ -150,7 +152,7 @@ def remove_long_values(path: Path, server: Server) -> int:
             for line in source:
                 op = (
                     _without_long_values(line, server, scripts)
-                    if _MAY_BE_LONG.search(line)
+                    if _LONG_JSON_STRING.search(line)
                     else None
                 )
                 count += op is not None and op.type == "invoke"

@@ -53,11 +53,15 @@ _VALUE_READS: Final[Mapping[bytes, Command]] = {
     b"+vectorset\r\n": (b"VRANGE", b"-", b"+"),
 }
 # Commands that are skipped, without an error, on servers that do not implement them.
-_OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"})
+_OPTIONAL_COMMANDS: Final = frozenset(
+    {b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"}
+)
 # The commands whose replies may require further reads; see `_next_reads`.
-_REVEALING: Final = frozenset({b"TYPE", b"VCARD", b"VRANGE", b"VRANDMEMBER", b"HGETALL", b"XINFO"})
-_ERROR: Final = ord("-")
-_UNKNOWN: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
+_COMMANDS_WITH_FOLLOW_UPS: Final = frozenset(
+    {b"TYPE", b"VCARD", b"VRANGE", b"VRANDMEMBER", b"HGETALL", b"XINFO"}
+)
+_ERROR_TYPE_BYTE: Final = ord("-")
+_UNKNOWN_COMMAND_ERRORS: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
 
 
 def read_all(
@@ -109,37 +113,37 @@ def _next_reads(
         if type(count := decode(reply)) is int:
             yield b"VRANDMEMBER", key, b"%d" % count
     elif command[0] in (b"VRANGE", b"VRANDMEMBER"):
-        for element in _array(decode(reply)):
+        for element in _array_elements(decode(reply)):
             if type(element) is bytes:
                 yield b"VEMB", key, element
                 yield b"VGETATTR", key, element
     elif command[0] == b"HGETALL" and b"HPTTL" not in unsupported:
-        fields = [field for field in _array(decode(reply))[::2] if type(field) is bytes]
+        fields = [field for field in _array_elements(decode(reply))[::2] if type(field) is bytes]
         for start in range(0, len(fields), FIELDS_PER_HPTTL):
             field_batch = fields[start : start + FIELDS_PER_HPTTL]
             yield b"HPTTL", key, b"FIELDS", b"%d" % len(field_batch), *field_batch
     elif command[:2] == (b"XINFO", b"GROUPS"):
-        for group in map(_array, _array(decode(reply))):
-            group_name, pending = _field(group, b"name"), _field(group, b"pending")
+        for group in map(_array_elements, _array_elements(decode(reply))):
+            group_name, pending = _map_field(group, b"name"), _map_field(group, b"pending")
             if type(group_name) is bytes and type(pending) is int:
                 # Request one more entry than exists, so that the reply shows that it is complete.
                 yield b"XPENDING", key, group_name, b"-", b"+", b"%d" % (pending + 1)
                 yield b"XINFO", b"CONSUMERS", key, group_name
 
 
-def _array(reply: Any) -> list[Any]:
+def _array_elements(reply: Any) -> list[Any]:
     """Return the elements of an array reply, or an empty list if a faulty server sent another
     type."""
     return reply if type(reply) is list else []
 
 
-def _field(pairs: Sequence[Any], name: bytes) -> Any:
+def _map_field(pairs: Sequence[Any], name: bytes) -> Any:
     """Return the value of a field in a flat list of names and values; None if it is missing."""
     return next((pairs[i + 1] for i in range(0, len(pairs) - 1, 2) if pairs[i] == name), None)
 
 
 def _is_error(reply: bytes) -> bool:
-    return reply[0] == _ERROR
+    return reply[0] == _ERROR_TYPE_BYTE
 
 
 def _error_text(error: bytes) -> str:
@@ -158,7 +162,7 @@ class _FinalReader:
         self, database: int, names: Sequence[bytes]
     ) -> Generator[Batch, None, dict[bytes, str]]:
         """Read keys of a database; return the errors by key."""
-        (select_reply,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
+        (select_reply,) = yield from self._send_pipeline([(b"SELECT", b"%d" % database)])
         # A MOVE or COPY to a nonexistent database must have failed, so there is nothing to read.
         if select_reply.startswith(_NO_SUCH_DATABASE):
             return {}
@@ -168,7 +172,7 @@ class _FinalReader:
         errors: dict[bytes, str] = {}
         keys = dict.fromkeys(names)
         if ANY in keys:
-            (keys_reply,) = yield from self._pipeline([(b"KEYS", b"*")])
+            (keys_reply,) = yield from self._send_pipeline([(b"KEYS", b"*")])
             if type(listed_keys := decode(keys_reply)) is list:
                 keys.update((key, None) for key in listed_keys if type(key) is bytes)
             else:
@@ -178,17 +182,19 @@ class _FinalReader:
             for key in keys
             if key != ANY
         )
-        yield from self._read(initial_reads, errors)
+        yield from self._read_with_follow_ups(initial_reads, errors)
         return errors
 
-    def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Batch]:
+    def _read_with_follow_ups(
+        self, reads: Iterable[Read], errors: dict[bytes, str]
+    ) -> Iterator[Batch]:
         """Send reads in pipelines, each followed by the further reads that its replies require.
 
         The first error for each key is stored in `errors`.
         """
         supported_reads = (read for read in reads if read[1][0] not in self._unsupported)
         while batch := list(islice(supported_reads, PIPELINE_SIZE)):
-            replies = yield from self._pipeline([command for _, command in batch])
+            replies = yield from self._send_pipeline([command for _, command in batch])
             follow_ups: list[Read] = []
             for (key, command), reply in zip(batch, replies, strict=True):
                 if _is_error(reply):
@@ -196,12 +202,12 @@ class _FinalReader:
                         self._unsupported.add(command[0])
                     else:
                         errors.setdefault(key, _error_text(reply))
-                elif command[0] in _REVEALING:
+                elif command[0] in _COMMANDS_WITH_FOLLOW_UPS:
                     for follow_up in _next_reads(key, command, reply, self._unsupported):
                         follow_ups.append((key, follow_up))
-            yield from self._read(follow_ups, errors)
+            yield from self._read_with_follow_ups(follow_ups, errors)
 
-    def _pipeline(self, commands: Sequence[Command]) -> Generator[Batch, None, list[bytes]]:
+    def _send_pipeline(self, commands: Sequence[Command]) -> Generator[Batch, None, list[bytes]]:
         """Send commands, yield their frames and return the raw replies.
 
         Frames are yielded after the last reply, so the consumer's work does not lengthen the
@@ -230,4 +236,4 @@ class _FinalReader:
 
 
 def _is_unsupported(command: Command, reply: bytes) -> bool:
-    return reply.startswith(_UNKNOWN) and command[0] in _OPTIONAL
+    return reply.startswith(_UNKNOWN_COMMAND_ERRORS) and command[0] in _OPTIONAL_COMMANDS

@@ -30,12 +30,12 @@ PORT: Final = 7  # the connection's source port as the server sees it, in decima
 BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
-_HEAD: Final = struct.Struct("<BIQI")
+_HEADER: Final = struct.Struct("<BIQI")
 # The size of the header fields that all frames of a batch share: kind, connection and time.
-_SHARED_BYTES: Final = 13
-_SPLIT_HEAD: Final = struct.Struct(f"<{_SHARED_BYTES}sI")
-HEAD_BYTES: Final = _HEAD.size
-_CHUNK: Final = 1 << 16
+_HEADER_PREFIX_BYTES: Final = 13
+_HEADER_PREFIX_AND_SIZE: Final = struct.Struct(f"<{_HEADER_PREFIX_BYTES}sI")
+HEAD_BYTES: Final = _HEADER.size
+_READ_CHUNK_BYTES: Final = 1 << 16
 
 
 class Frame(msgspec.Struct, frozen=True, gc=False):
@@ -82,14 +82,14 @@ def write(file: IO[bytes], frame: Frame) -> None:
 
 def write_batch(file: IO[bytes], batch: Batch) -> None:
     """Append the frames of a batch to a file."""
-    kind, connection, time, pack = batch.kind, batch.connection, batch.time, _HEAD.pack
+    kind, connection, time, pack = batch.kind, batch.connection, batch.time, _HEADER.pack
     file.write(b"".join([pack(kind, connection, time, len(data)) + data for data in batch.data]))
 
 
 def data_at(file: IO[bytes], at: int) -> bytes:
     """Return the data of the frame at the file offset `at`."""
     file.seek(at)
-    return file.read(_HEAD.unpack(file.read(_HEAD.size))[3])
+    return file.read(_HEADER.unpack(file.read(_HEADER.size))[3])
 
 
 def read(path: Path) -> Iterator[Frame]:
@@ -105,18 +105,18 @@ def read_batches(path: Path) -> Iterator[Batch]:
     """
     try:
         with path.open("rb") as file:
-            yield from _batches(path, file)
+            yield from _parse_batches(path, file)
     except OSError as e:
         raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
 
 
-def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
-    chunk, offset, chunk_offset, unpack = b"", 0, 0, _SPLIT_HEAD.unpack_from
+def _parse_batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
+    chunk, offset, chunk_offset, unpack = b"", 0, 0, _HEADER_PREFIX_AND_SIZE.unpack_from
     while True:
         size, chunk_size = 0, len(chunk)
         last_header_offset = chunk_size - HEAD_BYTES
         while offset <= last_header_offset:
-            kind, connection, time, size = _HEAD.unpack_from(chunk, offset)
+            kind, connection, time, size = _HEADER.unpack_from(chunk, offset)
             if not OPENED <= kind <= PORT:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
@@ -125,7 +125,7 @@ def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
             data = []
             # Frames belong to one batch as long as their kind, connection and time are equal, which
             # one comparison of the raw bytes tests.
-            prefix = batch_prefix = chunk[offset : offset + _SHARED_BYTES]
+            prefix = batch_prefix = chunk[offset : offset + _HEADER_PREFIX_BYTES]
             while prefix == batch_prefix and (end := offset + HEAD_BYTES + size) <= chunk_size:
                 data.append(chunk[end - size : end])
                 offset = end
@@ -137,7 +137,7 @@ def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
                 break
             yield Batch(kind, connection, time, data)
             size = 0
-        next_chunk = file.read(max(_CHUNK, size))
+        next_chunk = file.read(max(_READ_CHUNK_BYTES, size))
         if not next_chunk:
             return
         chunk_offset += offset

@@ -15,7 +15,7 @@ from harness.redis.resp import Command
 
 LISTING: Final = frozenset({b"DBSIZE", b"KEYS", b"RANDOMKEY", b"WAIT"})
 SCAN: Final = b"SCAN"
-_BEGIN: Final = b"0"  # the cursor that starts and ends an iteration
+_INITIAL_CURSOR: Final = b"0"  # the cursor that starts and ends an iteration
 
 
 class ScanIteration(msgspec.Struct):
@@ -55,14 +55,14 @@ class ScanTracker:
             called: When the command was sent.
         """
         options = args[2:]
-        new_iteration = ScanIteration(called, []) if args[1] == _BEGIN else None
+        new_iteration = ScanIteration(called, []) if args[1] == _INITIAL_CURSOR else None
         iteration = new_iteration or self._open.pop((place, options, args[1]), None)
         if iteration is None:  # the iteration's first SCAN was not recorded
             return None
         cursor, names = reply
         iteration.names += names
         iteration.replies += 1
-        if cursor == _BEGIN:
+        if cursor == _INITIAL_CURSOR:
             return iteration
         self._open[place, options, cursor] = iteration
         return None

@@ -27,27 +27,27 @@ class MemoryBudget:
 
     def __init__(self, max_bytes: int) -> None:
         self.operations = max_bytes // (_COMMAND_BYTES + 6 * _LINE_BYTES)
-        self._left = max_bytes
-        self._long: set[int] = set()  # The hashes of the long replies so far.
+        self._bytes_left = max_bytes
+        self._long_reply_hashes: set[int] = set()  # The hashes of the long replies so far.
 
     def charge(self, batch: Batch) -> int:
         """Subtract the memory that a batch needs; return how many of its frames fit."""
         for index, data in enumerate(batch.data):
             if batch.kind == REQUEST:
-                self._left -= _COMMAND_BYTES + _LINE_BYTES * data.count(b"\r\n")
-            elif batch.kind == REPLY and not self._is_shared(data):
-                self._left -= _LINE_BYTES * data.count(b"\r\n")
-            if self._left < 0:
+                self._bytes_left -= _COMMAND_BYTES + _LINE_BYTES * data.count(b"\r\n")
+            elif batch.kind == REPLY and not self._is_repeated_long_reply(data):
+                self._bytes_left -= _LINE_BYTES * data.count(b"\r\n")
+            if self._bytes_left < 0:
                 return index
         return len(batch.data)
 
-    def _is_shared(self, reply: bytes) -> bool:
+    def _is_repeated_long_reply(self, reply: bytes) -> bool:
         """Return whether a long reply occurred before.
 
         Equal long replies share one object in memory.
         """
         if len(reply) < MIN_CACHED_REPLY_BYTES:
             return False
-        known = hash(reply) in self._long
-        self._long.add(hash(reply))
+        known = hash(reply) in self._long_reply_hashes
+        self._long_reply_hashes.add(hash(reply))
         return known

@@ -37,7 +37,7 @@ SCRIPT_CALLS: Final = frozenset(
 # Matches one line of MONITOR output. The groups are the time, a command that a script executed, the
 # client's port, the arguments (only of a script call or a PING), and the marker GAP or CLOSED. The
 # literal prefix makes the search for the next line fast.
-_LINE: Final = re.compile(
+_MONITOR_LINE: Final = re.compile(
     rb"\n\+(?:(\d++\.\d++) \[\d++ (?:lua\] ([^\r]*)|[^ ]*:(\d++)\] "
     rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|)|(gap|closed))'
 )
@@ -53,16 +53,16 @@ class _ScriptCall:
         continued_ns: The time until which the output after the call is known to have no gap.
     """
 
-    def __init__(self, arguments: bytes, time_ns: int, stretch: list[int]) -> None:
+    def __init__(self, arguments: bytes, time_ns: int, gap_free_until: list[int]) -> None:
         self.arguments = arguments
         self.time_ns = time_ns
         self.commands: list[bytes] = []
         self.ended = False
-        self._stretch = stretch
+        self._gap_free_until = gap_free_until
 
     @property
     def continued_ns(self) -> int:
-        return self._stretch[0]
+        return self._gap_free_until[0]
 
 
 class _UnmatchedLines(NamedTuple):
@@ -89,10 +89,10 @@ class _MonitorOutput:
         self.has_traces = True
         self.read_ns = -1
         self._file, self._offset_ns = file, offset_ns
-        self._rest = b""
+        self._partial_line = b""
         # The time of the latest line since the last gap. It is in a list so that script calls can
         # share it and see later updates.
-        self._stretch = [-1]
+        self._gap_free_until = [-1]
         self._script: _ScriptCall | None = None
 
     def client(self, port: bytes) -> _UnmatchedLines:
@@ -113,11 +113,11 @@ class _MonitorOutput:
 
     def _read_chunk(self, now_ns: int) -> None:
         self._drop_unrecorded_clients(now_ns)
-        more = self._file.read(max(CHUNK_BYTES, len(self._rest)))
+        more = self._file.read(max(CHUNK_BYTES, len(self._partial_line)))
         if not more:
             self.read_ns = END_NS
             return
-        lines, _, self._rest = (self._rest + more).rpartition(b"\n")
+        lines, _, self._partial_line = (self._partial_line + more).rpartition(b"\n")
         self._parse_lines(b"\n" + lines)
 
     def _drop_unrecorded_clients(self, time_ns: int) -> None:
@@ -129,17 +129,17 @@ class _MonitorOutput:
 
     def _parse_lines(self, lines: bytes) -> None:
         clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
-        for seconds, script_command, port, arguments, marker in _LINE.findall(lines):
+        for seconds, script_command, port, arguments, marker in _MONITOR_LINE.findall(lines):
             if marker:
                 if self._script is not None:
                     self._script.ended = marker == b"closed"
-                self._stretch, self._script = [-1], None
+                self._gap_free_until, self._script = [-1], None
                 continue
             timestamp_ns = int(float(seconds) * 1e9) - offset_ns
             # Commands within one microsecond have equal timestamps. Make the times strictly
             # increasing to preserve their order.
             time_ns = timestamp_ns if timestamp_ns > time_ns else time_ns + 1
-            self._stretch[0] = time_ns
+            self._gap_free_until[0] = time_ns
             if script_command:
                 # Some server versions show FCALL after the commands that it executed, so their
                 # traces cannot be trusted.
@@ -161,7 +161,7 @@ class _MonitorOutput:
             if self._script is not None:
                 self._script.ended, self._script = True, None
             if arguments:
-                self._script = _ScriptCall(arguments, time_ns, self._stretch)
+                self._script = _ScriptCall(arguments, time_ns, self._gap_free_until)
                 client.scripts.append(self._script)
         self.read_ns = time_ns
 
@@ -203,12 +203,12 @@ class MonitoredConnection:
         after `executed_ns`.
         """
         self._output.read_past(exchange.returned)
-        traces = [self._trace(exchange, call) for call in calls]
+        traces = [self._take_trace(exchange, call) for call in calls]
         if not self._output.has_traces or None in traces:
             return None
         return [trace for trace in traces if trace is not None]
 
-    def _trace(self, exchange: Exchange, call: Command) -> Trace | None:
+    def _take_trace(self, exchange: Exchange, call: Command) -> Trace | None:
         """Consume the MONITOR lines of one script call; return its trace, or None if it is
         uncertain."""
         scripts, earliest = self._scripts, exchange.called - RESOLUTION_NS

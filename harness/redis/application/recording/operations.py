@@ -46,7 +46,7 @@ MAX_LAG_NS: Final = 500_000_000  # how long the streaming check waits for a late
 Calls = Counter[tuple[str, bytes]]  # Counts of commands, by (node, command name).
 # Produces the frames of the final read, given the written (database, key) pairs and a connection
 # number.
-Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
+FinalRead = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
 
 
 def no_final_read(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[Batch]:
@@ -85,28 +85,28 @@ class _Connection:
         monitored: The connection's lines in the MONITOR output, if its node was monitored.
     """
 
-    def __init__(self, session: Session, connections: _RecordingReader) -> None:
+    def __init__(self, session: Session, reader: _RecordingReader) -> None:
         self.conversation = ReplyMatcher(self._on_exchange)
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
-        self._session, self._all = session, connections
-        self._operations = connections.collected.operations
-        self._check = None if connections.sampler is None else connections.sampler.check
+        self._session, self._reader = session, reader
+        self._operations = reader.collected.operations
+        self._check = None if reader.sampler is None else reader.sampler.check
         # Operations whose replies the application has not received yet, with the reply's number.
-        self._unheard: deque[tuple[int, RecordedOperation]] = deque()
+        self._undelivered: deque[tuple[int, RecordedOperation]] = deque()
         self._queued_scripts: list[Command] = []
 
     def mark_delivered(self, replies: int) -> None:
         """Record that the application has received the first `replies` replies."""
-        while self._unheard and self._unheard[0][0] <= replies:
-            self._unheard.popleft()
+        while self._undelivered and self._undelivered[0][0] <= replies:
+            self._undelivered.popleft()
 
     def end(self) -> None:
         """Finish the pending commands, and mark the replies that the application never received."""
-        self.conversation.ended()
-        for _, recorded in self._unheard:
+        self.conversation.on_close()
+        for _, recorded in self._undelivered:
             recorded.heard = False
-        self._unheard.clear()
+        self._undelivered.clear()
         if self.monitored is not None:
             self.monitored.close()
 
@@ -114,7 +114,7 @@ class _Connection:
         reply, monitored = exchange.reply, self.monitored
         if reply is None:
             executed_ns, exchange.returned = exchange.returned, self.time
-            self._all.unanswered[self._session.node, exchange.name] += 1
+            self._reader.unanswered[self._session.node, exchange.name] += 1
         elif monitored is None:
             executed_ns = exchange.returned
         else:
@@ -125,12 +125,12 @@ class _Connection:
             self._check.executed_ns = executed_ns
         # Successful commands are counted only for runs against existing servers.
         elif reply is not None and reply[0] not in b"-!":
-            self._all.executed[self._session.node, exchange.name] += 1
+            self._reader.executed[self._session.node, exchange.name] += 1
         recorded = self._operations
         previous_count = len(recorded)
         self._session.process_exchange(exchange)
         if len(recorded) > previous_count and reply is not None:
-            self._unheard.extend((exchange.number, each) for each in recorded[previous_count:])
+            self._undelivered.extend((exchange.number, each) for each in recorded[previous_count:])
 
     def _attach_script_traces(self, monitored: MonitoredConnection, exchange: Exchange) -> None:
         """Attach the MONITOR traces to a script call, or to the EXEC that runs queued script
@@ -171,7 +171,7 @@ class _RecordingReader:
         self.executed: Calls = Counter()
         self.unanswered: Calls = Counter()
         self.until: int | None = None
-        self.is_cut: int | None = None
+        self.truncated_at: int | None = None
         self._monitor = monitor
         self._open: dict[int, _Connection] = {}
         self._at = 0  # file offset of the next frame
@@ -182,8 +182,8 @@ class _RecordingReader:
         it."""
         return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
 
-    def read(self, path: Path, most_bytes: int) -> None:
-        budget, retained = MemoryBudget(most_bytes), self.collected.operations
+    def read(self, path: Path, max_bytes: int) -> None:
+        budget, retained = MemoryBudget(max_bytes), self.collected.operations
         for batch in frames.read_batches(path):
             if self.sampler is None:
                 frames_in_budget = budget.charge(batch)
@@ -206,7 +206,7 @@ class _RecordingReader:
         offset, kind, time = self._at, batch.kind, batch.time
         connection = self._open.get(batch.connection)
         if kind == REQUEST and connection is not None:
-            connection.time, add_request = time, connection.conversation.asked
+            connection.time, add_request = time, connection.conversation.on_request
             self.commands += len(batch.data)
             for data, args in zip(batch.data, unpack_all(batch.data), strict=True):
                 if args:
@@ -230,7 +230,7 @@ class _RecordingReader:
         kind, connection = batch.kind, self._open.get(batch.connection)
         if connection is None:  # the connection is either new or no longer tracked
             if kind == frames.OPENED:
-                self._begin(batch, data.decode())
+                self._open_connection(batch, data.decode())
             return
         connection.time = batch.time
         if kind == DELIVERED:
@@ -255,7 +255,7 @@ class _RecordingReader:
                 until = max(self._monitor.earliest_unanswered_ns(now_ns), now_ns - MAX_LAG_NS)
             self.sampler.check.execute_until(until)
 
-    def _begin(self, batch: Batch, node: str) -> None:
+    def _open_connection(self, batch: Batch, node: str) -> None:
         self.opened[batch.connection] = batch.time, node
         session = Session(batch.connection, node, self.sampler or self.collected)
         self._open[batch.connection] = _Connection(session, self)
@@ -271,7 +271,7 @@ class _RecordingReader:
     def truncate_at(self, time: int) -> None:
         """Record that the memory limit was reached at `time`, so that later operations are
         ignored."""
-        self.is_cut = time
+        self.truncated_at = time
         self.until = time if self.until is None else self.until
 
     def end(self) -> None:
@@ -289,7 +289,7 @@ def operations(
     primaries: Primaries = (),
     said: Sequence[NodeRole] = (),
     whole: bool = False,
-    last: Last = no_final_read,
+    last: FinalRead = no_final_read,
     most_bytes: int = MAX_BYTES,
     monitor: Callable[[], Monitor | None] = lambda: None,
     check: StreamingCheck | None = None,
@@ -316,38 +316,36 @@ def operations(
     """
 
     def read(check: StreamingCheck | None) -> _RecordingReader:
-        connections = _RecordingReader(server, monitor(), check, commands)
-        connections.read(path, most_bytes)
-        return read(None) if connections.must_restart else connections
+        reader = _RecordingReader(server, monitor(), check, commands)
+        reader.read(path, most_bytes)
+        return read(None) if reader.must_restart else reader
 
-    connections = read(check)
+    reader = read(check)
     # Operations after a truncation are not checked, so a final read would be useless then.
-    if connections.until is None:
-        _append_final_read(path, connections, last)
-    connections.end()
-    if connections.sampler is not None:
-        check = connections.sampler.check
-        if check.finish() or connections.must_restart:
-            connections = read(None if connections.must_restart else check)
-            connections.end()
-    collected, sampler = connections.collected, connections.sampler
+    if reader.until is None:
+        _append_final_read(path, reader, last)
+    reader.end()
+    if reader.sampler is not None:
+        check = reader.sampler.check
+        if check.finish() or reader.must_restart:
+            reader = read(None if reader.must_restart else check)
+            reader.end()
+    collected, sampler = reader.collected, reader.sampler
     recorded = group_by_keys(collected)
-    if connections.until is not None:
-        recorded = _truncate_operations(recorded, connections.until)
-    mark_replica_reads(
-        recorded, connections.opened, primaries, said, since, collected.needs_primary
-    )
+    if reader.until is not None:
+        recorded = _truncate_operations(recorded, reader.until)
+    mark_replica_reads(recorded, reader.opened, primaries, said, since, collected.needs_primary)
     full_groups = groups_needing_full_values(collected.keys, recorded)
     values = LongValueResolver(path, full_groups, whole=whole)
     sampled = sampler.sampled if sampler else ()
     scripts_wrote_anywhere = not _written_keys(collected).isdisjoint(collected.pseudo_key_numbers())
     return Recording(
         Operations(recorded, collected.keys, values, since, ahead_ms, sampled),
-        _traffic_summary(connections, collected),
-        connections.executed,
-        connections.unanswered,
+        _traffic_summary(reader, collected),
+        reader.executed,
+        reader.unanswered,
         None if scripts_wrote_anywhere else collected.keys.names,
-        None if connections.is_cut is None else since(connections.is_cut),
+        None if reader.truncated_at is None else since(reader.truncated_at),
         sampler.check.written() if sampler else (),
     )
 
@@ -356,24 +354,24 @@ def _written_keys(collected: OperationCollector) -> set[int]:
     return {key for op in collected.operations if op.writes for key in op.keys}
 
 
-def _append_final_read(path: Path, connections: _RecordingReader, last: Last) -> None:
+def _append_final_read(path: Path, reader: _RecordingReader, final_read: FinalRead) -> None:
     """Read back the written keys, append the frames to the recording, and process them."""
-    collected = connections.collected
+    collected = reader.collected
     names = [
         collected.keys.names[key]
         for key in sorted(_written_keys(collected) - collected.pseudo_key_numbers())
     ]
-    if connections.sampler is not None:
-        connections.sampler.check.in_final_read = True
-        names = list(dict.fromkeys([*names, *connections.sampler.check.written()]))
+    if reader.sampler is not None:
+        reader.sampler.check.in_final_read = True
+        names = list(dict.fromkeys([*names, *reader.sampler.check.written()]))
     names += [(database, ANY) for database in collected.databases_with_unnamed_keys()]
     if collected.asked["FUNCTION"]:
         names.append((0, FUNCTIONS))
     try:
         with path.open("ab") as file:
-            for batch in last(names, max(connections.opened, default=0) + 1):
+            for batch in final_read(names, max(reader.opened, default=0) + 1):
                 frames.write_batch(file, batch)
-                connections.process_batch(batch)
+                reader.process_batch(batch)
     except OSError as e:
         raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
 
@@ -389,11 +387,11 @@ def _truncate_operations(recorded: list[RecordedOperation], time: int) -> list[R
     return [op for op in recorded if op.called < time]
 
 
-def _traffic_summary(connections: _RecordingReader, collected: OperationCollector) -> TrafficSeen:
+def _traffic_summary(reader: _RecordingReader, collected: OperationCollector) -> TrafficSeen:
     writers: set[int] = set()
     written: set[int] = set()
     unknown: dict[str, set[int]] = {}
-    sampler = connections.sampler
+    sampler = reader.sampler
     verified = None if sampler is None else sampler.verified()
     for op in collected.operations:
         if op.type != "ok" or not op.writes:
@@ -405,10 +403,10 @@ def _traffic_summary(connections: _RecordingReader, collected: OperationCollecto
         if op.f == "other":
             unknown.setdefault(str(op.words[0]).upper(), set()).update(op.keys)
     return TrafficSeen(
-        connections=len(connections.opened),
-        whole=connections.until is None,
-        commands=connections.commands,
-        idle=len(connections.opened) - len(writers),
+        connections=len(reader.opened),
+        whole=reader.until is None,
+        commands=reader.commands,
+        idle=len(reader.opened) - len(writers),
         asked=dict(collected.asked.most_common()),
         written=len(written - collected.pseudo_key_numbers()) + (verified.keys if verified else 0),
         verified=verified,
@@ -416,6 +414,6 @@ def _traffic_summary(connections: _RecordingReader, collected: OperationCollecto
         scripts=dict(collected.scripts.texts),
         lost={
             reason[:MAX_REASON_CHARS]: count
-            for reason, count in connections.lost.most_common(MAX_SUMMARY_ITEMS)
+            for reason, count in reader.lost.most_common(MAX_SUMMARY_ITEMS)
         },
     )

@@ -93,7 +93,7 @@ def _copy_database_wide_ops(
         sweep_indices[group].update(sweeps_by_database[keys.names[group][0]].indices_around(op))
     for group, numbers in sweep_indices.items():
         sweeps = sweeps_by_database[keys.names[group][0]]
-        for sweep in (*(sweeps.certain[n] for n in sorted(numbers)), *sweeps.late):
+        for sweep in (*(sweeps.succeeded[n] for n in sorted(numbers)), *sweeps.indeterminate):
             yield replace(sweep, keys=tuple(members[group]))
 
 
@@ -107,17 +107,17 @@ class _DatabaseWideOps:
 
     def __init__(self, sweeps: Iterable[DatabaseWideOp], database: int) -> None:
         applicable = [s.done for s in sweeps if s.databases is None or database in s.databases]
-        self.certain = sorted((s for s in applicable if s.type == "ok"), key=lambda op: op.called)
-        self.late = [s for s in applicable if s.type == "info"]
-        self._calls = [sweep.called for sweep in self.certain]
-        self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
+        self.succeeded = sorted((s for s in applicable if s.type == "ok"), key=lambda op: op.called)
+        self.indeterminate = [s for s in applicable if s.type == "info"]
+        self._calls = [sweep.called for sweep in self.succeeded]
+        self._ends = list(accumulate((sweep.returned for sweep in self.succeeded), max))
 
     def indices_around(self, recorded: RecordedOperation) -> range:
         """Return the indices in `succeeded` of the operations that are adjacent to or overlap
         `recorded`."""
         before = bisect_left(self._ends, recorded.called) - 1
         after = bisect_right(self._calls, recorded.returned)
-        return range(max(0, before), min(after + 1, len(self.certain)))
+        return range(max(0, before), min(after + 1, len(self.succeeded)))
 
 
 # A process number modulo this value is the number of its connection.
@@ -151,24 +151,24 @@ class Operations:
         """
         self._verified = verified
         performed.sort(key=lambda op: (op.called, op.at))
-        self._performed = performed
+        self._operations = performed
         self._keys = keys
         self._groups = keys.named_groups()
         self._values = values
-        self._since = since
+        self._to_history_time = since
         self._ahead_ms = ahead_ms
 
     def __iter__(self) -> Iterator[Op]:
         completions: list[tuple[int, int, RecordedOperation, Op]] = []
-        lanes = _ProcessNumberPool()
-        for number, recorded in enumerate(self._performed):
+        process_numbers = _ProcessNumberPool()
+        for number, recorded in enumerate(self._operations):
             while completions and completions[0][0] < recorded.called:
-                yield self._completion(*heapq.heappop(completions)[2:], lanes)
-            invoke = self._invocation(recorded, lanes.acquire(recorded.connection))
+                yield self._completion(*heapq.heappop(completions)[2:], process_numbers)
+            invoke = self._invocation(recorded, process_numbers.acquire(recorded.connection))
             heapq.heappush(completions, (recorded.returned, number, recorded, invoke))
             yield invoke
         while completions:
-            yield self._completion(*heapq.heappop(completions)[2:], lanes)
+            yield self._completion(*heapq.heappop(completions)[2:], process_numbers)
 
     def _invocation(self, recorded: RecordedOperation, process: int) -> Op:
         keys = self._keys
@@ -183,9 +183,19 @@ class Operations:
         value = [self._groups[group], [args, changed, self._server_time_ms(recorded.called), None]]
         # A replica read names its node in the invocation.
         node = recorded.node if self._is_replica_read(recorded) else None
-        return Op(0, self._since(recorded.called), "invoke", process, recorded.f, value, node=node)
+        return Op(
+            0,
+            self._to_history_time(recorded.called),
+            "invoke",
+            process,
+            recorded.f,
+            value,
+            node=node,
+        )
 
-    def _completion(self, recorded: RecordedOperation, invoke: Op, lanes: _ProcessNumberPool) -> Op:
+    def _completion(
+        self, recorded: RecordedOperation, invoke: Op, process_numbers: _ProcessNumberPool
+    ) -> Op:
         assert isinstance(invoke.process, int)
         value: Any = invoke.value
         if recorded.type == "ok":
@@ -194,9 +204,9 @@ class Operations:
             # The time is rounded up, so that the stored interval contains the real one.
             value = [group, [args, reply, called, self._server_time_ms(recorded.returned) + 1]]
         if recorded.type != "info":
-            lanes.release(recorded.connection, invoke.process)
+            process_numbers.release(recorded.connection, invoke.process)
         return Op(
-            0, self._since(recorded.returned), recorded.type, invoke.process, recorded.f,
+            0, self._to_history_time(recorded.returned), recorded.type, invoke.process, recorded.f,
             value, recorded.error,
             recorded.node, "replica" if self._is_replica_read(recorded) else None,
             how=VERIFIED if recorded.at in self._verified

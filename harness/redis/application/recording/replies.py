@@ -19,9 +19,9 @@ MIN_CACHED_REPLY_BYTES: Final = 500  # minimum bytes of a reply that is cached
 MAX_INTERNED_CHARS: Final = 40  # strings with fewer characters probably recur, and are interned
 
 # Commands whose RESP3 reply is a map, where the RESP2 reply is a list of pairs.
-_BY_NAME: Final = frozenset({b"XREAD", b"XREADGROUP"})
+_MAP_REPLY_COMMANDS: Final = frozenset({b"XREAD", b"XREADGROUP"})
 # Commands whose RESP3 reply is a list of pairs, where the RESP2 reply is a flat list.
-_PAIRED: Final = frozenset(
+_PAIR_REPLY_COMMANDS: Final = frozenset(
     {b"HRANDFIELD", b"ZDIFF", b"ZINTER", b"ZPOPMAX", b"ZPOPMIN", b"ZRANDMEMBER", b"ZRANGE",
      b"ZRANGEBYSCORE", b"ZREVRANGE", b"ZREVRANGEBYSCORE", b"ZUNION"}
 )  # fmt: skip
@@ -31,9 +31,9 @@ def to_resp2_shape(name: bytes, reply: Any) -> Any:
     """Return a reply in its RESP2 shape. `name` is the command name in upper case."""
     if type(reply) is not list or not reply:
         return reply
-    if name in _BY_NAME and type(reply[0]) is bytes and len(reply) % 2 == 0:
+    if name in _MAP_REPLY_COMMANDS and type(reply[0]) is bytes and len(reply) % 2 == 0:
         return [list(pair) for pair in zip(reply[::2], reply[1::2], strict=True)]
-    if name in _PAIRED and all(type(pair) is list for pair in reply):
+    if name in _PAIR_REPLY_COMMANDS and all(type(pair) is list for pair in reply):
         return [each for pair in reply for each in pair]
     return reply
 
@@ -52,18 +52,18 @@ class ReplyConverter:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._long: dict[tuple[bytes, Sequence[Any]], Any] = {}
+        self._long_replies: dict[tuple[bytes, Sequence[Any]], Any] = {}
 
     def of(self, f: str, args: Sequence[Any], name: bytes, data: bytes) -> Any:
         """Convert the reply to a single command. `name` is the command name in upper case."""
         if len(data) < MIN_CACHED_REPLY_BYTES:
             return self._server.reply_to(f, args, to_resp2_shape(name, decode(data)))
-        cached = self._long.get((data, args))
+        cached = self._long_replies.get((data, args))
         if cached is None:
             cached = intern_strings(
                 self._server.reply_to(f, args, to_resp2_shape(name, decode(data)))
             )
-            self._long[data, args] = cached
+            self._long_replies[data, args] = cached
         return cached
 
 
@@ -88,7 +88,7 @@ def _is_scan_reply(reply: Any) -> bool:
     return is_pair and type(reply[0]) is bytes and _is_key_list(reply[1])
 
 
-_SHAPES: Final[Mapping[bytes, Callable[[Any], bool]]] = {
+_SHAPE_VALIDATORS: Final[Mapping[bytes, Callable[[Any], bool]]] = {
     b"DBSIZE": _is_number,
     b"EXEC": lambda reply: reply is None or type(reply) is list,
     b"KEYS": _is_key_list,
@@ -106,7 +106,7 @@ def reply_shape_error(name: bytes, reply: Any, data: bytes) -> str | None:
         reply: The decoded reply, which must not be an error reply.
         data: The raw reply.
     """
-    if _SHAPES[name](reply):
+    if _SHAPE_VALIDATORS[name](reply):
         return None
     excerpt = " ".join(data[:MAX_QUOTED_REPLY_BYTES].decode("ascii", "backslashreplace").split())
     return wrong_reply(f"{name.decode()} returned {excerpt}")

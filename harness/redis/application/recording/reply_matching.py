@@ -24,10 +24,10 @@ from harness.redis.resp import Command, decode
 from harness.topology import slot_of
 
 # The prefixes of pub/sub messages in RESP2, which has no type for pushes.
-_MESSAGES: Final = (
+_RESP2_MESSAGE_PREFIXES: Final = (
     b"*3\r\n$7\r\nmessage\r\n", b"*3\r\n$8\r\nsmessage\r\n", b"*4\r\n$8\r\npmessage\r\n"
 )  # fmt: skip
-_CONFIRMATION: Final = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n")
+_SUBSCRIPTION_CONFIRMATION: Final = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n")
 _MONITOR_LINE: Final = re.compile(rb"\+\d+\.\d+ \[")
 # A successful CLIENT REPLY SKIP gets no reply. These errors show that the server rejected it; any
 # other error belongs to a later command.
@@ -36,16 +36,16 @@ _SKIP_REFUSED: Final = re.compile(
 )
 # Maps each command to the subscriptions that it changes: channels (0), patterns (1) or shard
 # channels (2).
-_CHANNELS: Final = {
+_SUBSCRIPTION_KINDS: Final = {
     b"SUBSCRIBE": 0, b"PSUBSCRIBE": 1, b"SSUBSCRIBE": 2,
     b"UNSUBSCRIBE": 0, b"PUNSUBSCRIBE": 1, b"SUNSUBSCRIBE": 2,
 }  # fmt: skip
 # Commands that can change how later replies are matched with commands.
-_STATEFUL: Final = frozenset(
-    {*_CHANNELS, b"CLIENT", b"DISCARD", b"EXEC", b"HELLO", b"MONITOR", b"MULTI", b"RESET",
+_STATEFUL_COMMANDS: Final = frozenset(
+    {*_SUBSCRIPTION_KINDS, b"CLIENT", b"DISCARD", b"EXEC", b"HELLO", b"MONITOR", b"MULTI", b"RESET",
      b"SELECT"}
 )  # fmt: skip
-_REPLICATING: Final = frozenset({b"SYNC", b"PSYNC"})
+_REPLICATION_COMMANDS: Final = frozenset({b"SYNC", b"PSYNC"})
 _PUSH: Final = ord(">")
 Trace = Sequence[Command]
 
@@ -89,64 +89,71 @@ class ReplyMatcher:
         """`done` is called with each completed exchange, in the order of the commands."""
         self.lost: str | None = None
         self.replicates = False
-        self._done = done
+        self._on_exchange = done
         self._pending_commands: deque[Exchange] = deque()
-        self._replies = 0  # number of replies and pushes received so far
+        self._reply_count = 0  # number of replies and pushes received so far
         # Enables the fast path: true while no mode is active that suppresses replies or sends
         # messages that look like replies.
-        self._plain = True
-        self._mute = self._skip = self._monitors = self._resp3 = False
+        self._fast_path_enabled = True
+        self._replies_off = self._skip_next_reply = self._is_monitoring = self._resp3 = False
         self._in_multi = False
         # A queued command's reply number minus this offset is its index in the reply to EXEC.
-        self._multi_began = 0
+        self._exec_index_offset = 0
         # The stateful commands in the open transaction, each with its index in the reply to EXEC.
         self._queued: list[tuple[int, Exchange]] = []
         self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
-        self._confirmed = 0  # channels confirmed so far for the oldest pending (UN)SUBSCRIBE
-        self._databases = {b"0"}  # databases that are known to exist
+        self._confirmed_channels = (
+            0  # channels confirmed so far for the oldest pending (UN)SUBSCRIBE
+        )
+        self._existing_databases = {b"0"}  # databases that are known to exist
         # When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a
         # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
-        self._unsubscribed: Exchange | None = None
+        self._last_sunsubscribe: Exchange | None = None
 
-    def asked(self, words: Command, time: int, at: int) -> None:
+    def on_request(self, words: Command, time: int, at: int) -> None:
         """Queue a command until its reply arrives. `at` is the file offset of its frame."""
         name = words[0].upper()
-        if name in _REPLICATING:
+        if name in _REPLICATION_COMMANDS:
             self.replicates = True
         self._pending_commands.append(Exchange(name, words, time, at))
 
     def on_reply(self, data: bytes, time: int) -> None:
         """Process a reply or a push message from the server, received at `time`."""
-        self._replies += 1
+        self._reply_count += 1
         pending = self._pending_commands
-        if self._plain and pending and data[0] != _PUSH and pending[0].name not in _STATEFUL:
+        if (
+            self._fast_path_enabled
+            and pending
+            and data[0] != _PUSH
+            and pending[0].name not in _STATEFUL_COMMANDS
+        ):
             oldest = pending.popleft()
-            oldest.reply, oldest.returned, oldest.number = data, time, self._replies
-            self._done(oldest)
+            oldest.reply, oldest.returned, oldest.number = data, time, self._reply_count
+            self._on_exchange(oldest)
             return
         if self._is_confirmation(data):
             self._on_subscription_reply(data, time)
         elif not self._is_push(data):
-            self._reply(data, time)
+            self._on_ordinary_reply(data, time)
         # Anything other than QUEUED adds no result to the reply to EXEC, so it must not count
         # towards the index.
         if self._in_multi and data != b"+QUEUED\r\n":
-            self._multi_began += 1
-        self._plain = not (
-            self._mute
-            or self._skip
-            or self._monitors
-            or self._unsubscribed
+            self._exec_index_offset += 1
+        self._fast_path_enabled = not (
+            self._replies_off
+            or self._skip_next_reply
+            or self._is_monitoring
+            or self._last_sunsubscribe
             or self._in_subscriber_mode()
         )
 
-    def ended(self) -> None:
+    def on_close(self) -> None:
         """Complete the pending commands without a reply, because the connection was closed."""
         while self._pending_commands:
             if self._is_reply_suppressed(self._pending_commands[0], b""):
                 self._finish_without_reply()
             else:
-                self._done(self._pending_commands.popleft())
+                self._on_exchange(self._pending_commands.popleft())
 
     # --- pushes
 
@@ -155,9 +162,9 @@ class ReplyMatcher:
         return not self._resp3 and any(self._subscribed)
 
     def _is_push(self, data: bytes) -> bool:
-        if data[0] == _PUSH or (self._monitors and _MONITOR_LINE.match(data)):
+        if data[0] == _PUSH or (self._is_monitoring and _MONITOR_LINE.match(data)):
             return True
-        return data.startswith(_MESSAGES) and self._in_subscriber_mode()
+        return data.startswith(_RESP2_MESSAGE_PREFIXES) and self._in_subscriber_mode()
 
     def _is_confirmation(self, data: bytes) -> bool:
         """Return whether `data` confirms a subscription or unsubscription.
@@ -165,11 +172,11 @@ class ReplyMatcher:
         In RESP2, an ordinary reply can have the same form, so the answer depends on the
         connection's state. This may complete pending commands whose replies were suppressed.
         """
-        if not _CONFIRMATION.match(data) or type(decode(data)[2]) is not int:
+        if not _SUBSCRIPTION_CONFIRMATION.match(data) or type(decode(data)[2]) is not int:
             return False
-        if data[0] == _PUSH or self._in_subscriber_mode() or self._unsubscribed:
+        if data[0] == _PUSH or self._in_subscriber_mode() or self._last_sunsubscribe:
             return True
-        while self._pending_commands and self._pending_commands[0].name not in _CHANNELS:
+        while self._pending_commands and self._pending_commands[0].name not in _SUBSCRIPTION_KINDS:
             if not self._is_reply_suppressed(self._pending_commands[0], data):
                 return False
             self._finish_without_reply()
@@ -188,17 +195,17 @@ class ReplyMatcher:
         if not pending or pending[0].name != name or self._in_multi:
             return
         oldest, channels = pending[0], pending[0].words[1:]
-        if channels and channel != channels[self._confirmed]:
+        if channels and channel != channels[self._confirmed_channels]:
             return
-        self._confirmed += 1
-        if self._confirmed == len(channels) or not (channels or remaining):
-            self._finish(data, time)
-            self._unsubscribed = oldest if name == b"SUNSUBSCRIBE" else None
+        self._confirmed_channels += 1
+        if self._confirmed_channels == len(channels) or not (channels or remaining):
+            self._finish_with_reply(data, time)
+            self._last_sunsubscribe = oldest if name == b"SUNSUBSCRIBE" else None
 
     def _change_subscriptions(self, name: bytes, channel: Any) -> int:
         """Add or remove a confirmed subscription; return how many subscriptions of its kind
         remain."""
-        channels = self._subscribed[_CHANNELS[name]]
+        channels = self._subscribed[_SUBSCRIPTION_KINDS[name]]
         if type(channel) is bytes:
             (channels.discard if b"UN" in name[:3] else channels.add)(channel)
         return len(channels)
@@ -207,19 +214,21 @@ class ReplyMatcher:
         """Return whether `data` is a MOVED reply to a SUNSUBSCRIBE that was already completed,
         because a pushed `sunsubscribe` message was mistaken for its reply.
         """
-        if self._unsubscribed is None or not _is_moved_reply_for(data, self._unsubscribed):
-            self._unsubscribed = None
+        if self._last_sunsubscribe is None or not _is_moved_reply_for(
+            data, self._last_sunsubscribe
+        ):
+            self._last_sunsubscribe = None
             return False
         if self._pending_commands and _is_moved_reply_for(data, self._pending_commands[0]):
             # The pending command will be redirected too, so assign this MOVED to it and drop the
             # next MOVED.
             return False
-        self._unsubscribed = None
+        self._last_sunsubscribe = None
         return True
 
     # --- replies
 
-    def _reply(self, data: bytes, time: int) -> None:
+    def _on_ordinary_reply(self, data: bytes, time: int) -> None:
         if self._redirects_sunsubscribe(data):
             return
         while self._pending_commands and self._is_reply_suppressed(self._pending_commands[0], data):
@@ -230,19 +239,19 @@ class ReplyMatcher:
             return
         oldest = self._pending_commands[0]
         if oldest.name == b"EXEC":
-            self._exec(data)
-        elif oldest.name in _STATEFUL and data[0] not in b"-!":
+            self._on_exec_reply(data)
+        elif oldest.name in _STATEFUL_COMMANDS and data[0] not in b"-!":
             if self._in_multi and data == b"+QUEUED\r\n":
-                self._queue(oldest)
+                self._queue_stateful_command(oldest)
             else:
-                self._apply(oldest)
-        self._finish(data, time)
+                self._apply_state_change(oldest)
+        self._finish_with_reply(data, time)
 
-    def _finish(self, data: bytes, time: int) -> None:
+    def _finish_with_reply(self, data: bytes, time: int) -> None:
         oldest = self._pending_commands.popleft()
-        oldest.reply, oldest.returned, oldest.number = data, time, self._replies
-        self._skip, self._confirmed = False, 0
-        self._done(oldest)
+        oldest.reply, oldest.returned, oldest.number = data, time, self._reply_count
+        self._skip_next_reply, self._confirmed_channels = False, 0
+        self._on_exchange(oldest)
 
     def _is_reply_suppressed(self, oldest: Exchange, data: bytes) -> bool:
         """Return whether the oldest pending command gets no reply, given that `data` is the next
@@ -251,8 +260,12 @@ class ReplyMatcher:
         if mode == b"ON":
             return False
         if oldest.name == b"RESET" and len(oldest.words) == 1:
-            return self._skip
-        if self._mute or self._skip or (self._monitors and oldest.name == b"MONITOR"):
+            return self._skip_next_reply
+        if (
+            self._replies_off
+            or self._skip_next_reply
+            or (self._is_monitoring and oldest.name == b"MONITOR")
+        ):
             return True
         if mode == b"OFF":
             return data[:1] != b"-"
@@ -263,64 +276,64 @@ class ReplyMatcher:
     def _finish_without_reply(self) -> None:
         """Complete the oldest pending command, which gets no reply, as if it had succeeded."""
         oldest = self._pending_commands.popleft()
-        oldest.silent, self._skip = True, False
+        oldest.silent, self._skip_next_reply = True, False
         name = oldest.name
         if name in (b"RESET", b"MULTI", b"DISCARD") and len(oldest.words) > 1:
             pass  # these commands take no arguments, so the server rejected the command
-        elif self._is_uncertain(oldest):
+        elif self._has_ambiguous_effect(oldest):
             self.lost = (
                 f"CLIENT REPLY suppressed the reply to {name.decode()}, which may have failed"
             )
         elif name in (b"EXEC", b"DISCARD", b"RESET") or not self._in_multi:
-            self._apply(oldest)
-        self._done(oldest)
+            self._apply_state_change(oldest)
+        self._on_exchange(oldest)
 
-    def _is_uncertain(self, silent: Exchange) -> bool:
+    def _has_ambiguous_effect(self, silent: Exchange) -> bool:
         """Return whether the connection's state depends on whether a command without a reply
         succeeded."""
         if self._in_subscriber_mode():
             return silent.name in (b"SELECT", b"MULTI", b"HELLO")
         if self._in_multi:
-            return silent.name in (b"SELECT", b"HELLO", b"CLIENT", *_CHANNELS)
-        return silent.name == b"SELECT" and silent.words[-1] not in self._databases
+            return silent.name in (b"SELECT", b"HELLO", b"CLIENT", *_SUBSCRIPTION_KINDS)
+        return silent.name == b"SELECT" and silent.words[-1] not in self._existing_databases
 
     # --- state
 
-    def _apply(self, exchange: Exchange) -> None:
+    def _apply_state_change(self, exchange: Exchange) -> None:
         """Update the connection's state after a stateful command has succeeded."""
         name, args = exchange.name, exchange.words
         if name == b"MULTI":
-            self._in_multi, self._multi_began, self._queued = True, self._replies, []
+            self._in_multi, self._exec_index_offset, self._queued = True, self._reply_count, []
         elif name in (b"EXEC", b"DISCARD"):
             self._in_multi = False
         elif name == b"SELECT":
-            self._databases.add(args[-1])
+            self._existing_databases.add(args[-1])
         elif name == b"HELLO" and args[1:2] in ((b"2",), (b"3",)):
             self._resp3 = args[1] == b"3"
         elif name == b"MONITOR":
-            self._monitors = True
+            self._is_monitoring = True
         elif name == b"RESET":
-            self._mute = self._monitors = self._resp3 = self._in_multi = False
+            self._replies_off = self._is_monitoring = self._resp3 = self._in_multi = False
             self._subscribed = (set(), set(), set())
         elif (mode := _reply_mode(exchange)) is not None and not self._in_subscriber_mode():
-            self._skip = mode == b"SKIP" and not self._mute
-            self._mute = mode == b"OFF" or (self._mute and mode != b"ON")
+            self._skip_next_reply = mode == b"SKIP" and not self._replies_off
+            self._replies_off = mode == b"OFF" or (self._replies_off and mode != b"ON")
 
-    def _queue(self, exchange: Exchange) -> None:
+    def _queue_stateful_command(self, exchange: Exchange) -> None:
         """Remember a stateful command in a transaction, so that it is applied at EXEC.
 
         A command that does not produce exactly one reply makes the reply to EXEC malformed, so the
         connection cannot be tracked any further.
         """
         replies = 1
-        if exchange.name in _CHANNELS:
-            subscribed = self._subscribed[_CHANNELS[exchange.name]]
+        if exchange.name in _SUBSCRIPTION_KINDS:
+            subscribed = self._subscribed[_SUBSCRIPTION_KINDS[exchange.name]]
             replies = len(exchange.words) - 1 or max(1, len(subscribed))
         if replies != 1 or _reply_mode(exchange) in (b"OFF", b"SKIP"):
             self.lost = f"{exchange.name.decode()} in a transaction changes the number of replies"
-        self._queued.append((self._replies - self._multi_began, exchange))
+        self._queued.append((self._reply_count - self._exec_index_offset, exchange))
 
-    def _exec(self, data: bytes) -> None:
+    def _on_exec_reply(self, data: bytes) -> None:
         """End the transaction, and apply the stateful commands that succeeded in it."""
         queued, self._queued = self._queued if self._in_multi else [], []
         self._in_multi = False
@@ -329,10 +342,10 @@ class ReplyMatcher:
             return
         for index, exchange in queued:
             result = results[index] if index < len(results) else {}
-            if exchange.name in _CHANNELS and type(result) is list and len(result) == 3:
+            if exchange.name in _SUBSCRIPTION_KINDS and type(result) is list and len(result) == 3:
                 self._change_subscriptions(exchange.name, result[1])
             elif type(result) is not dict:
-                self._apply(exchange)
+                self._apply_state_change(exchange)
 
 
 def _reply_mode(exchange: Exchange) -> bytes | None:

@@ -20,7 +20,7 @@ from harness.history.events import NodeRole
 from harness.redis.application.recording.collector import RecordedOperation
 
 # The time within which clients and the harness are assumed to notice a failover.
-MARGIN_NS: Final = 1_000_000_000
+FAILOVER_MARGIN_NS: Final = 1_000_000_000
 # Changes of primary: (history time in ns, shard, new primary).
 Primaries = Sequence[tuple[int, str, str | None]]
 
@@ -48,26 +48,29 @@ class PrimaryTerms:
                 time for time, other_shard, _ in primaries[number + 1 :] if other_shard == shard
             )
             begin = since if has_predecessor else -float("inf")
-            end = next(later_changes, float("inf")) - MARGIN_NS
+            end = next(later_changes, float("inf")) - FAILOVER_MARGIN_NS
             if node is not None:
                 times = written.get(node, ())
                 # A node that accepted a write was a primary at that time, which extends the term at
                 # either end.
-                first, last = bisect_left(times, begin - MARGIN_NS), bisect_right(times, end)
+                first, last = (
+                    bisect_left(times, begin - FAILOVER_MARGIN_NS),
+                    bisect_right(times, end),
+                )
                 if has_predecessor and first < len(times):
                     begin = min(begin, times[first])
-                if last < (after := bisect_right(times, end + 2 * MARGIN_NS)):
+                if last < (after := bisect_right(times, end + 2 * FAILOVER_MARGIN_NS)):
                     end = times[after - 1]
                 self._terms.setdefault(node, []).append((begin, end))
 
-    def has(self, node: str, begin: int, end: int) -> bool:
+    def was_primary_throughout(self, node: str, begin: int, end: int) -> bool:
         """Return whether a node was certainly a primary throughout an interval."""
         return any(since <= begin and end <= until for since, until in self._terms.get(node, ()))
 
     def may_have_been_primary(self, node: str, begin: int, end: int) -> bool:
         """Return whether a node may have been a primary at any time in an interval."""
         return not self._terms or any(
-            since - MARGIN_NS <= end and begin <= until + 2 * MARGIN_NS
+            since - FAILOVER_MARGIN_NS <= end and begin <= until + 2 * FAILOVER_MARGIN_NS
             for since, until in self._terms.get(node, ())
         )
 
@@ -79,9 +82,9 @@ class _ReportedRoles:
     node that was promoted long before topology discovery reported it.
     """
 
-    def __init__(self, said: Sequence[NodeRole]) -> None:
+    def __init__(self, role_reports: Sequence[NodeRole]) -> None:
         self._by_node: dict[str, list[NodeRole]] = {}
-        for report in said:
+        for report in role_reports:
             self._by_node.setdefault(report.node, []).append(report)
 
     def was_replica(self, node: str, begin: int, end: int) -> bool:
@@ -92,7 +95,7 @@ class _ReportedRoles:
         """
         reports = self._by_node.get(node, [])
         first = bisect_right(reports, begin, key=lambda report: report.since) - 1
-        last = bisect_right(reports, end + MARGIN_NS, key=lambda report: report.since) - 1
+        last = bisect_right(reports, end + FAILOVER_MARGIN_NS, key=lambda report: report.since) - 1
         while first > 0 and reports[first].role is None:
             first -= 1
         while 0 <= last < len(reports) - 1 and reports[last].role is None:
@@ -129,7 +132,7 @@ def mark_replica_reads(
         for number, (time, node) in opened.items()
         if primaries
         and number not in writers
-        and not terms.has(node, since(time), since(time))
+        and not terms.was_primary_throughout(node, since(time), since(time))
         and not _stayed_primary(node, since(time), primaries, said)
     }
     for op in performed:
@@ -142,7 +145,7 @@ def mark_replica_reads(
         if op.needs_primary or not opted_into_replica or op.words[0] == "WATCH":
             continue
         called, returned = since(op.called), since(op.returned)
-        if terms.has(op.node, called, returned):
+        if terms.was_primary_throughout(op.node, called, returned):
             continue
         if not op.writes:
             op.by_replica = True
@@ -171,7 +174,7 @@ def _stayed_primary(
     node_reports = [
         report
         for report in role_reports
-        if report.node == node and report.since <= time + MARGIN_NS
+        if report.node == node and report.since <= time + FAILOVER_MARGIN_NS
     ]
     last = bisect_right(node_reports, time, key=lambda report: report.since) - 1
     return last >= 0 and all(report.role == "primary" for report in node_reports[last:])

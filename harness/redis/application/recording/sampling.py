@@ -96,11 +96,11 @@ class Sampler:
         # number of commands.
         self._stride = commands // SAMPLE_SIZE | 1
         self._counts: defaultdict[str, int] = defaultdict(int)  # faster than a Counter
-        self._kept: Counter[str] = Counter()
-        self._until_next = 0
-        self._kept_ns = 0
+        self._sampled_counts: Counter[str] = Counter()
+        self._ops_until_next_sample = 0
+        self._last_sampled_ns = 0
         # The connections with a sampled write since their last error.
-        self._writing: set[int] = set()
+        self._writing_connections: set[int] = set()
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
         kind = self.check.command(session, exchange)
@@ -126,27 +126,27 @@ class Sampler:
         """
         if kind is None:
             if exchange.reply is None or exchange.reply[0] in b"-!":
-                self._writing.discard(session.number)
+                self._writing_connections.discard(session.number)
             return True
         self._counts[kind] += 1
-        self._until_next -= 1
+        self._ops_until_next_sample -= 1
         # A connection's first write after an error marks the end of an interruption, so it is
         # always sampled.
-        resumes_writing = kind != "read" and session.number not in self._writing
+        resumes_writing = kind != "read" and session.number not in self._writing_connections
         if resumes_writing:
-            self._writing.add(session.number)
-        elif self._until_next > 0:
+            self._writing_connections.add(session.number)
+        elif self._ops_until_next_sample > 0:
             slow_cutoff_ns = exchange.returned - SLOW_NS
-            if exchange.called > slow_cutoff_ns and self._kept_ns > slow_cutoff_ns:
+            if exchange.called > slow_cutoff_ns and self._last_sampled_ns > slow_cutoff_ns:
                 return False
             # A deep pipeline makes thousands of operations slow at once, so sample only a few of
             # them.
-            if exchange.returned - self._kept_ns < SLOW_NS // 10:
+            if exchange.returned - self._last_sampled_ns < SLOW_NS // 10:
                 return False
-        if self._until_next <= 0:
-            self._until_next = self._stride
-        self._kept_ns = exchange.returned
-        self._kept[kind] += 1
+        if self._ops_until_next_sample <= 0:
+            self._ops_until_next_sample = self._stride
+        self._last_sampled_ns = exchange.returned
+        self._sampled_counts[kind] += 1
         self.sampled.add(exchange.at)
         return True
 
@@ -159,6 +159,6 @@ class Sampler:
             writes=counts.total() - counts["read"],
             keys=len(self.check.written()),
             observed=self.check.observed,
-            omitted=dict(sorted((counts - self._kept).items())),
+            omitted=dict(sorted((counts - self._sampled_counts).items())),
             stride=self._stride,
         )

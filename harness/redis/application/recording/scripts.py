@@ -22,10 +22,10 @@ from harness.redis.resp import Command
 # alternates library names and SHA-1s.
 
 # The subcommands of FUNCTION that change the libraries.
-CHANGING: Final = frozenset({b"DELETE", b"FLUSH", b"LOAD", b"RESTORE"})
+LIBRARY_CHANGING_SUBCOMMANDS: Final = frozenset({b"DELETE", b"FLUSH", b"LOAD", b"RESTORE"})
 LISTING: Final = (b"FUNCTION", b"LIST", b"WITHCODE")
 # Extracts a library's name from its first line, as in `#!lua name=mylib`.
-_NAME: Final = re.compile(rb"#![^\n]*?\sname=(\w+)\s", re.IGNORECASE)
+_LIBRARY_NAME: Final = re.compile(rb"#![^\n]*?\sname=(\w+)\s", re.IGNORECASE)
 
 
 class InFlightPeriod(NamedTuple):
@@ -54,8 +54,8 @@ def library_change(args: Command) -> tuple[Any, ...] | None:
     """Return a library-changing FUNCTION command as histories store it; None if it is not
     modelled."""
     action = args[1].upper()
-    if action == b"LOAD" and (name := _NAME.match(args[-1])):
-        return "FUNCTION", "LOAD", to_history_arg(name[1]), _sha(args[-1])
+    if action == b"LOAD" and (name := _LIBRARY_NAME.match(args[-1])):
+        return "FUNCTION", "LOAD", to_history_arg(name[1]), _sha1_hex(args[-1])
     if action == b"DELETE" and len(args) == 3:
         return "FUNCTION", "DELETE", to_history_arg(args[2])
     return ("FUNCTION", "FLUSH") if action == b"FLUSH" else None
@@ -71,7 +71,7 @@ def parse_function_list(reply: Any) -> tuple[str, ...] | None:
     try:
         libraries = [dict(zip(each[::2], each[1::2], strict=True)) for each in reply]
         pairs = [
-            (each[b"library_name"].decode(), _sha(each[b"library_code"])) for each in libraries
+            (each[b"library_name"].decode(), _sha1_hex(each[b"library_code"])) for each in libraries
         ]
     except (AttributeError, LookupError, TypeError, ValueError):
         return None
@@ -100,21 +100,25 @@ def library_of(function: bytes, call: InFlightPeriod, loads: list[LibraryLoad]) 
     return latest_load.sha if replaced or not other_versions else None
 
 
-def _sha(code: bytes) -> str:
+def _sha1_hex(code: bytes) -> str:
     return hashlib.sha1(code).hexdigest()
 
 
 # Histories store each EVAL as the equivalent EVALSHA, and the source only once.
-BY_TEXT: Final = {b"EVAL": "EVALSHA", b"EVAL_RO": "EVALSHA_RO"}
-BY_SHA: Final = frozenset({b"EVALSHA", b"EVALSHA_RO"})
+EVAL_TO_EVALSHA: Final = {b"EVAL": "EVALSHA", b"EVAL_RO": "EVALSHA_RO"}
+EVALSHA_COMMANDS: Final = frozenset({b"EVALSHA", b"EVALSHA_RO"})
 FUNCTION_CALLS: Final = frozenset({b"FCALL", b"FCALL_RO"})
-SCRIPTS: Final = BY_SHA | BY_TEXT.keys() | FUNCTION_CALLS
+SCRIPTS: Final = EVALSHA_COMMANDS | EVAL_TO_EVALSHA.keys() | FUNCTION_CALLS
 FLUSHALL: Final = "flushall"
 # Commands that can access a database other than the selected database.
-_ELSEWHERE: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})
-_COPIED: Final = frozenset({"copy", "db"})  # COPY with the DB option writes to another database
-_QUOTED: Final = re.compile(r"""['"\[](\w+)['"\]]""")
-_CALL: Final = re.compile(r"""call\s*\(\s*[^'"\s]""")  # a call with a computed command name
+_CROSS_DATABASE_COMMANDS: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})
+_COPY_WITH_DB_WORDS: Final = frozenset(
+    {"copy", "db"}
+)  # COPY with the DB option writes to another database
+_QUOTED_WORD: Final = re.compile(r"""['"\[](\w+)['"\]]""")
+_COMPUTED_COMMAND_CALL: Final = re.compile(
+    r"""call\s*\(\s*[^'"\s]"""
+)  # a call with a computed command name
 
 
 class ScriptRegistry:
@@ -135,7 +139,7 @@ class ScriptRegistry:
         self._shas: dict[bytes, str] = {}
         # For each script's SHA-1: the quoted words in its source, and whether it computes command
         # names.
-        self._named: dict[str, tuple[frozenset[str], bool]] = {}
+        self._source_analysis: dict[str, tuple[frozenset[str], bool]] = {}
 
     def learn(self, text: bytes) -> str:
         """Record the source of a script, and return its SHA-1."""
@@ -154,12 +158,12 @@ class ScriptRegistry:
         """
         number = self._numbers.setdefault(tuple(trace), len(self._calls))
         if number == len(self._calls):
-            self._calls.append(_call(trace))
+            self._calls.append(_new_script_call(trace))
         return number
 
     def function_call(self, name: bytes, period: InFlightPeriod, trace: Trace | None) -> int:
         """Register a function call and return its call number."""
-        self._calls.append(_call(trace))
+        self._calls.append(_new_script_call(trace))
         self._function_calls.append((self._calls[-1], name, period))
         return len(self._calls) - 1
 
@@ -183,7 +187,7 @@ class ScriptRegistry:
     def sources(self, args: Sequence[bytes]) -> list[bytes]:
         """Return the recorded code that a call may have executed."""
         name = args[0].upper()
-        if name in BY_TEXT:
+        if name in EVAL_TO_EVALSHA:
             return [*args[1:2]]
         shas: Iterable[str | None] = (arg.decode("latin-1").lower() for arg in args[1:2])
         if name in FUNCTION_CALLS:
@@ -201,13 +205,18 @@ class ScriptRegistry:
         text = self._texts.get(sha or "")
         if sha is None or text is None:
             return None
-        if sha not in self._named:
-            self._named[sha] = _lowercase_set(_QUOTED.findall(text)), bool(_CALL.search(text))
-        words, computes_command_names = self._named[sha]
+        if sha not in self._source_analysis:
+            self._source_analysis[sha] = (
+                _lowercase_set(_QUOTED_WORD.findall(text)),
+                bool(_COMPUTED_COMMAND_CALL.search(text)),
+            )
+        words, computes_command_names = self._source_analysis[sha]
         if computes_command_names:
             # The script may take a command name from its arguments, so those count as words too.
             words |= _lowercase_set(word for word in command[2:] if type(word) is str)
-        return words & _ELSEWHERE | (_COPIED if words >= _COPIED else frozenset())
+        return words & _CROSS_DATABASE_COMMANDS | (
+            _COPY_WITH_DB_WORDS if words >= _COPY_WITH_DB_WORDS else frozenset()
+        )
 
     @property
     def texts(self) -> Mapping[str, str]:
@@ -218,7 +227,7 @@ class ScriptRegistry:
         return texts | {f"#{n}": encoded_call(call) for n, call in enumerate(self._calls)}
 
 
-def _call(trace: Trace | None) -> ScriptCall:
+def _new_script_call(trace: Trace | None) -> ScriptCall:
     return ScriptCall(None if trace is None else [[*map(to_history_arg, each)] for each in trace])
 
 

@@ -85,7 +85,7 @@ class Session:
         A command without a reply is assumed to have been executed, so that later commands can be
         interpreted.
         """
-        if self._queue is None and exchange.name not in _STATEFUL:
+        if self._queue is None and exchange.name not in _STATEFUL_COMMANDS:
             self._listener.command(self, exchange)
             return
         name, reply = exchange.name, exchange.reply
@@ -93,11 +93,11 @@ class Session:
         if self._queue is not None and name not in _NEVER_QUEUED:
             if not failed:
                 self._queue.append(SentCommand(self.database, exchange.words, exchange.at))
-                self._queued_change = self._queued_change or name in _CHANGES
+                self._queued_change = self._queued_change or name in _STATE_CHANGE_HANDLERS
             return
-        change = _CHANGES.get(name)
+        change = _STATE_CHANGE_HANDLERS.get(name)
         if name == b"EXEC":
-            self._exec(exchange)
+            self._on_exec(exchange)
         elif name == b"WATCH" and not failed:
             self._watches.append(self._listener.watch(self, exchange))
         elif change is None:
@@ -105,9 +105,9 @@ class Session:
         elif not failed and (reply is not None or _is_well_formed(exchange)):
             change(self, exchange.words)
 
-    def _exec(self, exchange: Exchange) -> None:
+    def _on_exec(self, exchange: Exchange) -> None:
         queue, watches = self._queue, self._watches
-        self._discard(exchange.words)
+        self._on_discard(exchange.words)
         if queue is None:
             return
         if self._queued_change:
@@ -125,30 +125,30 @@ class Session:
         commands = []
         for index, sent in enumerate(queue):
             commands.append(sent._replace(database=self.database))
-            change = _CHANGES.get(sent.words[0].upper())
+            change = _STATE_CHANGE_HANDLERS.get(sent.words[0].upper())
             if change is not None and results[index : index + 1] == [b"OK"]:
                 change(self, sent.words)
         return commands
 
-    def _multi(self, args: Command) -> None:
+    def _on_multi(self, args: Command) -> None:
         self._queue, self._queued_change = [], False
 
-    def _discard(self, args: Command) -> None:
+    def _on_discard(self, args: Command) -> None:
         self._queue = None
-        self._unwatch(args)
+        self._on_unwatch(args)
 
-    def _unwatch(self, args: Command) -> None:
+    def _on_unwatch(self, args: Command) -> None:
         self._watches = []
 
-    def _select(self, args: Command) -> None:
+    def _on_select(self, args: Command) -> None:
         if len(args) == 2 and args[1].isdigit():
             self.database = int(args[1])
 
-    def _readonly(self, args: Command) -> None:
+    def _on_readonly_or_readwrite(self, args: Command) -> None:
         self.readonly = args[0].upper() == b"READONLY"
 
-    def _reset(self, args: Command) -> None:
-        self._discard(args)
+    def _on_reset(self, args: Command) -> None:
+        self._on_discard(args)
         self.database, self.readonly = 0, False
 
 
@@ -162,13 +162,13 @@ def _is_well_formed(change: Exchange) -> bool:
 
 # Commands that are executed at once in a transaction, not queued.
 _NEVER_QUEUED: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
-_CHANGES: Final[dict[bytes, Callable[[Session, Command], None]]] = {
-    b"MULTI": Session._multi,
-    b"DISCARD": Session._discard,
-    b"UNWATCH": Session._unwatch,
-    b"SELECT": Session._select,
-    b"READONLY": Session._readonly,
-    b"READWRITE": Session._readonly,
-    b"RESET": Session._reset,
+_STATE_CHANGE_HANDLERS: Final[dict[bytes, Callable[[Session, Command], None]]] = {
+    b"MULTI": Session._on_multi,
+    b"DISCARD": Session._on_discard,
+    b"UNWATCH": Session._on_unwatch,
+    b"SELECT": Session._on_select,
+    b"READONLY": Session._on_readonly_or_readwrite,
+    b"READWRITE": Session._on_readonly_or_readwrite,
+    b"RESET": Session._on_reset,
 }
-_STATEFUL: Final = frozenset({*_CHANGES, b"EXEC", b"WATCH"})
+_STATEFUL_COMMANDS: Final = frozenset({*_STATE_CHANGE_HANDLERS, b"EXEC", b"WATCH"})

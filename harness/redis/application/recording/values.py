@@ -20,9 +20,9 @@ from harness.redis.resp import Command, unpack
 
 # Values up to this size are stored in full. Longer values may be replaced by a digest.
 MAX_INLINE_VALUE_BYTES: Final = 100
-_INTERNED: Final = 40  # Shorter arguments probably recur, so they are interned.
+_MAX_INTERNED_BYTES: Final = 40  # Shorter arguments probably recur, so they are interned.
 # Commands that treat values as opaque: they only store, return or compare them.
-_TAKING_WHOLE: Final = """
+_OPAQUE_VALUE_COMMAND_NAMES: Final = """
     SET SETEX PSETEX SETNX GETSET MSET MSETNX GET MGET GETDEL GETEX HSET HMSET HSETNX HGET HMGET
     HGETALL HVALS HKEYS HDEL HEXISTS HLEN LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP LRANGE LINDEX LSET
     LREM LTRIM LLEN LINSERT LPOS LMOVE RPOPLPUSH BLPOP BRPOP BLMOVE BRPOPLPUSH LMPOP BLMPOP SADD
@@ -31,7 +31,7 @@ _TAKING_WHOLE: Final = """
     TOUCH RENAME RENAMENX COPY EXPIRE PEXPIRE EXPIREAT PEXPIREAT PERSIST TTL PTTL EXPIRETIME
     PEXPIRETIME WATCH FLUSHALL FLUSHDB HPTTL XINFO XPENDING
 """
-_WHOLE: Final = frozenset(_TAKING_WHOLE.split())
+_OPAQUE_VALUE_COMMANDS: Final = frozenset(_OPAQUE_VALUE_COMMAND_NAMES.split())
 
 
 class LongArgument(msgspec.Struct, frozen=True, gc=False):
@@ -54,7 +54,7 @@ def to_history_arg(content: bytes) -> Any:
         text = content.decode()
     except UnicodeDecodeError:
         return (content.decode("latin-1"),)
-    return sys.intern(text) if len(content) < _INTERNED else text
+    return sys.intern(text) if len(content) < _MAX_INTERNED_BYTES else text
 
 
 def reference_long_args(
@@ -90,7 +90,7 @@ def has_long_args(args: Sequence[Any]) -> bool:
 def treats_values_as_opaque(args: Sequence[Any]) -> bool:
     """Return whether an operation only stores, returns or compares values, so that digests
     suffice."""
-    return all(command[0].upper() in _WHOLE for command in commands_in(args))
+    return all(command[0].upper() in _OPAQUE_VALUE_COMMANDS for command in commands_in(args))
 
 
 class LongValueResolver:
@@ -104,8 +104,8 @@ class LongValueResolver:
 
     def __init__(self, path: Path, looked_into: Mapping[int, bool], *, whole: bool) -> None:
         self._path = path
-        self._looked_into = looked_into
-        self._whole = whole
+        self._needs_full_values = looked_into
+        self._always_full_values = whole
 
     def resolve_args(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
         """Return the arguments of an operation on a key group, with long arguments resolved.
@@ -116,15 +116,18 @@ class LongValueResolver:
             changed: Whether the operation is unmodelled, so that the history stores only the keys
                 that it may have changed. Digests are then sufficient.
         """
-        looked_into = self._looked_into.get(group)
-        if looked_into is None:
+        needs_full_values = self._needs_full_values.get(group)
+        if needs_full_values is None:
             return words
-        whole = self._whole or (looked_into and not changed)
+        whole = self._always_full_values or (needs_full_values and not changed)
         if words[0] == "EXEC":
-            return (*words[:2], tuple([self._command(each, whole=whole) for each in words[2]]))
-        return self._command(words, whole=whole)
+            return (
+                *words[:2],
+                tuple([self._resolve_command(each, whole=whole) for each in words[2]]),
+            )
+        return self._resolve_command(words, whole=whole)
 
-    def _command(self, args: tuple[Any, ...], *, whole: bool) -> tuple[Any, ...]:
+    def _resolve_command(self, args: tuple[Any, ...], *, whole: bool) -> tuple[Any, ...]:
         frame_offsets = {arg.at for arg in args if type(arg) is LongArgument}
         if not frame_offsets:
             return args

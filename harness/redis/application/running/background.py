@@ -9,9 +9,9 @@ from typing import Final
 from harness.environments.protocol import ServesApplications
 from harness.generators import Context, Generator, Later
 from harness.history.operations import NEMESIS, Op
+from harness.random_streams import stream
 from harness.running.context import RunContext
 from harness.running.events import StatusUpdate
-from harness.streams import stream
 
 PROGRESS_INTERVAL_S: Final = 1.0
 

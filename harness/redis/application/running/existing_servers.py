@@ -33,7 +33,7 @@ class ForeignActivityTracker:
     """
 
     def __init__(self, run: RunContext, others: BypassProbe, existing: ExistingKeys | None) -> None:
-        self._run, self._others, self._existing = run, others, existing
+        self._run, self._bypass_probe, self._existing = run, others, existing
 
     @property
     def began_empty(self) -> bool:
@@ -72,7 +72,7 @@ class ForeignActivityTracker:
             )
         # The harness's own DEL commands bypass the recorder too, and must not count as foreign.
         own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
-        seen = await self._others.seen(
+        seen = await self._bypass_probe.seen(
             recording.executed + own, recording.unanswered, recording.seen.scripts.values()
         )
         if seen.written and (address := self._foreign_redirection()) is not None:
@@ -112,8 +112,8 @@ async def track_foreign_activity(
             env.control_address(node), credentials_of(run.target), REPLY_TIMEOUT_S
         )
 
-    others = BypassProbe(env.nodes, open_to, env.origins)
-    await run.undo.enter_async_context(others.watched())
+    bypass_probe = BypassProbe(env.nodes, open_to, env.origins)
+    await run.undo.enter_async_context(bypass_probe.watched())
     existing: ExistingKeys | None = {}
     for primary in run.target.topology().primaries:
         connection = open_to(primary)
@@ -125,4 +125,4 @@ async def track_foreign_activity(
             existing = None
         finally:
             await connection.close()
-    return ForeignActivityTracker(run, others, existing)
+    return ForeignActivityTracker(run, bypass_probe, existing)

@@ -38,18 +38,18 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
     for attempt in range(MAX_READ_ATTEMPTS):
         if attempt and unread:
             time.sleep(RETRY_DELAY_S)
-        unread = yield from _read(run, list(unread), numbers)
+        unread = yield from _read_keys_once(run, list(unread), numbers)
     if unread:
-        many = f"{len(unread)} of the {len(written)} keys that the application wrote"
+        unread_keys_text = f"{len(unread)} of the {len(written)} keys that the application wrote"
         run.note(
             Doubt(
-                what=f"{many} could not be read at the end of the run: "
+                what=f"{unread_keys_text} could not be read at the end of the run: "
                 f"{next(iter(unread.values()))}"
             )
         )
 
 
-def _read(
+def _read_keys_once(
     run: RunContext, keys_to_read: Sequence[Key], numbers: Iterator[int]
 ) -> Generator[Batch, None, dict[Key, str]]:
     """Read keys once and yield the frames; return the unread keys, each with the reason."""

@@ -24,14 +24,14 @@ from harness.running.context import RunContext
 
 # Output accumulates for this long between reads, which reduces the number of system calls.
 POLL_S: Final = 0.02
-RECONNECT_S: Final = 0.05
+RECONNECT_DELAY_S: Final = 0.05
 # The longest wait for a node's observer to attach at the start, and to finish at the end.
-ATTACH_S: Final = 2.0
+ATTACH_TIMEOUT_S: Final = 2.0
 MAX_BYTES: Final = 8 << 30  # Monitoring of a node stops once its MONITOR output exceeds this size.
 RECEIVE_BYTES: Final = 1 << 20
 # A server flushes its output between commands. A flush below this size is assumed to have arrived
 # completely.
-WHOLE_WRITE_BYTES: Final = 1 << 15
+MAX_COMPLETE_FLUSH_BYTES: Final = 1 << 15
 
 
 class _NodeObserver(threading.Thread):
@@ -47,12 +47,12 @@ class _NodeObserver(threading.Thread):
     def run(self) -> None:
         while not self.stopping.is_set():
             with contextlib.suppress(OSError, EnvironmentFailed), self._connect() as server:
-                self._copy(server)
+                self._copy_monitor_output(server)
             # Set even after a failure, so that the start of the run does not wait for this node.
             self.attached.set()
-            self.stopping.wait(RECONNECT_S)
+            self.stopping.wait(RECONNECT_DELAY_S)
 
-    def _copy(self, server: socket.socket) -> None:
+    def _copy_monitor_output(self, server: socket.socket) -> None:
         """Send MONITOR, and copy its output until the connection ends or the observer is
         stopped."""
         # Commands may have run while no connection was open, so each connection begins with a gap.
@@ -60,12 +60,12 @@ class _NodeObserver(threading.Thread):
         server.sendall(pack([self._command.encode()]))
         # The server refused MONITOR, for example because of an ACL.
         if server.recv(5) != b"+OK\r\n":
-            self.stopping.wait(ATTACH_S if self.attached.is_set() else 0)
+            self.stopping.wait(ATTACH_TIMEOUT_S if self.attached.is_set() else 0)
             return
         self.attached.set()
         tail = b""  # The most recent output since the last reply to PING.
         while True:
-            last = self.stopping.wait(POLL_S)
+            is_stopping = self.stopping.wait(POLL_S)
             # When this PING appears in the MONITOR output, all earlier output is known to have
             # arrived.
             # Even if the server has closed the connection, its last output can still be read.
@@ -79,9 +79,9 @@ class _NodeObserver(threading.Thread):
                 if not more or not self._write(more):
                     return
                 received = received[-8:] + more
-                tail = (tail + more)[-WHOLE_WRITE_BYTES:]
+                tail = (tail + more)[-MAX_COMPLETE_FLUSH_BYTES:]
             tail = tail.rpartition(b"+PONG\r\n")[2]
-            if last:
+            if is_stopping:
                 return
 
     def _write(self, data: bytes) -> bool:
@@ -96,7 +96,7 @@ class _NodeObserver(threading.Thread):
 
     def detach(self) -> None:
         """Stop writing to the file, even if the thread still waits for a paused node."""
-        self.join(ATTACH_S)
+        self.join(ATTACH_TIMEOUT_S)
         with self._writing:
             self._detached = True
 
@@ -114,7 +114,11 @@ def _ends_between_commands(tail: bytes) -> bool:
     If it does, the last script's trace is complete. A -BUSY reply rules that out, because the
     server sends it in the middle of a script.
     """
-    return len(tail) < WHOLE_WRITE_BYTES and tail[-2:] in (b"", b"\r\n") and b"-BUSY " not in tail
+    return (
+        len(tail) < MAX_COMPLETE_FLUSH_BYTES
+        and tail[-2:] in (b"", b"\r\n")
+        and b"-BUSY " not in tail
+    )
 
 
 class MonitorObserver:
@@ -135,7 +139,7 @@ class MonitorObserver:
         for thread in self._threads:
             thread.start()
         for thread in self._threads:
-            thread.attached.wait(ATTACH_S)
+            thread.attached.wait(ATTACH_TIMEOUT_S)
 
     def stop(self) -> None:
         for thread in self._threads:

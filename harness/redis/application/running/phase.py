@@ -13,7 +13,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
-from harness.environments.protocol import Heard, ServesApplications
+from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt
 from harness.nemesis.schedule import schedule_faults
@@ -49,8 +49,8 @@ async def apply(run: RunContext) -> None:
             await application.run()
         finally:
             run.note(application.ended())
-        if not application.heard.writes:
-            run.note(Doubt(what=no_writes_reason(application.heard)))
+        if not application.traffic_counts.writes:
+            run.note(Doubt(what=no_writes_reason(application.traffic_counts)))
 
 
 @contextlib.asynccontextmanager
@@ -63,7 +63,7 @@ async def record_user_programs(run: RunContext) -> AsyncIterator[None]:
             run.note(Doubt(what=no_writes_reason(counts)))
 
 
-def no_writes_reason(heard: Heard) -> str:
+def no_writes_reason(heard: TrafficCounts) -> str:
     """Return the reason for an unknown verdict when no write was recorded."""
     if heard.commands:
         return f"the application sent {heard.commands} commands, but none of them was a write"
@@ -78,11 +78,11 @@ class _ApplicationRun:
 
     def __init__(self, run: RunContext, env: ServesApplications, program: Program) -> None:
         self._run, self._env, self._program = run, env, program
-        self._codes: list[int] = []
+        self._exit_codes: list[int] = []
         self._output_tail: list[str] = []  # output of the first failed run, or else of the last run
-        self._stopped = False
-        self._over = asyncio.Event()
-        self.heard = Heard()
+        self._was_stopped = False
+        self._finished = asyncio.Event()
+        self.traffic_counts = TrafficCounts()
 
     async def run(self) -> None:
         """Run the application until it exits or the time limit expires, then stop injecting."""
@@ -92,54 +92,54 @@ class _ApplicationRun:
             async with asyncio.timeout(limit_s) as timeout:
                 background_tasks = [
                     asyncio.create_task(self._inject_faults(timeout, limit_s)),
-                    asyncio.create_task(report_progress(self._run, self._env, self._over)),
+                    asyncio.create_task(report_progress(self._run, self._env, self._finished)),
                 ]
-                await self._repeat()
+                await self._run_program()
         except TimeoutError:
-            self._stopped = True
+            self._was_stopped = True
         except asyncio.CancelledError:
-            self._stopped = True
+            self._was_stopped = True
             for task in background_tasks:
                 task.cancel()
             raise
         finally:
-            self._over.set()
+            self._finished.set()
             await asyncio.gather(*background_tasks, return_exceptions=True)
         for task in background_tasks:
             task.result()  # re-raises the task's exception
-        self.heard = await self._env.heard()
+        self.traffic_counts = await self._env.heard()
 
-    async def _repeat(self) -> None:
+    async def _run_program(self) -> None:
         """Run the program once, or again and again if repetition was requested.
 
         A program that sent no commands is not repeated.
         """
         while True:
             code = await self._program.run()
-            if not any(self._codes):
+            if not any(self._exit_codes):
                 self._output_tail = self._program.output_tail()
-            self._codes.append(code)
+            self._exit_codes.append(code)
             sent_no_commands = not (await self._env.heard()).commands
             if self._run.spec.repeat_s is None or sent_no_commands:
                 return
 
     async def _inject_faults(self, until: asyncio.Timeout, limit_s: float) -> None:
         """Wait for the first write, restart the time limit, and inject the faults."""
-        while not (self._over.is_set() or (await self._env.heard()).writes):
-            await wait(POLL_S, self._over)
-        if self._over.is_set():
+        while not (self._finished.is_set() or (await self._env.heard()).writes):
+            await wait(POLL_S, self._finished)
+        if self._finished.is_set():
             return
         until.reschedule(asyncio.get_running_loop().time() + limit_s)
-        await inject(self._run, schedule_faults(self._run.parts.plan.faults), self._over)
+        await inject(self._run, schedule_faults(self._run.parts.plan.faults), self._finished)
 
     def ended(self) -> ApplicationEnded:
         """Return the event that describes how the application ended."""
-        failed = [code for code in self._codes if code]
+        failed = [code for code in self._exit_codes if code]
         return ApplicationEnded(
-            code=next(iter(failed), 0) if self._codes else None,
-            runs=len(self._codes),
+            code=next(iter(failed), 0) if self._exit_codes else None,
+            runs=len(self._exit_codes),
             failed=len(failed),
-            stopped=self._stopped,
+            stopped=self._was_stopped,
             seconds=round(self._run.now() / 1e9, 1),
             output=self._output_tail or self._program.output_tail(),
         )

@@ -27,13 +27,15 @@ from harness.running.redaction import Redactor
 FLAG: Final = "--application"
 # The time that a program gets to exit after its stdin is closed, before SIGTERM.
 STDIN_CLOSE_GRACE_S: Final = 1.0
-GRACE_S: Final = 5.0  # The time that a program gets to exit after SIGTERM, before SIGKILL.
+SIGTERM_GRACE_S: Final = 5.0  # The time that a program gets to exit after SIGTERM, before SIGKILL.
 # The limits of the output that a report shows from the end of the program's log.
-LINES, LINE, READ = 8, 240, 1 << 16
-_STYLE: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+MAX_TAIL_LINES, MAX_TAIL_LINE_CHARS, MAX_TAIL_BYTES = 8, 240, 1 << 16
+_ANSI_ESCAPE: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 # The padding with which a program such as pytest fills a line to the terminal width.
-_FILL: Final = re.compile(r"^=+ | =+$|(?<= ) +")
-_WIDTH: Final = {"COLUMNS": "200"}  # without a terminal, pytest would truncate its summary lines
+_LINE_PADDING: Final = re.compile(r"^=+ | =+$|(?<= ) +")
+_TERMINAL_WIDTH_VARIABLES: Final = {
+    "COLUMNS": "200"
+}  # without a terminal, pytest would truncate its summary lines
 
 # Given a process group and a flag, enables or disables killing that group when the harness exits.
 Guard = Callable[[int, bool], Awaitable[None]]
@@ -92,8 +94,8 @@ class Program:
         flag: str = FLAG,
     ) -> None:
         self._argv = [find_executable(command, flag), *split_command_line(command, flag)[1:]]
-        self._file, self._guard, self._flag = log, guard, flag
-        self._env = {**_WIDTH, **users_environment(), **variables}
+        self._log_path, self._guard, self._flag = log, guard, flag
+        self._env = {**_TERMINAL_WIDTH_VARIABLES, **users_environment(), **variables}
         self.hide = Redactor(variables.get("REDIS_PASSWORD"))
 
     async def run(self) -> int:
@@ -107,9 +109,9 @@ class Program:
 
         With `talks`, stdin and stdout are pipes, and only stderr is logged.
         """
-        self._file.parent.mkdir(parents=True, exist_ok=True)
+        self._log_path.parent.mkdir(parents=True, exist_ok=True)
         pipe, none = subprocess.PIPE, subprocess.DEVNULL
-        async with self.hide.written(self._file) as log:
+        async with self.hide.written(self._log_path) as log:
             try:
                 process = await asyncio.create_subprocess_exec(
                     *self._argv, stdin=pipe if talks else none, stdout=pipe if talks else log,
@@ -126,16 +128,16 @@ class Program:
 
     def log(self, line: bytes) -> None:
         """Append a line to the program's log, with the password redacted."""
-        with self._file.open("ab") as log:
+        with self._log_path.open("ab") as log:
             log.write(self.hide(line))
 
     def output_tail(self) -> list[str]:
         """Return the last lines of the program's log, without colour codes."""
-        with contextlib.suppress(OSError), self._file.open("rb") as log:
-            log.seek(max(0, log.seek(0, os.SEEK_END) - READ))
-            text = _STYLE.sub("", log.read().decode(errors="replace"))
-            lines = [_FILL.sub("", line.strip()) for line in text.splitlines()]
-            return [line[:LINE] for line in lines if line][-LINES:]
+        with contextlib.suppress(OSError), self._log_path.open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - MAX_TAIL_BYTES))
+            text = _ANSI_ESCAPE.sub("", log.read().decode(errors="replace"))
+            lines = [_LINE_PADDING.sub("", line.strip()) for line in text.splitlines()]
+            return [line[:MAX_TAIL_LINE_CHARS] for line in lines if line][-MAX_TAIL_LINES:]
         return []
 
 
@@ -143,21 +145,21 @@ async def _terminate(process: asyncio.subprocess.Process) -> None:
     """Terminate a process if it is still running, and always kill its process group."""
     if process.stdin is not None:
         process.stdin.close()
-        await _wait(process, STDIN_CLOSE_GRACE_S)
+        await _wait_for_exit(process, STDIN_CLOSE_GRACE_S)
     if process.returncode is None:
-        _signal(process.pid, signal.SIGTERM)
-        await _wait(process, GRACE_S)
+        _signal_process_group(process.pid, signal.SIGTERM)
+        await _wait_for_exit(process, SIGTERM_GRACE_S)
     # Kill the group even after a clean exit, because the program may have left workers running.
-    _signal(process.pid, signal.SIGKILL)
+    _signal_process_group(process.pid, signal.SIGKILL)
     await process.wait()
 
 
-async def _wait(process: asyncio.subprocess.Process, limit_s: float) -> None:
+async def _wait_for_exit(process: asyncio.subprocess.Process, limit_s: float) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(limit_s):
             await process.wait()
 
 
-def _signal(group: int, number: signal.Signals) -> None:
+def _signal_process_group(group: int, number: signal.Signals) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.killpg(group, number)

@@ -26,7 +26,7 @@ from harness.history.events import Doubt
 from harness.history.operations import Op
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording.operations import (
-    Last,
+    FinalRead,
     Recording,
     no_final_read,
     operations,
@@ -73,22 +73,22 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     if ahead_ms is None:  # assume that the servers share this machine's wall clock
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
     model = model_of_commands(run.target.describe().version)
-    found = await track_foreign_activity(run, env)
+    foreign_activity = await track_foreign_activity(run, env)
     observer = run.undo.enter_context(observe_nodes(run))
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     run.recorder.hold()
     polling = asyncio.create_task(_poll_primaries(run, env))
-    last: Last = no_final_read
+    final_read: FinalRead = no_final_read
     try:
         yield
         await heal(run)
         await asyncio.sleep(SETTLE_S)
-        last = partial(read_final_state, run)
+        final_read = partial(read_final_state, run)
     finally:
         polling.cancel()
         try:
-            await shielded(write(run, env, last, ahead_ms, model, found, observer))
+            await shielded(write(run, env, final_read, ahead_ms, model, foreign_activity, observer))
         finally:
             # The raw recording contains the application's values, so it is retained only on
             # request.
@@ -139,7 +139,7 @@ async def _clock_ahead_ms(run: RunContext) -> float | None:
 async def write(
     run: RunContext,
     env: ServesApplications,
-    last: Last,
+    last: FinalRead,
     ahead_ms: float,
     model: Any,
     found: ForeignActivityTracker | None = None,

@@ -60,7 +60,7 @@ def variables(
     first = next(iter(topology.primaries), nodes[0])
     host, port = env.public_address(PRIMARY if needs_fixed_address(target) else first)
     values = {
-        "REDIS_URL": _url((host, port), credentials, tls=env.trusted is not None),
+        "REDIS_URL": _redis_url((host, port), credentials, tls=env.trusted is not None),
         "REDIS_HOST": host, "REDIS_PORT": str(port),
     }  # fmt: skip
     if credentials.username:
@@ -94,7 +94,7 @@ def needs_fixed_address(target: Database) -> bool:
     return not target.features.sentinels and not isinstance(target, MovesSlots)
 
 
-def _url(address: Address, credentials: Credentials, *, tls: bool) -> str:
+def _redis_url(address: Address, credentials: Credentials, *, tls: bool) -> str:
     host, port = address
     login = quote(os.fsencode(credentials.username or ""), safe="")
     # Name the user `default` explicitly, because redis-cli would treat an empty user name as a real

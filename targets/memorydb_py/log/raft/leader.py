@@ -15,19 +15,19 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.log.messages import ENTRIES, MEMBERS, NOOP, AppendReply, Record
+from targets.memorydb_py.log.raft.election import CONTACT_TIMEOUT_S, ElectionState
 from targets.memorydb_py.log.raft.membership import CommitIndex, Membership
 from targets.memorydb_py.log.raft.replication import (
     LARGE_RECORD_BYTES,
     UNKNOWN_INCARNATION,
-    Progress,
+    FollowerProgress,
     Replication,
 )
-from targets.memorydb_py.log.raft.terms import CONTACT_TIMEOUT_S, ElectionState
 from targets.memorydb_py.log.store import Store
 
-HEARTBEAT_S = 0.03
+HEARTBEAT_INTERVAL_S = 0.03
 # How far a wiped AZ may lag and still count as caught up.
-CAUGHT_UP_RECORDS = 64
+MAX_READMISSION_LAG_RECORDS = 64
 
 
 class Leader:
@@ -67,23 +67,23 @@ class Leader:
 
         A new leader knows that only after it has committed a record of its own term.
         """
-        return self._terms.leads and self._commit.index >= self._term_start_index
+        return self._terms.is_leader and self._commit.index >= self._term_start_index
 
-    def begin(self) -> None:
+    def become_leader(self) -> None:
         """Start leading the current term, by appending a no-op record."""
         index = self._store.index
-        self._replication.begin()
+        self._replication.reset_progress()
         self._term_start_index, self._highest_match = index.last + 1, 0
-        term = self._terms.current
+        term = self._terms.current_term
         self._host.log(f"role: leads the log in term {term} from {index.last_id}")
         self._changed()
-        self._append(NOOP, b"")
+        self._append_record(NOOP, b"")
 
     def heartbeat_or_step_down(self) -> None:
         """Send heartbeats; step down if no quorum responds or the disk rejects writes."""
         now = self._loop.time()
         replication = self._replication
-        if now - replication.sent_at >= HEARTBEAT_S:
+        if now - replication.sent_at >= HEARTBEAT_INTERVAL_S:
             replication.broadcast()
         # A follower that has not replied yet counts as a voter. Otherwise a new leader would step
         # down before the first replies of distant AZs arrive.
@@ -102,14 +102,14 @@ class Leader:
 
     def propose(self, batch: Batch) -> int | None:
         """Append a batch to the log; return its Raft index, or None if the disk write fails."""
-        return self._append(ENTRIES, batch.payload, batch)
+        return self._append_record(ENTRIES, batch.payload, batch)
 
-    def _append(self, kind: int, payload: bytes, batch: Batch | None = None) -> int | None:
+    def _append_record(self, kind: int, payload: bytes, batch: Batch | None = None) -> int | None:
         index, replication = self._store.index, self._replication
         epoch, n = index.last_id
         first, last = (n + 1, n) if batch is None else (batch.first, batch.last)
         epoch = epoch if batch is None else batch.epoch
-        term = self._terms.current
+        term = self._terms.current_term
         record = Record(index.last + 1, term, kind, epoch, first, last, payload)
         replication.is_busy = len(payload) > LARGE_RECORD_BYTES
         if replication.is_busy:
@@ -126,30 +126,30 @@ class Leader:
 
     # --- committing
 
-    def appended(self, name: str, answer: AppendReply) -> None:
+    def on_append_reply(self, name: str, answer: AppendReply) -> None:
         """Handle the response of another AZ to `Append` or `InstallBase`."""
-        if answer.term > self._terms.current:
+        if answer.term > self._terms.current_term:
             self._terms.adopt_term(answer.term)
             return
-        if not self._terms.leads or answer.term != self._terms.current:
+        if not self._terms.is_leader or answer.term != self._terms.current_term:
             return
         if not self._replication.on_append_reply(name, answer):
             return
-        self._advance()
+        self._advance_commit_index()
         progress = self._replication.progress[name]
         if progress.match > self._highest_match and self._is_voter(name, progress):
             self._highest_match, self._replication.quickest = progress.match, name
         if progress.next <= self._store.index.last:
-            self._replication.send(name)
-        self._readmit(name, progress)
+            self._replication.send_append(name)
+        self._readmit_if_caught_up(name, progress)
         self._changed()
 
     def on_fsync(self) -> None:
         """Try to advance the commit index after a local fsync."""
-        self._advance()
+        self._advance_commit_index()
         self._changed()
 
-    def _advance(self) -> None:
+    def _advance_commit_index(self) -> None:
         """Advance the commit index to what is durable at a quorum of voting members."""
         self._store.check_durable(self._store.durable)
         matches = [self._store.durable]
@@ -161,26 +161,29 @@ class Leader:
         index = matches[self._quorum - 1]
         # Only a record of the current term is committed by counting replicas; see the module
         # docstring.
-        if index > self._commit.index and self._store.index.term_at(index) == self._terms.current:
+        if (
+            index > self._commit.index
+            and self._store.index.term_at(index) == self._terms.current_term
+        ):
             self._commit.advance(index)
-            self._replication.commit_soon()
+            self._replication.schedule_commit_broadcast()
 
-    def _is_voter(self, name: str, progress: Progress) -> bool:
-        return self._members.has(name, progress.incarnation)
+    def _is_voter(self, name: str, progress: FollowerProgress) -> bool:
+        return self._members.is_voting_member(name, progress.incarnation)
 
-    def _readmit(self, name: str, progress: Progress) -> None:
+    def _readmit_if_caught_up(self, name: str, progress: FollowerProgress) -> None:
         """Make a wiped AZ that has caught up a voting member again."""
         if self._is_voter(name, progress) or not self.commit_is_complete:
             return
         last = self._store.index.last
         if progress.match >= max(
-            self._term_start_index, self._commit.index, last - CAUGHT_UP_RECORDS
+            self._term_start_index, self._commit.index, last - MAX_READMISSION_LAG_RECORDS
         ):
             members = self._members.readmission_payload(name, progress.incarnation)
             if members is not None:
                 sometimes("a wiped AZ was readmitted")
                 self._host.log(f"log: {name} has caught up and is readmitted")
-                self._append(MEMBERS, members)
+                self._append_record(MEMBERS, members)
 
     # --- confirming leadership for tail reads
 
@@ -197,4 +200,4 @@ class Leader:
         """Return whether this AZ still leads and a quorum has replied to a round."""
         agreed = 1 + sum(p.round >= round and self._is_voter(name, p)
                          for name, p in self._replication.progress.items())  # fmt: skip
-        return self._terms.leads and agreed >= self._quorum
+        return self._terms.is_leader and agreed >= self._quorum

@@ -17,26 +17,26 @@ from typing import Protocol
 
 import msgspec
 
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import Message
 from targets.memorydb_py.log.store import Store
 
-Reply = Callable[[Message], None]
+SendReply = Callable[[Message], None]
 
 
-class Peers(Protocol):
+class PeerTransport(Protocol):
     """The network between this AZ and the other AZs, as Raft uses it."""
 
     def send(self, name: str, message: Message) -> None:
         """Send a message to another AZ, or drop the message if that AZ is not connected."""
         ...
 
-    def arriving(self, name: str) -> float:
+    def partial_request_time(self, name: str) -> float:
         """Return the loop time of the latest bytes of an incomplete request from an AZ, or 0."""
         ...
 
-    def heard(self, name: str) -> float:
+    def last_receive_time(self, name: str) -> float:
         """Return the loop time when data last arrived from an AZ; 0.0 if it is not connected."""
         ...
 
@@ -66,7 +66,7 @@ class CommitIndex:
         may vote after a restart.
         """
         if index < self.index:
-            raise Broken(f"the commit index decreased from {self.index} to {index}")
+            raise InvariantViolation(f"the commit index decreased from {self.index} to {index}")
         self._known = index
         for at, _ in reversed(self._store.index.members):
             if at <= index:
@@ -82,7 +82,7 @@ class Membership:
         self._store = store
         self._commit = commit
 
-    def has(self, name: str, incarnation: int) -> bool:
+    def is_voting_member(self, name: str, incarnation: int) -> bool:
         """Return whether an AZ with this incarnation is a voting member."""
         # The commit index is lost in a restart, so `meta.agreed` may be later.
         agreed = max(self._commit.index, self._store.meta.agreed)

@@ -17,9 +17,9 @@ from collections.abc import Iterable
 
 from harness.points import sometimes
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Record
-from targets.memorydb_py.log.raft.acceptor import MAX_TIMEOUT_EXTENSION_MS
-from targets.memorydb_py.log.raft.membership import CommitIndex, Peers
-from targets.memorydb_py.log.raft.terms import ElectionState
+from targets.memorydb_py.log.raft.election import ElectionState
+from targets.memorydb_py.log.raft.follower import MAX_TIMEOUT_EXTENSION_MS
+from targets.memorydb_py.log.raft.membership import CommitIndex, PeerTransport
 from targets.memorydb_py.log.store import Store
 
 APPEND_BYTES_MAX = 1 << 20
@@ -27,15 +27,15 @@ MAX_IN_FLIGHT_BYTES = 8 << 20
 # Records above this size can take longer to replicate than a heartbeat interval.
 LARGE_RECORD_BYTES = 1 << 20
 LONG_MESSAGE_BYTES = 32 << 10  # larger messages can delay heartbeats on a slow link
-COMMIT_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
+COMMIT_PIGGYBACK_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
 # A record of at least this size indicates heavy write load. A new commit index then waits for this
 # longer delay for a record to piggyback on.
-BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008
+HEAVY_LOAD_RECORD_BYTES, HEAVY_LOAD_DELAY_S = 8 << 10, 0.008
 MAX_SINGLE_FOLLOWER_S = 0.02  # how long only the fastest follower gets records under load
 UNKNOWN_INCARNATION = -1  # a follower's incarnation until it first replies to this leader
 
 
-class Progress:
+class FollowerProgress:
     """The leader's view of one follower.
 
     Attributes:
@@ -51,9 +51,9 @@ class Progress:
         self.incarnation = UNKNOWN_INCARNATION
         self.round = 0
         self.heard = now
-        self.unanswered = 0  # reset by every reply, so only an estimate
-        self.big = 0  # end of the latest message above LARGE_RECORD_BYTES
-        self.long = 0  # end of the latest message above LONG_MESSAGE_BYTES
+        self.bytes_in_flight = 0  # reset by every reply, so only an estimate
+        self.last_large_index = 0  # end of the latest message above LARGE_RECORD_BYTES
+        self.last_long_index = 0  # end of the latest message above LONG_MESSAGE_BYTES
 
 
 class Replication:
@@ -74,9 +74,9 @@ class Replication:
         store: Store,
         commit: CommitIndex,
         terms: ElectionState,
-        peers: Peers,
+        peers: PeerTransport,
     ) -> None:
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, FollowerProgress] = {}
         self.round = 0
         self.is_busy = False
         self.sent_at = 0.0
@@ -88,71 +88,74 @@ class Replication:
         self._terms = terms
         self._peers = peers
         self._loop = asyncio.get_running_loop()
-        self._timer: asyncio.TimerHandle | None = None
+        self._commit_timer: asyncio.TimerHandle | None = None
 
-    def begin(self) -> None:
+    def reset_progress(self) -> None:
         """Reset the followers' progress at the start of a term as leader."""
         last, now = self._store.index.last, self._loop.time()
-        self.progress = {other: Progress(last, now) for other in self._others}
+        self.progress = {other: FollowerProgress(last, now) for other in self._others}
         self.quickest = None
 
     def broadcast(self) -> None:
         """Send every other AZ the records that it lacks, or a heartbeat."""
         self.sent_at = self._loop.time()
-        self._cancel()
+        self._cancel_commit_timer()
         for other in self._others:
-            self.send(other)
+            self.send_append(other)
 
     def replicate_new_record(self, record: Record) -> None:
         """Send a new record to all followers, or under heavy load to the fastest one first."""
-        busy = BUSY_BYTES <= len(record.payload) <= LARGE_RECORD_BYTES
+        heavy_load = HEAVY_LOAD_RECORD_BYTES <= len(record.payload) <= LARGE_RECORD_BYTES
         if (
-            not busy
+            not heavy_load
             or self.quickest is None
             or self._loop.time() - self.sent_at >= MAX_SINGLE_FOLLOWER_S
         ):
             self.broadcast()
             return
         sometimes("a record went to one other AZ alone at first")
-        self._cancel()
-        self.send(self.quickest)
-        self._timer = self._loop.call_later(BUSY_DELAY_S, self._send_commit)
+        self._cancel_commit_timer()
+        self.send_append(self.quickest)
+        self._commit_timer = self._loop.call_later(HEAVY_LOAD_DELAY_S, self._broadcast_commit_index)
 
-    def _cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+    def _cancel_commit_timer(self) -> None:
+        if self._commit_timer is not None:
+            self._commit_timer.cancel()
+            self._commit_timer = None
 
-    def commit_soon(self) -> None:
+    def schedule_commit_broadcast(self) -> None:
         """Send the new commit index after a short delay, unless an append carries it sooner."""
-        if self._timer is None:
-            busy = len(self._store.record(self._commit.index).payload) >= BUSY_BYTES
-            self._timer = self._loop.call_later(
-                BUSY_DELAY_S if busy else COMMIT_DELAY_S, self._send_commit
+        if self._commit_timer is None:
+            heavy_load = (
+                len(self._store.read_record(self._commit.index).payload) >= HEAVY_LOAD_RECORD_BYTES
+            )
+            self._commit_timer = self._loop.call_later(
+                HEAVY_LOAD_DELAY_S if heavy_load else COMMIT_PIGGYBACK_DELAY_S,
+                self._broadcast_commit_index,
             )
 
-    def _send_commit(self) -> None:
+    def _broadcast_commit_index(self) -> None:
         """Send every follower the commit index, and any records not yet sent to that follower."""
-        self._timer = None
-        if self._terms.leads:
+        self._commit_timer = None
+        if self._terms.is_leader:
             for other in self._others:
-                self.send(other, answer=False)
+                self.send_append(other, answer=False)
 
-    def connected(self, other: str) -> None:
+    def on_reconnect(self, other: str) -> None:
         """Resend from the match index after a reconnect, because data in flight may be lost."""
         progress = self.progress.get(other)
-        if progress is not None and self._terms.leads:
+        if progress is not None and self._terms.is_leader:
             progress.next = progress.match + 1
-            progress.unanswered = 0
-            self.send(other)
+            progress.bytes_in_flight = 0
+            self.send_append(other)
 
-    def send(self, other: str, *, answer: bool = True) -> None:
+    def send_append(self, other: str, *, answer: bool = True) -> None:
         """Send a follower its next records, or a heartbeat if there is nothing to send.
 
         Args:
             answer: Whether to request a reply even if the message has no records.
         """
-        progress, store, term = self.progress[other], self._store, self._terms.current
+        progress, store, term = self.progress[other], self._store, self._terms.current_term
         index = store.index
         # If the next record has been trimmed, the follower must restart its log after the base.
         if progress.next <= index.base.index:
@@ -162,20 +165,20 @@ class Replication:
         size = 0
         at, last = progress.next, index.last
         while at <= last and size < APPEND_BYTES_MAX:
-            if progress.unanswered + size > MAX_IN_FLIGHT_BYTES:
+            if progress.bytes_in_flight + size > MAX_IN_FLIGHT_BYTES:
                 break
-            record = store.record(at)
+            record = store.read_record(at)
             records.append(record)
             size += len(record.payload) + 64
             at += 1
         previous = progress.next - 1
         if size > LARGE_RECORD_BYTES:
-            progress.big = records[-1].index
+            progress.last_large_index = records[-1].index
         if size > LONG_MESSAGE_BYTES:
-            progress.long = records[-1].index
+            progress.last_long_index = records[-1].index
         # Pipelining: advance without waiting for the reply. A rejection moves `next` back.
         progress.next = at
-        progress.unanswered += size
+        progress.bytes_in_flight += size
         self._peers.send(
             other,
             Append(term, self._name, previous, index.term_at(previous), records,
@@ -190,11 +193,11 @@ class Replication:
         if progress.incarnation != answer.incarnation:  # the first reply, or the AZ was wiped
             progress.incarnation, progress.match = answer.incarnation, 0
         progress.round = max(progress.round, answer.round)
-        progress.unanswered = 0
+        progress.bytes_in_flight = 0
         if not answer.ok:  # go back at least one record, even if the follower's log is longer
             progress.match = min(progress.match, answer.match)  # recovery may drop a damaged tail
             progress.next = max(progress.match, min(answer.match, progress.next - 2)) + 1
-            self.send(name)
+            self.send_append(name)
             return False
         progress.match = max(progress.match, answer.match)
         progress.next = max(progress.next, progress.match + 1)
@@ -207,13 +210,17 @@ class Replication:
         connection heartbeats count during that time.
         """
         progress = self.progress[name]
-        if progress.match < progress.big:
-            return max(progress.heard, self._peers.heard(name))
-        if progress.match < progress.long:
+        if progress.match < progress.last_large_index:
+            return max(progress.heard, self._peers.last_receive_time(name))
+        if progress.match < progress.last_long_index:
             latest = progress.heard + MAX_TIMEOUT_EXTENSION_MS / 1000
-            return max(progress.heard, min(self._peers.heard(name), latest))
+            return max(progress.heard, min(self._peers.last_receive_time(name), latest))
         return progress.heard
 
-    def timeout_extension_ms(self, progress: Progress) -> int:
+    def timeout_extension_ms(self, progress: FollowerProgress) -> int:
         """Return by how much the leader and a follower extend their timeouts for each other."""
-        return MAX_TIMEOUT_EXTENSION_MS if self.is_busy or progress.match < progress.big else 0
+        return (
+            MAX_TIMEOUT_EXTENSION_MS
+            if self.is_busy or progress.match < progress.last_large_index
+            else 0
+        )

@@ -6,7 +6,7 @@ full, so a slow node costs no memory.
 
 from __future__ import annotations
 
-from targets.memorydb_py.log.messages import ENTRIES, Entries, Follow, Record, Trimmed
+from targets.memorydb_py.log.messages import ENTRIES, EntriesReply, Follow, Record, Trimmed
 from targets.memorydb_py.log.raft.membership import CommitIndex
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection
@@ -14,7 +14,7 @@ from targets.memorydb_py.log.wire import Connection
 ENTRIES_BYTES_MAX = 1 << 20
 
 
-class Feed:
+class EntryFeed:
     """The stream to one node.
 
     Attributes:
@@ -29,60 +29,60 @@ class Feed:
         self.next = 0
 
 
-class Feeds:
+class EntryFeeds:
     """The streams of committed entries from this AZ, one per following node."""
 
     def __init__(self, store: Store, commit: CommitIndex) -> None:
         self._store = store
         self._commit = commit
-        self._feeds: dict[Connection, Feed] = {}
+        self._feeds: dict[Connection, EntryFeed] = {}
 
     def __contains__(self, connection: Connection) -> bool:
         return connection in self._feeds
 
     def follow(self, connection: Connection, request: Follow) -> None:
-        feed = self._feeds[connection] = Feed(request.number, request.after)
+        feed = self._feeds[connection] = EntryFeed(request.number, request.after)
         if request.after < self._store.base.last:
-            self._end(connection, feed)
+            self._end_as_trimmed(connection, feed)
             return
         # Start no later than the first uncommitted record, because uncommitted records may be
         # replaced.
-        feed.next = min(self._store.index.index_of(request.after + 1), self._commit.index + 1)
-        self._send(connection, feed)
+        feed.next = min(self._store.index.index_of_entry(request.after + 1), self._commit.index + 1)
+        self._send_committed(connection, feed)
 
     def unfollow(self, connection: Connection) -> None:
         self._feeds.pop(connection, None)
 
-    def send(self, connection: Connection, commit: int) -> None:
+    def send_if_behind(self, connection: Connection, commit: int) -> None:
         """Send a node the records that it lacks, up to the commit index."""
         feed = self._feeds.get(connection)
         if feed is not None and feed.next <= commit:
-            self._send(connection, feed)
+            self._send_committed(connection, feed)
 
-    def _end(self, connection: Connection, feed: Feed) -> None:
+    def _end_as_trimmed(self, connection: Connection, feed: EntryFeed) -> None:
         """End a stream by reporting to the node that its next entries have been trimmed."""
         connection.send(Trimmed(feed.number, self._store.base.last))
         self.unfollow(connection)
 
-    def _send(self, connection: Connection, feed: Feed) -> None:
+    def _send_committed(self, connection: Connection, feed: EntryFeed) -> None:
         """Send a node the committed entries that it lacks, while its socket is writable."""
         store, commit = self._store, self._commit.index
         while feed.next <= commit and connection.writable:
             base = store.base
             if feed.next <= base.index:  # the base has advanced since the stream started
                 if feed.after < base.last:
-                    self._end(connection, feed)
+                    self._end_as_trimmed(connection, feed)
                     return
                 feed.next = base.index + 1
                 continue
             records: list[Record] = []
             size = 0
             while feed.next <= commit and size < ENTRIES_BYTES_MAX:
-                record = store.record(feed.next)
+                record = store.read_record(feed.next)
                 feed.next += 1
                 if record.kind == ENTRIES and record.last > feed.after:
                     records.append(record)
                     size += len(record.payload)
             if records:
                 feed.after = records[-1].last
-                connection.send(Entries(feed.number, records))
+                connection.send(EntriesReply(feed.number, records))

@@ -6,24 +6,29 @@ A primary uses the positions to reply to WAIT.
 from __future__ import annotations
 
 from targets.memorydb_py.log.interface import NodeInfo
-from targets.memorydb_py.log.messages import DISCONNECTED_POSITION, Positions, Published, Told
+from targets.memorydb_py.log.messages import (
+    DISCONNECTED_POSITION,
+    Announcements,
+    PositionsUpdate,
+    PubSubRelay,
+)
 from targets.memorydb_py.log.wire import Connection
 
 
-class Registry:
+class NodeRegistry:
     """The connected nodes of all shards."""
 
     def __init__(self) -> None:
         self._nodes: dict[Connection, NodeInfo] = {}
 
-    def tell(self, connection: Connection, node: NodeInfo) -> None:
+    def record_announcement(self, connection: Connection, node: NodeInfo) -> None:
         """Record and broadcast a node's announcement. A new node also receives all earlier ones."""
         if connection not in self._nodes:
-            connection.send(Told(list(self._nodes.values())))
+            connection.send(Announcements(list(self._nodes.values())))
         self._nodes[connection] = node
-        self._broadcast(connection, Told([node]))
+        self._broadcast_to_others(connection, Announcements([node]))
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         """Broadcast that a node has disconnected.
 
         If the node has already reconnected, rebroadcast its current announcement instead, because
@@ -32,16 +37,19 @@ class Registry:
         node = self._nodes.pop(connection, None)
         if node is not None:
             reconnected = [other for other in self._nodes.values() if other.name == node.name]
-            self._broadcast(connection, Told(reconnected) if reconnected else Told([], [node.name]))
+            self._broadcast_to_others(
+                connection,
+                Announcements(reconnected) if reconnected else Announcements([], [node.name]),
+            )
 
-    def publish(self, connection: Connection, message: Published) -> None:
+    def relay_pubsub(self, connection: Connection, message: PubSubRelay) -> None:
         """Relay pub/sub messages to the nodes of other shards."""
         sender = self._nodes.get(connection)
         for other, node in self._nodes.items():
             if sender is not None and node.shard != sender.shard:
                 other.send(message)
 
-    def _broadcast(self, connection: Connection, message: Told) -> None:
+    def _broadcast_to_others(self, connection: Connection, message: Announcements) -> None:
         for other in self._nodes:
             if other is not connection:
                 other.send(message)
@@ -55,7 +63,7 @@ class AppliedPositions:
         self._watchers: dict[Connection, None] = {}
         self._positions: dict[str, int] = {}
 
-    def joined(self, connection: Connection, name: str) -> None:
+    def add_node(self, connection: Connection, name: str) -> None:
         self._names[connection] = name
 
     def record_position(self, connection: Connection, n: int) -> None:
@@ -65,14 +73,14 @@ class AppliedPositions:
             self._positions[name] = n
             self._notify_watchers(name, n)
 
-    def watch(self, connection: Connection, on: bool) -> None:
+    def set_watching(self, connection: Connection, on: bool) -> None:
         if on:
             self._watchers[connection] = None
-            connection.send(Positions(self._positions))
+            connection.send(PositionsUpdate(self._positions))
         else:
             self._watchers.pop(connection, None)
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         self._watchers.pop(connection, None)
         name = self._names.pop(connection, None)
         if name is not None and name not in self._names.values():  # unless it has reconnected
@@ -82,4 +90,4 @@ class AppliedPositions:
     def _notify_watchers(self, name: str, n: int) -> None:
         for watcher in self._watchers:
             if self._names[watcher] != name:
-                watcher.send(Positions({name: n}))
+                watcher.send(PositionsUpdate({name: n}))

@@ -7,8 +7,15 @@ from typing import NamedTuple
 
 from harness.points import sometimes
 from targets.memorydb_py.log.interface import Batch, Id
-from targets.memorydb_py.log.messages import ENTRIES, Committed, Gap, Propose, Refusal, Tail
-from targets.memorydb_py.log.replica import Replica
+from targets.memorydb_py.log.messages import (
+    ENTRIES,
+    Gap,
+    ProposalRefused,
+    ProposalsCommitted,
+    Propose,
+    TailReply,
+)
+from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection
 
@@ -21,7 +28,7 @@ from targets.memorydb_py.log.wire import Connection
 # the log and acknowledged again.
 
 
-class Conflict(NamedTuple):
+class PendingRefusal(NamedTuple):
     """A proposal that conflicts with entry n, and is refused once that entry is committed."""
 
     n: int
@@ -29,20 +36,20 @@ class Conflict(NamedTuple):
     connection: Connection
 
 
-class Proposals:
+class ConditionalAppends:
     """The pending conditional appends on this AZ, while it is the leader."""
 
-    def __init__(self, replica: Replica, store: Store) -> None:
+    def __init__(self, replica: RaftReplica, store: Store) -> None:
         self._replica = replica
         self._store = store
         # The accepted proposals of each connection, as (Raft index, request number).
         self._accepted: dict[Connection, deque[tuple[int, int]]] = {}
-        self._conflicts: list[Conflict] = []
+        self._conflicts: list[PendingRefusal] = []
 
     def propose(self, connection: Connection, proposal: Propose) -> None:
         """Append a node's batch if it directly follows the last entry of the log."""
         terms = self._replica.terms
-        if not terms.leads or proposal.term != terms.current:
+        if not terms.is_leader or proposal.term != terms.current_term:
             return  # the node knows, or is about to learn, that this AZ does not lead
         last = self._store.index.last_id
         if proposal.first > last.n + 1:
@@ -56,66 +63,66 @@ class Proposals:
         elif last != Id(proposal.after_epoch, proposal.first - 1) or not may_follow(
             proposal, last.epoch
         ):
-            self._contradicts(connection, proposal, last.n)
+            self._refuse_on_commit(connection, proposal, last.n)
         else:
             batch = Batch(proposal.epoch, proposal.first, proposal.last, proposal.payload)
             index = self._replica.leader.propose(batch)
             if index is not None:
-                self._accept(connection, proposal, index)
+                self._acknowledge_on_commit(connection, proposal, index)
 
-    def _accept(self, connection: Connection, proposal: Propose, index: int) -> None:
+    def _acknowledge_on_commit(self, connection: Connection, proposal: Propose, index: int) -> None:
         self._accepted.setdefault(connection, deque()).append((index, proposal.number))
 
     def _handle_retry_or_conflict(self, connection: Connection, proposal: Propose) -> None:
         """Handle a proposal for positions that are taken: either a retry or a conflict."""
         store = self._store
-        index = store.index.index_of(proposal.last)
+        index = store.index.index_of_entry(proposal.last)
         while index <= store.last:
-            record = store.record(index)
+            record = store.read_record(index)
             if record.kind == ENTRIES or record.last > proposal.last:
                 break
             index += 1
-        found = store.record(index) if index <= store.last else None
+        found = store.read_record(index) if index <= store.last else None
         same = found is not None and (found.epoch, found.first, found.last, found.payload) == (
             proposal.epoch, proposal.first, proposal.last, proposal.payload,
         )  # fmt: skip
         if same:
             sometimes("an append was sent again, and was in the log")
-            self._accept(connection, proposal, index)
-            self.acknowledge(connection, self._replica.commit.index)
+            self._acknowledge_on_commit(connection, proposal, index)
+            self.acknowledge_committed(connection, self._replica.commit.index)
         else:
-            self._contradicts(connection, proposal, proposal.first)
+            self._refuse_on_commit(connection, proposal, proposal.first)
 
-    def _contradicts(self, connection: Connection, proposal: Propose, n: int) -> None:
+    def _refuse_on_commit(self, connection: Connection, proposal: Propose, n: int) -> None:
         sometimes("an append contradicted what the log had")
-        self._conflicts.append(Conflict(n, proposal.number, connection))
-        self.refuse()
+        self._conflicts.append(PendingRefusal(n, proposal.number, connection))
+        self.refuse_committed_conflicts()
 
-    def acknowledge(self, connection: Connection, commit: int) -> None:
+    def acknowledge_committed(self, connection: Connection, commit: int) -> None:
         """Acknowledge the proposals of a node up to the commit index."""
         accepted = self._accepted.get(connection)
         if accepted and accepted[0][0] <= commit:
             numbers = []
             while accepted and accepted[0][0] <= commit:
                 numbers.append(accepted.popleft()[1])
-            connection.send(Committed(numbers))
+            connection.send(ProposalsCommitted(numbers))
 
-    def refuse(self) -> None:
+    def refuse_committed_conflicts(self) -> None:
         """Refuse the proposals that contradict a committed entry."""
         if not self._conflicts:
             return
         tail = self._replica.commit.id
         for conflict in self._conflicts:
             if conflict.n <= tail.n:
-                conflict.connection.send(Refusal(conflict.number, *tail))
+                conflict.connection.send(ProposalRefused(conflict.number, *tail))
         self._conflicts = [each for each in self._conflicts if each.n > tail.n]
 
-    def forget(self) -> None:
+    def drop_pending(self) -> None:
         """Drop all pending proposals: nodes resend them to the next leader."""
         self._accepted.clear()
         self._conflicts.clear()
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         self._accepted.pop(connection, None)
         self._conflicts = [each for each in self._conflicts if each.connection is not connection]
 
@@ -144,17 +151,17 @@ class PendingTailRead(NamedTuple):
 class TailReads:
     """The pending tail reads on this AZ, while it is the leader."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: RaftReplica) -> None:
         self._replica = replica
         self._pending_reads: list[PendingTailRead] = []
 
-    def ask(self, connection: Connection, number: int) -> None:
-        if self._replica.terms.leads:
+    def add_request(self, connection: Connection, number: int) -> None:
+        if self._replica.terms.is_leader:
             leader = self._replica.leader
             round = leader.start_heartbeat_round() if leader.commit_is_complete else 0
             self._pending_reads.append(PendingTailRead(round, number, connection))
 
-    def answer(self) -> None:
+    def reply_to_confirmed(self) -> None:
         """Reply to the tail reads whose heartbeat round is confirmed."""
         leader = self._replica.leader
         if not self._pending_reads or not leader.commit_is_complete:
@@ -167,14 +174,14 @@ class TailReads:
         waiting = []
         for read_round, number, connection in self._pending_reads:
             if read_round and leader.is_round_confirmed(read_round):
-                connection.send(Tail(number, *self._replica.commit.id))
+                connection.send(TailReply(number, *self._replica.commit.id))
             else:
                 waiting.append(PendingTailRead(read_round or round, number, connection))
         self._pending_reads = waiting
 
-    def forget(self) -> None:
+    def drop_pending(self) -> None:
         """Drop all pending reads: nodes resend them to the next leader."""
         self._pending_reads.clear()
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         self._pending_reads = [q for q in self._pending_reads if q.connection is not connection]

@@ -6,7 +6,7 @@ from targets.memorydb_py.log.messages import Message
 from targets.memorydb_py.log.wire import Connection
 
 
-class Az:
+class RemoteAz:
     """A node's view of one AZ.
 
     Attributes:
@@ -22,7 +22,7 @@ class Az:
         self.fresh = False
 
     @property
-    def up(self) -> bool:
+    def is_connected(self) -> bool:
         return self.connection is not None and self.connection.open
 
     def send(self, message: Message) -> None:

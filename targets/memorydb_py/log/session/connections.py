@@ -7,27 +7,27 @@ from collections.abc import Sequence
 
 from harness.host import Host
 from targets.memorydb_py.log.messages import (
-    Beat,
-    Committed,
-    Entries,
+    Announcements,
+    EntriesReply,
     Gap,
-    Hello,
-    Leading,
+    Heartbeat,
+    LeadershipStatus,
     Message,
-    Positions,
-    Published,
-    Refusal,
-    ReportAt,
-    Tail,
-    Told,
+    NodeHello,
+    PositionsUpdate,
+    ProposalRefused,
+    ProposalsCommitted,
+    PubSubRelay,
+    ReportAtRequest,
+    TailReply,
     Trim,
     Trimmed,
 )
 from targets.memorydb_py.log.service import IDLE_TIMEOUT_S
-from targets.memorydb_py.log.session.azs import Az
+from targets.memorydb_py.log.session.azs import RemoteAz
 from targets.memorydb_py.log.session.entry_stream import EntryStream
 from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
-from targets.memorydb_py.log.session.requests import Requests
+from targets.memorydb_py.log.session.requests import PendingRequests
 from targets.memorydb_py.log.wire import Connection, keep_connected
 
 CHECK_INTERVAL_S = 0.05
@@ -35,7 +35,7 @@ MAX_LEADERLESS_CHECKS = 200  # consecutive checks without a leader before a warn
 PING_INTERVAL_S = 0.1
 
 
-class Connections:
+class AzConnections:
     """Keeps a node connected to all AZs, and dispatches their messages.
 
     Attributes:
@@ -45,10 +45,10 @@ class Connections:
     def __init__(
         self,
         host: Host,
-        hello: Hello,
+        hello: NodeHello,
         secret: bytes,
-        azs: Sequence[Az],
-        requests: Requests,
+        azs: Sequence[RemoteAz],
+        requests: PendingRequests,
         following: EntryStream,
         positions: NodePositions,
         directory: NodeDirectory,
@@ -65,8 +65,8 @@ class Connections:
         self._directory = directory
         loop = asyncio.get_running_loop()
         self._tasks = [loop.create_task(self._keep_connected(az)) for az in azs]
-        self._tasks.append(loop.create_task(self._check()))
-        self._tasks.append(loop.create_task(self._ping()))
+        self._tasks.append(loop.create_task(self._monitor_azs_forever()))
+        self._tasks.append(loop.create_task(self._send_heartbeats_forever()))
 
     def close(self) -> None:
         for task in self._tasks:
@@ -75,19 +75,19 @@ class Connections:
             if az.connection is not None:
                 az.connection.abort()
 
-    async def _keep_connected(self, az: Az) -> None:
+    async def _keep_connected(self, az: RemoteAz) -> None:
         def opened(connection: Connection) -> None:
             az.connection = connection
             az.send(self._hello)
-            self._following.connected(az)
-            self._positions.connected(az)
+            self._following.on_connected(az)
+            self._positions.on_connected(az)
             if self.trim_to:
                 az.send(Trim(self.trim_to))
-            self._directory.connected(az)
+            self._directory.on_connected(az)
 
         await keep_connected(self._host, az.name, self, opened, IDLE_TIMEOUT_S, self._secret)
 
-    async def _check(self) -> None:
+    async def _monitor_azs_forever(self) -> None:
         """Periodically switch away from a stale AZ, and log a long absence of a leader once."""
         leaderless_checks = 0
         while True:
@@ -98,13 +98,13 @@ class Connections:
             self._following.check()
 
     def _log_missing_quorum(self) -> None:
-        reached = ", ".join(az.name for az in self._azs if az.up) or "none"
+        reached = ", ".join(az.name for az in self._azs if az.is_connected) or "none"
         self._host.log(
             f"log: waits until two of {', '.join(az.name for az in self._azs)} run that have the "
             f"data of {self._hello.log} (reached: {reached}); what an AZ lacks is in its own output"
         )
 
-    async def _ping(self) -> None:
+    async def _send_heartbeats_forever(self) -> None:
         """Send heartbeats to every AZ.
 
         An AZ aborts a silent connection and the node reconnects at once, which is faster than
@@ -112,44 +112,44 @@ class Connections:
         """
         while True:
             await asyncio.sleep(PING_INTERVAL_S)
-            self._following.ping()
+            self._following.send_heartbeats()
 
-    def _az_for_connection(self, connection: Connection) -> Az | None:
+    def _az_for_connection(self, connection: Connection) -> RemoteAz | None:
         return next((az for az in self._azs if az.connection is connection), None)
 
-    def lost(self, connection: Connection) -> None:
+    def on_connection_lost(self, connection: Connection) -> None:
         az = self._az_for_connection(connection)
         if az is None:
             return
         az.connection, az.leads, az.fresh = None, False, False
-        self._positions.lost(az)
-        self._directory.lost(az)
+        self._positions.on_connection_lost(az)
+        self._directory.on_connection_lost(az)
         self._requests.lost(az)
-        self._following.lost(az)
+        self._following.on_connection_lost(az)
 
-    def received(self, connection: Connection, message: Message) -> None:
+    def on_message(self, connection: Connection, message: Message) -> None:
         az = self._az_for_connection(connection)
         if az is None:
             return
         match message:
-            case Committed() | Refusal() | Tail():
-                self._requests.answered(az, message)
+            case ProposalsCommitted() | ProposalRefused() | TailReply():
+                self._requests.on_reply(az, message)
             case Gap():
                 # This AZ lacks acknowledged entries, so it cannot be the current leader.
                 if self._requests.is_leader_stale(az, message):
                     connection.abort()
-            case Entries() | Trimmed():
-                self._following.received(message)
-            case Beat():
-                self._following.note_fresh(az, message.fresh)
-            case Leading():
+            case EntriesReply() | Trimmed():
+                self._following.on_message(message)
+            case Heartbeat():
+                self._following.on_freshness_report(az, message.fresh)
+            case LeadershipStatus():
                 az.term, az.leads = message.term, message.leads
                 if message.leads:
-                    self._following.note_fresh(az, True)
+                    self._following.on_freshness_report(az, True)
                 self._requests.on_leadership_change(az)
-            case ReportAt():
+            case ReportAtRequest():
                 self._following.report_at(message.n)
-            case Told() | Published():
-                self._directory.received(az, message)
-            case Positions():
-                self._positions.received(az, message.by_node)
+            case Announcements() | PubSubRelay():
+                self._directory.on_message(az, message)
+            case PositionsUpdate():
+                self._positions.on_message(az, message.by_node)

@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from harness.points import sometimes
-from targets.memorydb_py.invariants import Broken
+from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.log.messages import Applied, Entries, Follow, Trimmed, Unfollow
-from targets.memorydb_py.log.session.azs import Az
+from targets.memorydb_py.log.messages import AppliedReport, EntriesReply, Follow, Trimmed, Unfollow
+from targets.memorydb_py.log.session.azs import RemoteAz
 
 
 class EntryStream:
@@ -25,9 +25,9 @@ class EntryStream:
         applied: The last log position that this node has applied.
     """
 
-    def __init__(self, azs: Sequence[Az], numbers: Iterator[int]) -> None:
+    def __init__(self, azs: Sequence[RemoteAz], numbers: Iterator[int]) -> None:
         """Create an idle stream. `numbers` yields unique request numbers."""
-        self.az: Az | None = None
+        self.az: RemoteAz | None = None
         self.applied = 0
         self._azs = azs
         self._numbers = numbers
@@ -37,7 +37,7 @@ class EntryStream:
         self._received = 0  # position of the last entry delivered
         self._has_delivered = False  # only the first batch may overlap the start position
         self._reported = 0  # the last value of `applied` that was reported
-        self._wanted = 0  # the log position that a WAIT on another node needs
+        self._awaited_position = 0  # the log position that a WAIT on another node needs
 
     def follow(
         self, after: int, deliver: Callable[[Batch], None], trimmed: Callable[[int], None]
@@ -55,12 +55,12 @@ class EntryStream:
 
     def check(self) -> None:
         """Switch to another AZ if the current AZ is disconnected or has lost its leader."""
-        if self.az is None or not self.az.up or not self.az.fresh:
+        if self.az is None or not self.az.is_connected or not self.az.fresh:
             self.choose_az()
 
     def choose_az(self) -> None:
         """Stream from the nearest AZ that is connected and in contact with a leader."""
-        nearest = next((az for az in self._azs if az.up and az.fresh), None)
+        nearest = next((az for az in self._azs if az.is_connected and az.fresh), None)
         if self._deliver is None or nearest is None or nearest is self.az:
             return
         if self.az is not None:
@@ -69,26 +69,26 @@ class EntryStream:
         self.az = nearest
         self._number = next(self._numbers)
         nearest.send(Follow(self._number, self._received))
-        nearest.send(Applied(self.applied))
+        nearest.send(AppliedReport(self.applied))
 
-    def note_fresh(self, az: Az, fresh: bool) -> None:
+    def on_freshness_report(self, az: RemoteAz, fresh: bool) -> None:
         recovered, az.fresh = fresh and not az.fresh, fresh
         # When an AZ becomes fresh again, it may be nearer than the current AZ.
         if recovered or self.az is None:
             self.choose_az()
 
-    def lost(self, az: Az) -> None:
+    def on_connection_lost(self, az: RemoteAz) -> None:
         if self.az is az:
             self.az = None
             self.choose_az()
 
     # --- entries
 
-    def received(self, message: Entries | Trimmed) -> None:
+    def on_message(self, message: EntriesReply | Trimmed) -> None:
         """Handle a response to `Follow`: deliver its entries, or report that they were trimmed."""
         if message.number != self._number:  # belongs to an earlier stream
             return
-        if isinstance(message, Entries):
+        if isinstance(message, EntriesReply):
             self._deliver_records(message)
             return
         on_trimmed = self._on_trimmed
@@ -96,7 +96,7 @@ class EntryStream:
         if on_trimmed is not None:
             on_trimmed(message.n)
 
-    def _deliver_records(self, message: Entries) -> None:
+    def _deliver_records(self, message: EntriesReply) -> None:
         for record in message.records:
             if self._deliver is None or message.number != self._number:
                 return  # the previous callback ended the stream
@@ -104,7 +104,7 @@ class EntryStream:
             if last <= received:
                 continue
             if first > received + 1 or (first <= received and self._has_delivered):
-                raise Broken(
+                raise InvariantViolation(
                     f"log entries {first} to {last} were delivered out of order, after entry "
                     f"{received}"
                 )
@@ -113,26 +113,26 @@ class EntryStream:
 
     # --- reporting the applied position
 
-    def connected(self, az: Az) -> None:
-        az.send(Applied(self.applied))
+    def on_connected(self, az: RemoteAz) -> None:
+        az.send(AppliedReport(self.applied))
 
-    def note_applied(self, n: int) -> None:
+    def record_applied(self, n: int) -> None:
         self.applied = n
-        if self._reported < self._wanted:
-            self._report()
+        if self._reported < self._awaited_position:
+            self._report_applied()
 
     def report_at(self, n: int) -> None:
         """Report every advance of the applied position immediately, until it reaches n."""
-        self._wanted = max(self._wanted, n)
-        self._report()
+        self._awaited_position = max(self._awaited_position, n)
+        self._report_applied()
 
-    def _report(self) -> None:
-        if self.az is not None and self.az.up and self.applied != self._reported:
+    def _report_applied(self) -> None:
+        if self.az is not None and self.az.is_connected and self.applied != self._reported:
             self._reported = self.applied
-            self.az.send(Applied(self.applied))
+            self.az.send(AppliedReport(self.applied))
 
-    def ping(self) -> None:
+    def send_heartbeats(self) -> None:
         """Send the applied position to every AZ, as this node's heartbeat."""
         self._reported = self.applied
         for az in self._azs:
-            az.send(Applied(self.applied))
+            az.send(AppliedReport(self.applied))

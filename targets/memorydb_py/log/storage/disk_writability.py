@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.host import Disk
 
-PROBE = "probe"
+PROBE_FILE = "probe"
 _PROBE_BYTES = 4096
 
 
@@ -31,9 +31,9 @@ class DiskWritability:
         if self.refused is not None:
             try:
                 try:
-                    self._disk.append(PROBE, bytes(_PROBE_BYTES))
+                    self._disk.append(PROBE_FILE, bytes(_PROBE_BYTES))
                 finally:  # a partial probe would take the space that `meta` needs
-                    self._disk.remove(PROBE)
+                    self._disk.remove(PROBE_FILE)
             except OSError:
                 return False
             self.refused = None

@@ -13,8 +13,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from targets.memorydb_py.log.interface import Id
-from targets.memorydb_py.log.messages import MEMBERS, Base, Record
-from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, members_of
+from targets.memorydb_py.log.messages import MEMBERS, LogBase, Record
+from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, decode_members
 
 CACHE_BYTES = 32 << 20
 
@@ -41,25 +41,25 @@ class RecordCache:
         self.records[record.index] = record
         self._bytes += size
         while self._bytes > CACHE_BYTES:
-            self._drop(self._first)
+            self._evict(self._first)
             self._first += 1
 
-    def cut(self, last: int) -> None:
+    def truncate_after(self, last: int) -> None:
         """Forget the records after an index."""
         while self.records and (index := next(reversed(self.records))) > last:
-            self._drop(index)
+            self._evict(index)
 
     def trim_through(self, index: int) -> None:
         """Forget the records up to an index."""
         while self.records and self._first <= index:
-            self._drop(self._first)
+            self._evict(self._first)
             self._first += 1
 
-    def _drop(self, index: int) -> None:
+    def _evict(self, index: int) -> None:
         self._bytes -= OVERHEAD_BYTES + len(self.records.pop(index).payload)
 
 
-class Index:
+class LogIndex:
     """The index of the records after `base`, up to and including `last`.
 
     Attributes:
@@ -68,19 +68,19 @@ class Index:
     """
 
     def __init__(self) -> None:
-        self.base = Base()
+        self.base = LogBase()
         self.last = 0
         self.members: list[tuple[int, dict[str, int]]] = []
         self._terms = array("Q")
         self._epochs = array("Q")
-        self._lasts = array("Q")
+        self._last_positions = array("Q")
         self._segments = array("L")
         self._offsets = array("Q")
         self._sizes = array("L")
-        self._latest = RecordCache()
+        self._cache = RecordCache()
 
     def _columns(self) -> tuple[array[int], ...]:
-        return (self._terms, self._epochs, self._lasts, self._segments, self._offsets,
+        return (self._terms, self._epochs, self._last_positions, self._segments, self._offsets,
                 self._sizes)  # fmt: skip
 
     @property
@@ -93,7 +93,7 @@ class Index:
         if index == base.index:
             return Id(base.epoch, base.last)
         i = index - base.index - 1
-        return Id(self._epochs[i], self._lasts[i])
+        return Id(self._epochs[i], self._last_positions[i])
 
     def term_at(self, index: int) -> int:
         """Return the term of the record at a Raft index, or 0 if there is no such record."""
@@ -102,9 +102,9 @@ class Index:
             return self._terms[index - base.index - 1]
         return base.term if index == base.index else 0
 
-    def index_of(self, n: int) -> int:
+    def index_of_entry(self, n: int) -> int:
         """Return the index of the first record whose last entry is n or later, else `last` + 1."""
-        return self.base.index + bisect_left(self._lasts, n) + 1
+        return self.base.index + bisect_left(self._last_positions, n) + 1
 
     def members_at(self, index: int) -> Mapping[str, int]:
         """Return each AZ's incarnation, from the last members record at or before an index."""
@@ -119,56 +119,56 @@ class Index:
 
     def cached_record(self, index: int) -> Record | None:
         """Return a record from the cache, or None."""
-        return self._latest.records.get(index)
+        return self._cache.records.get(index)
 
-    def add(self, records: Sequence[Record], segment: int, offset: int) -> None:
+    def add_records(self, records: Sequence[Record], segment: int, offset: int) -> None:
         """Add the next records, which are stored consecutively in one segment."""
         for record in records:
             size = OVERHEAD_BYTES + len(record.payload)
             self._terms.append(record.term)
             self._epochs.append(record.epoch)
-            self._lasts.append(record.last)
+            self._last_positions.append(record.last)
             self._segments.append(segment)
             self._offsets.append(offset)
             self._sizes.append(size)
             if record.kind == MEMBERS:
-                self.members.append((record.index, members_of(record)))
-            self._latest.add(record, size)
+                self.members.append((record.index, decode_members(record)))
+            self._cache.add(record, size)
             self.last = record.index
             offset += size
 
-    def cut(self, last: int) -> None:
+    def truncate_after(self, last: int) -> None:
         """Forget the records after an index."""
         i = last - self.base.index
         for column in self._columns():
             del column[i:]
-        self._latest.cut(last)
+        self._cache.truncate_after(last)
         while self.members and self.members[-1][0] > last:
             self.members.pop()
         self.last = last
 
-    def before(self, segment: int) -> Base:
+    def base_before_segment(self, segment: int) -> LogBase:
         """Return the base that the log would have if all earlier segments were trimmed."""
         index = self.base.index + bisect_left(self._segments, segment)
         at, members = next(m for m in reversed(self.members) if m[0] <= index)
-        return Base(index, self.term_at(index), *self.id_at(index), at, members,
+        return LogBase(index, self.term_at(index), *self.id_at(index), at, members,
                     self.base.generation)  # fmt: skip
 
-    def trim_to_base(self, base: Base, segments: int) -> None:
+    def trim_to_base(self, base: LogBase, segments: int) -> None:
         """Drop the records up to a later base. They filled the first `segments` segments."""
         count = base.index - self.base.index
         for column in self._columns():
             del column[:count]
         for i, segment in enumerate(self._segments):
             self._segments[i] = segment - segments
-        self._latest.trim_through(base.index)
+        self._cache.trim_through(base.index)
         self.members = [(base.named, base.members), *(m for m in self.members if m[0] > base.index)]
         self.base = base
 
-    def reset_to_base(self, base: Base) -> None:
+    def reset_to_base(self, base: LogBase) -> None:
         """Drop all records and restart the index after `base`."""
         for column in self._columns():
             del column[:]
-        self._latest = RecordCache()
+        self._cache = RecordCache()
         self.members = [(base.named, base.members)] if base.index else []
         self.base, self.last = base, base.index

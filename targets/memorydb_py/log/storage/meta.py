@@ -20,19 +20,19 @@ from typing import Any
 import msgspec
 
 from harness.host import Disk, Host
-from targets.memorydb_py.invariants import Broken
-from targets.memorydb_py.log.messages import Base
+from targets.memorydb_py.invariants import InvariantViolation
+from targets.memorydb_py.log.messages import LogBase
 from targets.memorydb_py.log.storage.disk_writability import DiskWritability
-from targets.memorydb_py.log.storage.records import Damaged
+from targets.memorydb_py.log.storage.records import DamagedData
 
-FORMAT = 3
+STORAGE_FORMAT = 3
 _FORMAT_FIELD_INDEX = 5
 META = "meta"
 NEW_META = "meta-new"
-RETRY_S = 0.1
+SAVE_RETRY_DELAY_S = 0.1
 
 
-class Unreadable(Exception):
+class UnreadableStore(Exception):
     """Data that this release cannot open and must not replace. The message says what to do."""
 
 
@@ -51,29 +51,30 @@ class Meta(msgspec.Struct, array_like=True, frozen=True):
     term: int
     vote: str | None
     agreed: int
-    base: Base = Base()
-    format: int = FORMAT
+    base: LogBase = LogBase()
+    format: int = STORAGE_FORMAT
     lost: tuple[int, int] = (0, 0)
 
 
 def read_meta(disk: Disk, name: str = META) -> Meta:
-    """Read a `meta` file. Raises `Damaged`, or `Unreadable` if its format is newer."""
+    """Read a `meta` file. Raises `DamagedData`, or `UnreadableStore` if its format is newer."""
     body = disk.read(name)
     try:
         if int.from_bytes(body[:4], "big") != zlib.crc32(body[4:]):
-            raise Damaged(f"{name} is damaged")
+            raise DamagedData(f"{name} is damaged")
         fields = msgspec.msgpack.decode(body[4:], type=list[Any])
         number = fields[_FORMAT_FIELD_INDEX] if len(fields) > _FORMAT_FIELD_INDEX else 2
         if number == 2:  # or 1, which has the same contents
             return msgspec.structs.replace(msgspec.convert(fields, Meta), format=2)
-        if number != FORMAT:
-            raise Unreadable(
-                f"{name} has format {number}, but this release reads only formats 1 to {FORMAT}; "
+        if number != STORAGE_FORMAT:
+            raise UnreadableStore(
+                f"{name} has format {number}, "
+                f"but this release reads only formats 1 to {STORAGE_FORMAT}; "
                 "use the release that wrote the file, or a later one"
             )
         return msgspec.convert(fields[_FORMAT_FIELD_INDEX + 1 :], Meta)
     except msgspec.MsgspecError as e:
-        raise Damaged(f"{name} is damaged") from e
+        raise DamagedData(f"{name} is damaged") from e
 
 
 async def replace_meta(disk: Disk, body: bytes) -> None:
@@ -98,12 +99,12 @@ class MetaFile:
         self.now = self.saved = Meta(0, 0, None, 0)
         self.save_s = 0.0  # how long the last call of `save` took
         self._host = host
-        self._room = room
+        self._writability = room
         self._saving = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
 
     def load(self) -> None:
-        """Read the file. Raises `Damaged` and `Unreadable`."""
+        """Read the file. Raises `DamagedData` and `UnreadableStore`."""
         self.now = self.saved = read_meta(self._host.disk)
 
     def save_soon(self, *, term: int | None = None, agreed: int | None = None) -> None:
@@ -117,7 +118,7 @@ class MetaFile:
         term: int | None = None,
         vote: str | None = None,
         agreed: int | None = None,
-        base: Base | None = None,
+        base: LogBase | None = None,
     ) -> None:
         """Save a later term, a vote in it, the index of a committed members record, or a new base.
 
@@ -130,7 +131,7 @@ class MetaFile:
             now = msgspec.structs.replace(now, term=term, vote=None)
         if vote is not None:
             if term != now.term or now.vote not in (None, vote):
-                raise Broken(
+                raise InvariantViolation(
                     f"a vote for {vote} in term {term} was cast by a log replica that had already "
                     f"voted for {now.vote} in term {now.term}"
                 )
@@ -142,21 +143,21 @@ class MetaFile:
         self.now = now
         async with self._saving:
             began = asyncio.get_running_loop().time()
-            waits = False
+            has_logged = False
             while True:
                 try:
                     await self.write()
                     break
                 except OSError as e:
-                    self._room.record_write_failure(e)
-                if not waits:
-                    refused = self._room.refused
+                    self._writability.record_write_failure(e)
+                if not has_logged:
+                    refused = self._writability.refused
                     self._host.log(f"log: waits until the disk accepts its term: {refused}")
-                waits = True
-                await asyncio.sleep(RETRY_S)
+                has_logged = True
+                await asyncio.sleep(SAVE_RETRY_DELAY_S)
             self.save_s = asyncio.get_running_loop().time() - began
 
-    async def note_damage(self, last: tuple[int, int]) -> None:
+    async def save_lost_record(self, last: tuple[int, int]) -> None:
         """Save the (term, index) of the newest record lost to corruption. Raises OSError."""
         self.now = msgspec.structs.replace(self.now, lost=max(self.now.lost, last))
         await self.write()
@@ -164,15 +165,15 @@ class MetaFile:
     async def write(self) -> None:
         """Write `now` to disk. Raises OSError; a retry is safe, because it writes a new file."""
         meta = self.now
-        fields = (*[None] * _FORMAT_FIELD_INDEX, FORMAT, *msgspec.structs.astuple(meta))
+        fields = (*[None] * _FORMAT_FIELD_INDEX, STORAGE_FORMAT, *msgspec.structs.astuple(meta))
         await replace_meta(self._host.disk, msgspec.msgpack.encode(fields))
         self.saved = meta
 
-    def check_vote(self, term: int, vote: str) -> None:
+    def check_vote_is_saved(self, term: int, vote: str) -> None:
         """Check that a vote is durable before it is used, so a crash cannot cause a double vote."""
         saved = self.saved
         if saved.term < term or (saved.term == term and saved.vote != vote):
-            raise Broken(
+            raise InvariantViolation(
                 f"a vote for {vote} in term {term} was used before it was saved: the disk has a "
                 f"vote for {saved.vote} in term {saved.term}"
             )

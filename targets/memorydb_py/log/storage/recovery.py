@@ -27,19 +27,21 @@ from targets.memorydb_py.log.storage.records import (
     HEADER_BYTES,
     MAGIC,
     TRAILER_BYTES,
-    Damaged,
-    Extent,
+    DamagedData,
+    RecordExtent,
     decode,
-    extent_at,
+    encode_trailer,
     has_later_intact_record,
-    trailer,
+    identify_record_at,
 )
 from targets.memorydb_py.log.storage.segments import BrokenRecord, parse_segment_name
 
 DAMAGED_PREFIX = "damaged-"  # prefix of the files that were set aside
 
 
-async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Sequence[str]) -> bool:
+async def recover_segment(
+    host: Host, file: MetaFile, broken: BrokenRecord, later: Sequence[str]
+) -> bool:
     """Make a segment end with an intact record; return whether the `later` segments were kept.
 
     Raises `DamagedData`, before changing anything, if the last written record cannot be identified.
@@ -47,7 +49,7 @@ async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Seque
     """
     disk, name, offset = host.disk, broken.segment, broken.offset
     data = disk.read(name)
-    last = _last_written(data, name, offset, broken.index)
+    last = _last_complete_record(data, name, offset, broken.index)
     # The write was torn if no complete record starts at the offset, and no later segment implies
     # one.
     is_torn = last is None and (not later or parse_segment_name(later[0])[1] == broken.index)
@@ -57,14 +59,14 @@ async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Seque
             first = parse_segment_name(other)[1]
             if last is None or first != last.record_index + 1:
                 raise broken
-            last = _last_written(disk.read(other), other, 0, first) or last
+            last = _last_complete_record(disk.read(other), other, 0, first) or last
         assert last is not None
         sometimes("an AZ found damaged records that it may have acknowledged")
         host.log(
             f"log: {broken}; this AZ may have acknowledged records up to {last.record_index} of "
             f"term {last.term}, and votes only for a log that is at least as new"
         )
-        await file.note_damage((last.term, last.record_index))
+        await file.save_lost_record((last.term, last.record_index))
     if not later and _rewrite_trailer(disk, data, broken):
         host.log(f"log: {name}: rewrote the trailer of record {broken.index}")
         return True
@@ -72,30 +74,30 @@ async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Seque
         disk.truncate(name, offset)
         host.log(f"log: {name}: truncated at a torn write, byte {offset}")
         return True
-    await _set_aside(disk, data, broken, later)
+    await _quarantine_records(disk, data, broken, later)
     return False
 
 
-def _last_written(data: bytes, name: str, offset: int, index: int) -> Extent | None:
+def _last_complete_record(data: bytes, name: str, offset: int, index: int) -> RecordExtent | None:
     """Return the last completely written record at or after an offset, or None.
 
-    `index` is the expected index at the offset. Raises `Damaged` if a record is unidentifiable.
+    `index` is the expected index at the offset. Raises `DamagedData` if a record is unidentifiable.
     """
-    written, last = _written_bytes(data), None
+    written, last = _size_without_trailing_zeros(data), None
     while written - offset >= HEADER_BYTES:
-        extent = extent_at(data, offset, index)
-        if extent is None and last is None and _is_stale(data, offset):
+        extent = identify_record_at(data, offset, index)
+        if extent is None and last is None and _is_trailing_garbage(data, offset):
             break
         # A record that extends beyond the written bytes is torn, so it was never acknowledged.
         if extent is not None and extent.end > written:
             break
         if extent is None or extent.record_index != index:
-            raise Damaged(f"{name} is damaged at byte {offset}")
+            raise DamagedData(f"{name} is damaged at byte {offset}")
         last, offset, index = extent, extent.end, index + 1
     return last
 
 
-def _is_stale(data: bytes, offset: int) -> bool:
+def _is_trailing_garbage(data: bytes, offset: int) -> bool:
     """Return whether the bytes after a segment's last record are unrelated to any record.
 
     Some file systems expose stale blocks at the end of a file after a crash.
@@ -107,7 +109,7 @@ def _is_stale(data: bytes, offset: int) -> bool:
     )
 
 
-def _written_bytes(data: bytes) -> int:
+def _size_without_trailing_zeros(data: bytes) -> int:
     """Return the size of a segment without the zeros that a power loss may leave at its end."""
     return len(data.rstrip(b"\0"))
 
@@ -119,15 +121,17 @@ def _rewrite_trailer(disk: Disk, data: bytes, broken: BrokenRecord) -> bool:
         return False
     length = len(record.payload)
     at = broken.offset + HEADER_BYTES + length
-    if _written_bytes(data) <= at + TRAILER_BYTES:
+    if _size_without_trailing_zeros(data) <= at + TRAILER_BYTES:
         with contextlib.suppress(OSError):  # on a full disk the record is removed instead
             disk.truncate(broken.segment, at)
-            disk.append(broken.segment, trailer(record.index, record.term, length))
+            disk.append(broken.segment, encode_trailer(record.index, record.term, length))
             return True
     return False
 
 
-async def _set_aside(disk: Disk, data: bytes, broken: BrokenRecord, later: Sequence[str]) -> None:
+async def _quarantine_records(
+    disk: Disk, data: bytes, broken: BrokenRecord, later: Sequence[str]
+) -> None:
     """Move the broken record and all later records out of the log, into `damaged-` files.
 
     They are not deleted, because they may be the last copy if other AZs are damaged too.

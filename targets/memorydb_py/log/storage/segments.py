@@ -20,12 +20,12 @@ from typing import NoReturn
 from harness.host import Host
 from targets.memorydb_py.log.messages import Record
 from targets.memorydb_py.log.storage.index import RecordLocation
-from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, Damaged, decode, encode
+from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, DamagedData, decode, encode
 
 SEGMENT = re.compile(r"segment-(\d+)-(\d+)")
 
 
-class BrokenRecord(Damaged):
+class BrokenRecord(DamagedData):
     """A torn or corrupt record, with its segment, byte offset and expected index."""
 
     def __init__(self, segment: str, offset: int, index: int) -> None:
@@ -53,12 +53,16 @@ class Segments:
         self.size = 0
         self.ended = False
         self.synced = 0
-        self._written = 0  # index of the last record
+        self._last_written_index = 0  # index of the last record
         self._synced_size = 0  # bytes of the last file that are durable
         self._host = host
         self._disk = host.disk
-        self._new = False  # whether the last file's directory entry still needs an fsync
-        self._torn = False  # whether the last file may have partial data after `size` bytes
+        self._needs_directory_sync = (
+            False  # whether the last file's directory entry still needs an fsync
+        )
+        self._has_partial_write = (
+            False  # whether the last file may have partial data after `size` bytes
+        )
         self._obsolete: list[str] = []  # trimmed files that remain to be deleted
 
     def __len__(self) -> int:
@@ -70,10 +74,10 @@ class Segments:
     def load(self, name: str, after: int) -> list[Record]:
         """Open the next segment, which must start at index `after` + 1, and return its records.
 
-        Raises `BrokenRecord`, or plain `Damaged` if segments are missing.
+        Raises `BrokenRecord`, or plain `DamagedData` if segments are missing.
         """
         if parse_segment_name(name)[1] != after + 1:
-            raise Damaged(f"records between {after} and {name} are missing")
+            raise DamagedData(f"records between {after} and {name} are missing")
         data = self._disk.read(name)
         records: list[Record] = []
         offset = 0
@@ -85,49 +89,49 @@ class Segments:
             offset += OVERHEAD_BYTES + len(record.payload)
         self._names.append(name)
         self.size = offset
-        self._written = after + len(records)
+        self._last_written_index = after + len(records)
         return records
 
-    def begin(self, generation: int, first: int) -> None:
+    def start_segment(self, generation: int, first: int) -> None:
         """Start a new segment whose first record will have the index `first`. Raises OSError."""
-        if self._torn:
+        if self._has_partial_write:
             self._truncate_partial_write()
         self._names.append(f"segment-{generation:06d}-{first:020d}")
-        self.size, self._synced_size, self.ended, self._new = 0, 0, False, True
+        self.size, self._synced_size, self.ended, self._needs_directory_sync = 0, 0, False, True
 
     def append(self, records: Sequence[Record]) -> None:
         """Append records to the last segment. On OSError, none of them is appended."""
-        if self._torn:
+        if self._has_partial_write:
             self._truncate_partial_write()
         data = b"".join(map(encode, records))
         try:
             self._disk.append(self._names[-1], data)
         except OSError:
-            self._torn = True
+            self._has_partial_write = True
             with contextlib.suppress(OSError):
                 self._truncate_partial_write()
             raise
         self.size += len(data)
-        self._written = records[-1].index
+        self._last_written_index = records[-1].index
 
     def _truncate_partial_write(self) -> None:
         """Truncate the partial data left by a failed write."""
         if self._names[-1] in self._disk.names():
             self._disk.truncate(self._names[-1], self.size)
-        self._torn = False
+        self._has_partial_write = False
 
-    def read(self, index: int, place: RecordLocation) -> Record:
+    def read_record(self, index: int, place: RecordLocation) -> Record:
         """Read the record with a Raft index from its location on disk. Raises `DamagedData`."""
         name = self._names[place.segment]
         record = decode(self._disk.read(name, place.offset, place.size))
         if record is None or record.index != index:
-            raise Damaged(f"{name} is damaged at byte {place.offset}")
+            raise DamagedData(f"{name} is damaged at byte {place.offset}")
         return record
 
     async def sync(self) -> None:
         """Make everything that was appended before the call durable."""
         # Note the end first: records that are appended during the fsync may not be covered by it.
-        last, size, name = self._written, self.size, self._names[-1]
+        last, size, name = self._last_written_index, self.size, self._names[-1]
         try:
             await self._disk.fsync(name)
         except OSError as e:
@@ -135,10 +139,10 @@ class Segments:
             # Truncate them, or the next startup would treat them as durable.
             with contextlib.suppress(OSError):
                 self._disk.truncate(name, self._synced_size)
-            self._stop(f"fsync of {name}", e)
-        if self._new:
+            self._exit_on_fsync_error(f"fsync of {name}", e)
+        if self._needs_directory_sync:
             await self.sync_directory()
-            self._new = False
+            self._needs_directory_sync = False
         self.synced, self._synced_size = last, size
 
     async def sync_directory(self) -> None:
@@ -146,9 +150,9 @@ class Segments:
         try:
             await self._disk.fsync_dir()
         except OSError as e:
-            self._stop("fsync of the folder", e)
+            self._exit_on_fsync_error("fsync of the folder", e)
 
-    def _stop(self, what: str, error: OSError) -> NoReturn:
+    def _exit_on_fsync_error(self, what: str, error: OSError) -> NoReturn:
         self._host.log(f"log: {what} failed: {error.strerror}")
         raise SystemExit(1) from error
 
@@ -156,45 +160,45 @@ class Segments:
         """Fsync the last segment and the directory at startup. Raises OSError."""
         await self._disk.fsync(self._names[-1])
         await self._disk.fsync_dir()
-        self.synced, self._synced_size = self._written, self.size
+        self.synced, self._synced_size = self._last_written_index, self.size
 
     # --- removing records
 
-    def drop(self) -> int:
+    def remove_last_segment(self) -> int:
         """Remove the last segment; return the index of the record that now ends the log.
 
         On OSError, nothing is removed. Call `sync_directory` before creating a file with the same
         name.
         """
         size = self._disk.size(self._names[-2])
-        self._remove(self._names[-1])
+        self._delete_if_exists(self._names[-1])
         last = parse_segment_name(self._names.pop())[1] - 1
         self._synced_size = size
-        self._end_at(last, size)
+        self._set_end_of_log(last, size)
         return last
 
-    def cut(self, last: int, size: int) -> None:
+    def truncate_last_segment(self, last: int, size: int) -> None:
         """Truncate the last segment to `size` bytes, so that it ends with record `last`.
 
         On OSError, nothing is removed.
         """
         self._disk.truncate(self._names[-1], size)
-        self._end_at(last, size)
+        self._set_end_of_log(last, size)
 
-    def _end_at(self, last: int, size: int) -> None:
-        self.size, self._written, self._torn = size, last, False
+    def _set_end_of_log(self, last: int, size: int) -> None:
+        self.size, self._last_written_index, self._has_partial_write = size, last, False
         self.ended = self.ended and size > 0  # an empty segment already has the next segment's name
         self.synced, self._synced_size = min(self.synced, last), min(self._synced_size, size)
 
-    def forget(self, count: int) -> list[str]:
+    def detach_oldest(self, count: int) -> list[str]:
         """Drop the first `count` segments from the list; return their names for later deletion."""
         names, self._names = self._names[:count], self._names[count:]
         if not self._names:
-            self.size, self.ended, self._torn, self.synced = 0, False, False, 0
+            self.size, self.ended, self._has_partial_write, self.synced = 0, False, False, 0
             self._synced_size = 0
         return names
 
-    async def remove(self, names: Sequence[str]) -> None:
+    async def delete_obsolete(self, names: Sequence[str]) -> None:
         """Delete segments that precede the saved base.
 
         A failed deletion is retried by the next call or at the next startup.
@@ -202,12 +206,12 @@ class Segments:
         self._obsolete += names
         try:
             while self._obsolete:
-                self._remove(self._obsolete[0])
+                self._delete_if_exists(self._obsolete[0])
                 del self._obsolete[0]
             await self._disk.fsync_dir()
         except OSError as e:
             self._host.log(f"log: keeps trimmed segments for now: {e.strerror}")
 
-    def _remove(self, name: str) -> None:
+    def _delete_if_exists(self, name: str) -> None:
         if name in self._disk.names():
             self._disk.remove(name)

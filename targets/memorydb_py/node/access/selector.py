@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple
 
 from harness.redis.resp import Command
-from targets.engine.datatypes.keys import matches
+from targets.engine.datatypes.keys import matches_glob
 from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
 from targets.engine.table import CommandSpec
 
-Table = Mapping[bytes, CommandSpec[Any]]
+CommandTable = Mapping[bytes, CommandSpec[Any]]
 UNKNOWN_NAME_ERROR = "Unknown command or category name in ACL"
-SYNTAX = "Syntax error"
+SYNTAX_ERROR = "Syntax error"
 _PATTERN_AFTER_WILDCARD_ERROR = (
     "Adding a pattern after the * pattern (or the 'all{0}' flag) is not valid and does not have "
     "any effect. Try 'reset{0}' to start with an empty list of {1}"
@@ -40,7 +40,7 @@ class Selector:
         rules: The command rules since the last +@all or -@all.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: CommandTable) -> None:
         self.keys: dict[bytes, frozenset[str]] = {}
         self.channels: dict[bytes, None] = {}
         self.rules = [b"-@all"]
@@ -61,7 +61,7 @@ class Selector:
 
     # --- rules
 
-    def apply(self, rule: bytes) -> None:
+    def apply_rule(self, rule: bytes) -> None:
         """Apply an ACL rule. Raises ValueError with Redis's error message."""
         rule = _RULE_ALIASES.get(rule.lower(), rule)
         if rule.lower() == b"resetkeys":
@@ -69,38 +69,38 @@ class Selector:
         elif rule.lower() == b"resetchannels":
             self.channels.clear()
         elif rule[:1] in (b"~", b"%"):
-            self._add_keys(rule)
+            self._add_key_pattern(rule)
         elif rule[:1] == b"&":
             if rule == b"&*":
                 self.channels.clear()
             elif b"*" in self.channels:
                 raise ValueError(_PATTERN_AFTER_WILDCARD_ERROR.format("channels", "channels"))
-            self.channels[_pattern(rule[1:])] = None
+            self.channels[_validate_pattern(rule[1:])] = None
         elif rule[:1] in (b"+", b"-"):
-            self._change_commands(rule.lower())
+            self._apply_command_rule(rule.lower())
         else:
-            raise ValueError(SYNTAX)
+            raise ValueError(SYNTAX_ERROR)
 
-    def _add_keys(self, rule: bytes) -> None:
+    def _add_key_pattern(self, rule: bytes) -> None:
         letters, found, pattern = rule.partition(b"~")
         allowed = frozenset(letters[1:].upper().decode("latin-1") if letters else "RW")
         if not found or not allowed or not allowed <= {"R", "W"}:
-            raise ValueError(SYNTAX)
+            raise ValueError(SYNTAX_ERROR)
         if rule == b"~*":
             self.keys, self._has_all_keys = {}, True
         elif self._has_all_keys:
             raise ValueError(_PATTERN_AFTER_WILDCARD_ERROR.format("keys", "patterns"))
-        self.keys[pattern] = self.keys.get(_pattern(pattern), frozenset()) | allowed
+        self.keys[pattern] = self.keys.get(_validate_pattern(pattern), frozenset()) | allowed
 
-    def _change_commands(self, rule: bytes) -> None:
+    def _apply_command_rule(self, rule: bytes) -> None:
         names = self._expand_command_name(rule[1:].upper(), adding=rule[:1] == b"+")
         if rule[:1] == b"+":
             self._commands.update(names)
         else:
-            self._commands = {c for c in self._commands if not self._is_among(c, names)}
+            self._commands = {c for c in self._commands if not self._is_covered_by(c, names)}
         self.rules = [rule] if rule[1:] == b"@all" else [*self.rules, rule]
 
-    def _is_among(self, command: bytes, names: set[bytes]) -> bool:
+    def _is_covered_by(self, command: bytes, names: set[bytes]) -> bool:
         """Return whether `names` covers a command. `SELECT|0` is covered by `SELECT`."""
         return (command if command in self._table else command.partition(b"|")[0]) in names
 
@@ -128,7 +128,7 @@ class Selector:
         )
         return b" ".join(self.rules), b" ".join(keys), b" ".join(b"&" + c for c in self.channels)
 
-    def line(self) -> bytes:
+    def acl_list_text(self) -> bytes:
         """Return all rules in the format of ACL LIST."""
         commands, keys, channels = self.describe_rules()
         if b"*" not in self.channels:
@@ -137,7 +137,7 @@ class Selector:
 
     # --- commands
 
-    def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
+    def find_denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
         """Return why a command is not allowed, or None. The command's arity must be valid."""
         name = spec.name.encode()
         with_first = b"%s|%s" % (name, command[1].upper()) if len(command) > 1 else name
@@ -145,7 +145,9 @@ class Selector:
             return Denial("command", name.lower())
         for key, flags in () if self._has_all_keys else key_flags(spec, command):
             needed = {"R" if flag == "access" else "W" for flag in flags[1:]}
-            if not any(needed <= granted and matches(key, p) for p, granted in self.keys.items()):
+            if not any(
+                needed <= granted and matches_glob(key, p) for p, granted in self.keys.items()
+            ):
                 return Denial("key", key)
         for channel in _channels_of(spec.name, command):
             if not self.allows_channel(channel, is_pattern=spec.name == "PSUBSCRIBE"):
@@ -156,14 +158,14 @@ class Selector:
         # As in Redis, a PSUBSCRIBE pattern is not glob-matched: it must equal an allowed pattern.
         if b"*" in self.channels or is_pattern:
             return b"*" in self.channels or name in self.channels
-        return any(matches(name, pattern) for pattern in self.channels)
+        return any(matches_glob(name, pattern) for pattern in self.channels)
 
 
-def _pattern(word: bytes) -> bytes:
+def _validate_pattern(pattern: bytes) -> bytes:
     """Return a key or channel pattern. Raises ValueError if it contains whitespace or NUL."""
-    if word.split() not in ([word], []) or b"\0" in word:
-        raise ValueError(SYNTAX)
-    return word
+    if pattern.split() not in ([pattern], []) or b"\0" in pattern:
+        raise ValueError(SYNTAX_ERROR)
+    return pattern
 
 
 def _channels_of(name: str, command: Command) -> Iterable[bytes]:

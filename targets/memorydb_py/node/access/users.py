@@ -10,16 +10,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from harness.redis.resp import Command
-from targets.engine.parsing import printable
+from targets.engine.parsing import quote_for_error
 from targets.engine.table import CommandSpec
-from targets.memorydb_py.node.access.selector import Denial, Selector, Table
+from targets.memorydb_py.node.access.selector import CommandTable, Denial, Selector
 
-DEFAULT = b"default"
+DEFAULT_USER = b"default"
 _HASH = re.compile(rb"[0-9a-f]{64}")
 _REASONS = ("command", "key", "channel")  # in increasing priority for the error reply
 
 
-def _hashed(password: bytes) -> bytes:
+def _hash_password(password: bytes) -> bytes:
     return hashlib.sha256(password).hexdigest().encode()
 
 
@@ -31,51 +31,51 @@ class User:
         allows_all: Whether permission checks can be skipped.
     """
 
-    def __init__(self, name: bytes, table: Table) -> None:
+    def __init__(self, name: bytes, table: CommandTable) -> None:
         self.name = name
         self.on = self.nopass = self.allows_all = False
         self.passwords: dict[bytes, None] = {}
         self.selectors = [Selector(table)]
         self._table = table
 
-    def change(self, rules: Iterable[bytes]) -> None:
+    def apply_rules(self, rules: Iterable[bytes]) -> None:
         """Apply ACL rules atomically. Raises ValueError that names an invalid rule."""
-        trial = User(self.name, self._table)
-        trial.on, trial.nopass, trial.passwords = self.on, self.nopass, {**self.passwords}
-        trial.selectors = [each.copy() for each in self.selectors]
+        draft = User(self.name, self._table)
+        draft.on, draft.nopass, draft.passwords = self.on, self.nopass, {**self.passwords}
+        draft.selectors = [each.copy() for each in self.selectors]
         for rule in _join_selector_rules(rules):
             try:
-                trial._apply(rule)
+                draft._apply_rule(rule)
             except ValueError as e:
-                redacted = printable(rule[:1] + b"..." if rule[:1] in (b">", b"<") else rule)
+                redacted = quote_for_error(rule[:1] + b"..." if rule[:1] in (b">", b"<") else rule)
                 raise ValueError(f"Error in ACL SETUSER modifier '{redacted}': {e}") from None
-        trial.allows_all = trial.selectors[0].allows_all
+        draft.allows_all = draft.selectors[0].allows_all
         # Update in place, because open connections refer to this object.
-        vars(self).update(vars(trial))
+        vars(self).update(vars(draft))
 
-    def _apply(self, rule: bytes) -> None:
-        word, sign = rule.lower(), rule[:1]
-        if word in (b"on", b"off"):
-            self.on = word == b"on"
-        elif word in (b"nopass", b"resetpass"):
-            self.nopass, self.passwords = word == b"nopass", {}
-        elif word == b"reset":
+    def _apply_rule(self, rule: bytes) -> None:
+        keyword, sign = rule.lower(), rule[:1]
+        if keyword in (b"on", b"off"):
+            self.on = keyword == b"on"
+        elif keyword in (b"nopass", b"resetpass"):
+            self.nopass, self.passwords = keyword == b"nopass", {}
+        elif keyword == b"reset":
             vars(self).update(vars(User(self.name, self._table)))
-        elif word == b"clearselectors":
+        elif keyword == b"clearselectors":
             del self.selectors[1:]
         elif sign in (b">", b"<", b"#", b"!"):
-            self._change_passwords(sign, rule[1:])
+            self._apply_password_rule(sign, rule[1:])
         elif sign == b"(":
             self.selectors.append(Selector(self._table))
             for each in rule[1:-1].split():
-                self.selectors[-1].apply(each)
+                self.selectors[-1].apply_rule(each)
         # These rules are accepted but have no effect, because RESTORE payloads are always
         # sanitized.
-        elif word not in (b"", b"sanitize-payload", b"skip-sanitize-payload"):
-            self.selectors[0].apply(rule)
+        elif keyword not in (b"", b"sanitize-payload", b"skip-sanitize-payload"):
+            self.selectors[0].apply_rule(rule)
 
-    def _change_passwords(self, sign: bytes, text: bytes) -> None:
-        hashed = _hashed(text) if sign in b"><" else text
+    def _apply_password_rule(self, sign: bytes, text: bytes) -> None:
+        hashed = _hash_password(text) if sign in b"><" else text
         if not _HASH.fullmatch(hashed):
             raise ValueError(
                 "The password hash must be exactly 64 characters and contain only lowercase "
@@ -88,17 +88,17 @@ class User:
         else:
             raise ValueError("The password you are trying to remove from the user does not exist")
 
-    def accepts(self, password: bytes) -> bool:
-        digest = _hashed(password)
+    def accepts_password(self, password: bytes) -> bool:
+        digest = _hash_password(password)
         return self.on and (
             self.nopass or any(hmac.compare_digest(digest, p) for p in self.passwords)
         )
 
-    def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
+    def find_denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
         """Return why a command is not allowed, or None. The command's arity must be valid."""
         found = []
         for selector in () if self.allows_all else self.selectors:
-            denial = selector.denial(spec, command)
+            denial = selector.find_denial(spec, command)
             if denial is None:
                 return None
             found.append(denial)
@@ -108,12 +108,12 @@ class User:
     def flags(self) -> list[bytes]:
         return [b"on" if self.on else b"off", *([b"nopass"] if self.nopass else [])]
 
-    def line(self) -> bytes:
+    def acl_list_line(self) -> bytes:
         """Return the user's line for ACL LIST or an ACL file."""
-        own, *others = (each.line() for each in self.selectors)
+        root, *others = (each.acl_list_text() for each in self.selectors)
         hashes = (b"#" + each for each in self.passwords)
         return b" ".join(
-            [b"user", self.name, *self.flags, *hashes, own, *map(b"(%s)".__mod__, others)]
+            [b"user", self.name, *self.flags, *hashes, root, *map(b"(%s)".__mod__, others)]
         )
 
 
@@ -130,7 +130,7 @@ def _join_selector_rules(rules: Iterable[bytes]) -> Iterator[bytes]:
             yield rule
     if group:
         raise ValueError(
-            f"Unmatched parenthesis in acl selector starting at '{printable(group[0])}'."
+            f"Unmatched parenthesis in acl selector starting at '{quote_for_error(group[0])}'."
         )
 
 
@@ -138,7 +138,7 @@ class Users(dict[bytes, User]):
     """The users by name. A connection is the `default` user until it authenticates."""
 
     def __init__(
-        self, table: Table, password: str = "", file: bytes = b"", *, unique: bool = False
+        self, table: CommandTable, password: str = "", file: bytes = b"", *, unique: bool = False
     ) -> None:
         """Create the users. Raises ValueError that names an invalid line.
 
@@ -149,28 +149,28 @@ class Users(dict[bytes, User]):
         """
         super().__init__()
         self._table = table
-        self.default = self.change(DEFAULT, (b"on", b"nopass", b"~*", b"&*", b"+@all"))
+        self.default = self.set_user(DEFAULT_USER, (b"on", b"nopass", b"~*", b"&*", b"+@all"))
         self._in_file: set[bytes] = set()
-        for number, words in enumerate(
+        for number, tokens in enumerate(
             map(bytes.split, file.removeprefix(BOM_UTF8).splitlines()), 1
         ):
             try:
-                self._read(words, unique=unique)
+                self._parse_acl_line(tokens, unique=unique)
             except ValueError as e:
                 raise ValueError(f"line {number}: {e}") from None
         if password:
             self.set_default_password(password)
 
-    def _read(self, words: Sequence[bytes], *, unique: bool) -> None:
-        if words and not words[0].startswith(b"#"):
-            if words[0] != b"user" or len(words) < 2:
+    def _parse_acl_line(self, tokens: Sequence[bytes], *, unique: bool) -> None:
+        if tokens and not tokens[0].startswith(b"#"):
+            if tokens[0] != b"user" or len(tokens) < 2:
                 raise ValueError(
                     "expected a line of the form `user NAME RULE ...`, as ACL LIST prints"
                 )
-            if unique and words[1] in self._in_file:
-                raise ValueError(f"Duplicate user '{printable(words[1])}'")
-            self._in_file.add(words[1])
-            self.change(words[1], (b"reset", *words[2:]))
+            if unique and tokens[1] in self._in_file:
+                raise ValueError(f"Duplicate user '{quote_for_error(tokens[1])}'")
+            self._in_file.add(tokens[1])
+            self.set_user(tokens[1], (b"reset", *tokens[2:]))
 
     def load(self, file: bytes, password: str, *, may_be_open: bool) -> None:
         """Replace all users with the users of an ACL file, atomically. Raises ValueError.
@@ -191,19 +191,19 @@ class Users(dict[bytes, User]):
         for name, user in loaded.items():
             vars(self.setdefault(name, user)).update(vars(user))
 
-    def change(self, name: bytes, rules: Iterable[bytes]) -> User:
+    def set_user(self, name: bytes, rules: Iterable[bytes]) -> User:
         """Create or change a user, as ACL SETUSER does. On ValueError, nothing is changed."""
         if name.split() != [name] or b"\0" in name:
             raise ValueError("Usernames can't contain spaces or null characters")
         user = self.get(name) or User(name, self._table)
-        user.change(rules)
+        user.apply_rules(rules)
         self[name] = user
         return user
 
     def set_default_password(self, password: str) -> None:
         """Replace the default user's passwords with `password`; if empty, require no password."""
         text = password.encode(errors="surrogateescape")
-        self.default.change((b"resetpass", b">" + text if text else b"nopass"))
+        self.default.apply_rules((b"resetpass", b">" + text if text else b"nopass"))
 
     @property
     def allow_anonymous(self) -> bool:

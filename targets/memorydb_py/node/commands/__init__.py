@@ -1,7 +1,7 @@
 """The node's own commands, in addition to the engine's.
 
 `connection` has AUTH, HELLO, MULTI and WATCH; `replication` has WAIT, ROLE and FAILOVER;
-`observation` has SLOWLOG, LATENCY and MONITOR; `server` has MEMORY and minor commands. The other
+`monitoring` has SLOWLOG, LATENCY and MONITOR; `server` has MEMORY and minor commands. The other
 modules are named after their commands.
 """
 
@@ -21,7 +21,7 @@ from targets.memorydb_py.node.commands import (
     debugging,
     information,
     migration,
-    observation,
+    monitoring,
     replication,
     server,
     subscriptions,
@@ -42,7 +42,7 @@ _MODULES = (
     migration,
     subscriptions,
     acl,
-    observation,
+    monitoring,
     server,
     tracking,
 )

@@ -7,10 +7,10 @@ from typing import Any
 
 from harness.redis.resp import OK, Command, Double, Error, Map, Members
 from targets.engine.introspection.permissions import CATEGORIES, categories_of
-from targets.engine.parsing import integer, printable
-from targets.engine.table import find, wrong_number, wrong_subcommand_args
+from targets.engine.parsing import integer, quote_for_error
+from targets.engine.table import arity_error, find, wrong_subcommand_args
 from targets.memorydb_py.node.access.selector import Selector
-from targets.memorydb_py.node.access.users import DEFAULT
+from targets.memorydb_py.node.access.users import DEFAULT_USER
 from targets.memorydb_py.node.commands.table import (
     Commands,
     add_container,
@@ -30,56 +30,58 @@ add_container(COMMANDS, "ACL")
 
 
 @COMMANDS.command("ACL|WHOAMI", 2, _FLAGS)
-def _whoami(node: Node, session: Connection, command: Command) -> None:
+def _acl_whoami(node: Node, session: Connection, command: Command) -> None:
     """Return the user of this connection."""
     session.reply(session.user.name)
 
 
 @COMMANDS.command("ACL|USERS", 2, _ADMIN)
-def _users(node: Node, session: Connection, command: Command) -> None:
+def _acl_users(node: Node, session: Connection, command: Command) -> None:
     """Return the names of all users."""
     session.reply(sorted(node.guard.users))
 
 
 @COMMANDS.command("ACL|LIST", 2, _ADMIN)
-def _list(node: Node, session: Connection, command: Command) -> None:
+def _acl_list(node: Node, session: Connection, command: Command) -> None:
     """Return all users and their rules, in the format of an ACL file."""
-    session.reply([user.line() for _, user in sorted(node.guard.users.items())])
+    session.reply([user.acl_list_line() for _, user in sorted(node.guard.users.items())])
 
 
 @COMMANDS.command("ACL|GETUSER", 3, _ADMIN)
 @as_command_handler
-def _getuser(node: Node, session: Connection, command: Command) -> Map | None:
+def _acl_getuser(node: Node, session: Connection, command: Command) -> Map | None:
     """<name>: return the flags, passwords and rules of a user."""
     user = node.guard.users.get(command[2])
     if user is None:
         return None
-    own, *others = map(_rules, user.selectors)
+    own, *others = map(_selector_reply, user.selectors)
     head = (b"flags", Members(user.flags)), (b"passwords", list(user.passwords))
     return Map([*head, *own, (b"selectors", others)])
 
 
-def _rules(selector: Selector) -> Map:
+def _selector_reply(selector: Selector) -> Map:
     return Map(zip((b"commands", b"keys", b"channels"), selector.describe_rules(), strict=True))
 
 
 @COMMANDS.command("ACL|SETUSER", -3, _ADMIN)
-def _setuser(node: Node, session: Connection, command: Command) -> None:
+def _acl_setuser(node: Node, session: Connection, command: Command) -> None:
     """<name> [<rule> ...]: create or change a user, on this node only and until it restarts."""
     try:
-        user = node.guard.users.change(command[2], command[3:])
+        user = node.guard.users.set_user(command[2], command[3:])
     except ValueError as e:
         session.reply(Error(f"ERR {e}"))
         return
     session.reply(OK)
-    _enforce(node, session, [each for each in node.sessions.values() if each.user is user])
+    _apply_acl_to_connections(
+        node, session, [each for each in node.sessions.values() if each.user is user]
+    )
 
 
 @COMMANDS.command("ACL|LOAD", 2, _ADMIN)
-def _load(node: Node, session: Connection, command: Command) -> None:
+def _acl_load(node: Node, session: Connection, command: Command) -> None:
     """Replace the users of this node with the users of its ACL file."""
     try:
-        _read_users(node)
+        _reload_acl_file(node)
     except Error as e:
         session.reply(e)
         return
@@ -90,10 +92,10 @@ def _load(node: Node, session: Connection, command: Command) -> None:
         default = node.guard.users.default
         disconnect(session, [each for each in sessions if each.user is not default])
         sessions = [each for each in sessions if each.user is default]
-    _enforce(node, session, sessions)
+    _apply_acl_to_connections(node, session, sessions)
 
 
-def _read_users(node: Node) -> None:
+def _reload_acl_file(node: Node) -> None:
     context = node.context
     if context.read_users is None:
         raise Error("ERR This node is not configured to use an ACL file: start it with --acl-file")
@@ -109,7 +111,9 @@ def _read_users(node: Node) -> None:
         ) from e
 
 
-def _enforce(node: Node, caller: Connection, sessions: Sequence[Connection]) -> None:
+def _apply_acl_to_connections(
+    node: Node, caller: Connection, sessions: Sequence[Connection]
+) -> None:
     """Apply ACL changes to existing connections.
 
     A connection whose user is now restricted leaves the native fast path. A connection is closed if
@@ -118,10 +122,13 @@ def _enforce(node: Node, caller: Connection, sessions: Sequence[Connection]) -> 
     users = node.guard.users
     for each in sessions:
         each.update_idle_state()
-    disconnect(caller, [s for s in sessions if s.user.name not in users or not _may_listen(s)])
+    disconnect(
+        caller,
+        [s for s in sessions if s.user.name not in users or not _are_subscriptions_allowed(s)],
+    )
 
 
-def _may_listen(session: Connection) -> bool:
+def _are_subscriptions_allowed(session: Connection) -> bool:
     return all(
         any(each.allows_channel(name, is_pattern=kind == b"p") for each in session.user.selectors)
         for kind, name in session.subscriptions
@@ -129,10 +136,10 @@ def _may_listen(session: Connection) -> bool:
 
 
 @COMMANDS.command("ACL|DELUSER", -3, _ADMIN)
-def _deluser(node: Node, session: Connection, command: Command) -> None:
+def _acl_deluser(node: Node, session: Connection, command: Command) -> None:
     """<name> ...: delete users, and close their connections."""
     users = node.guard.users
-    if DEFAULT in command[2:]:
+    if DEFAULT_USER in command[2:]:
         session.reply(Error("ERR The 'default' user cannot be removed"))
         return
     deleted = [users.pop(name) for name in command[2:] if name in users]
@@ -142,7 +149,7 @@ def _deluser(node: Node, session: Connection, command: Command) -> None:
 
 @COMMANDS.command("ACL|CAT", -2, _FLAGS)
 @as_command_handler
-def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
+def _acl_cat(node: Node, session: Connection, command: Command) -> list[bytes]:
     """[<category>]: return the ACL categories, or the commands in a category."""
     if len(command) > 3:
         raise wrong_subcommand_args(command)
@@ -150,13 +157,13 @@ def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
         return [each.encode() for each in CATEGORIES]
     wanted = command[2].lower().decode("latin-1")
     if wanted not in CATEGORIES:
-        raise Error(f"ERR Unknown category '{printable(command[2])}'")
+        raise Error(f"ERR Unknown category '{quote_for_error(command[2])}'")
     return [name.lower() for name, spec in node.table.items() if wanted in categories_of(spec)]
 
 
 @COMMANDS.command("ACL|GENPASS", -2, _FLAGS)
 @as_command_handler
-def _genpass(node: Node, session: Connection, command: Command) -> bytes:
+def _acl_genpass(node: Node, session: Connection, command: Command) -> bytes:
     """[<bits>]: return a random password, of 256 bits by default."""
     if len(command) > 3:
         raise wrong_subcommand_args(command)
@@ -172,16 +179,16 @@ def _genpass(node: Node, session: Connection, command: Command) -> bytes:
 
 @COMMANDS.command("ACL|DRYRUN", -4, _ADMIN)
 @as_command_handler
-def _dryrun(node: Node, session: Connection, command: Command) -> bytes:
+def _acl_dryrun(node: Node, session: Connection, command: Command) -> bytes:
     """<name> <command> [<arg> ...]: return whether a user may send a command."""
     user, spec = node.guard.users.get(command[2]), find(node.table, command[3:])
     if user is None:
-        raise Error(f"ERR User '{printable(command[2])}' not found")
+        raise Error(f"ERR User '{quote_for_error(command[2])}' not found")
     if spec is None:
-        raise Error(f"ERR Command '{printable(command[3])}' not found")
-    if not spec.fits(command[3:]):
-        raise wrong_number(spec.name)
-    denial = user.denial(spec, command[3:])
+        raise Error(f"ERR Command '{quote_for_error(command[3])}' not found")
+    if not spec.has_valid_arity(command[3:]):
+        raise arity_error(spec.name)
+    denial = user.find_denial(spec, command[3:])
     if denial is None:
         return OK
     verb = b"run" if denial.reason == "command" else b"access"
@@ -191,7 +198,7 @@ def _dryrun(node: Node, session: Connection, command: Command) -> bytes:
 
 @COMMANDS.command("ACL|LOG", -2, _ADMIN)
 @as_command_handler
-def _log(node: Node, session: Connection, command: Command) -> Any:
+def _acl_log(node: Node, session: Connection, command: Command) -> Any:
     """[<count>|RESET]: return the recent ACL denials, newest first."""
     log = node.guard.log
     if len(command) > 3:

@@ -28,7 +28,7 @@ def node_id(name: str) -> bytes:
     return hashlib.sha1(f"memorydb_py/{name}".encode()).hexdigest().encode()
 
 
-def subcommand(
+def cluster_subcommand(
     table: Commands, name: str
 ) -> Callable[[Callable[[Node], Any]], Callable[[Node], Any]]:
     """Return a decorator that registers a CLUSTER subcommand without arguments.
@@ -39,7 +39,7 @@ def subcommand(
     def register(reply_of: Callable[[Node], Any]) -> Callable[[Node], Any]:
         @table.command(f"CLUSTER|{name}", 2, _FLAGS)
         @wraps(reply_of)
-        def answer(node: Node, session: Connection, command: Command) -> None:
+        def handle_subcommand(node: Node, session: Connection, command: Command) -> None:
             session.reply(reply_of(node))
 
         return reply_of
@@ -48,36 +48,36 @@ def subcommand(
 
 
 @COMMANDS.command("CLUSTER|KEYSLOT", 3, _FLAGS)
-def _keyslot(node: Node, session: Connection, command: Command) -> None:
+def _cluster_keyslot(node: Node, session: Connection, command: Command) -> None:
     """<key>: return the slot of a key."""
     session.reply(slot_of(command[2]))
 
 
 @COMMANDS.command("CLUSTER|COUNTKEYSINSLOT", 3, _FLAGS)
-def _countkeysinslot(node: Node, session: Connection, command: Command) -> None:
+def _cluster_countkeysinslot(node: Node, session: Connection, command: Command) -> None:
     """<slot>: return the number of keys in a slot."""
-    _reply_of_keys(node, session, command, lambda keys: sum(1 for _ in keys))
+    _reply_from_keys_in_slot(node, session, command, lambda keys: sum(1 for _ in keys))
 
 
 @COMMANDS.command("CLUSTER|GETKEYSINSLOT", 4, _FLAGS)
-def _getkeysinslot(node: Node, session: Connection, command: Command) -> None:
+def _cluster_getkeysinslot(node: Node, session: Connection, command: Command) -> None:
     """<slot> <count>: return at most <count> keys of a slot."""
 
-    def some(keys: Iterator[bytes]) -> list[bytes]:
+    def take_requested_keys(keys: Iterator[bytes]) -> list[bytes]:
         max_keys = integer(command[3])
         if max_keys < 0:
             raise Error(NO_SLOT_OR_NUMBER)
         return list(islice(keys, max_keys))
 
-    _reply_of_keys(node, session, command, some, NO_SLOT_OR_NUMBER)
+    _reply_from_keys_in_slot(node, session, command, take_requested_keys, NO_SLOT_OR_NUMBER)
 
 
-def _reply_of_keys(
+def _reply_from_keys_in_slot(
     node: Node,
     session: Connection,
     command: Command,
-    reply_of: Callable[[Iterator[bytes]], Any],
-    no_slot: str = "ERR Invalid slot",
+    build_reply: Callable[[Iterator[bytes]], Any],
+    invalid_slot_message: str = "ERR Invalid slot",
 ) -> None:
     """Reply with `build_reply(keys in the slot)` once all pending writes are committed."""
     if not node.serving:
@@ -86,12 +86,12 @@ def _reply_of_keys(
     try:
         slot = integer(command[2])
         if not 0 <= slot < SLOTS:
-            raise Error(no_slot)
-        reply = reply_of(key for key in node.engine.keys if slot_of(key) == slot)
+            raise Error(invalid_slot_message)
+        reply = build_reply(key for key in node.engine.keys if slot_of(key) == slot)
     except Error as e:
         reply = e
     # The reply may reveal any uncommitted write, so it is parked until the latest commits.
-    session.reply(reply, node.shard.tracker.last)
+    session.reply(reply, node.shard.tracker.last_uncommitted_position)
 
 
 def leader_of(node: Node, shard: str) -> str | None:
@@ -99,44 +99,44 @@ def leader_of(node: Node, shard: str) -> str | None:
     if shard == node.context.shard:
         if node.serving:
             return node.host.name
-        return node.shard.election.leader if node.shard.election.knows_leader else None
-    known = node.cluster.shards.get(shard)
-    return None if known is None else known.leader
+        return node.shard.election.leader if node.shard.election.has_recent_primary else None
+    shard_info = node.cluster.shards.get(shard)
+    return None if shard_info is None else shard_info.leader
 
 
-def _members(node: Node, shard: str) -> list[str]:
+def _shard_node_names(node: Node, shard: str) -> list[str]:
     """Return the names of a shard's nodes, the primary first."""
     leader = leader_of(node, shard)
     return sorted(node.cluster.nodes_of(shard), key=lambda name: (name != leader, name))
 
 
-@subcommand(COMMANDS, "SLOTS")
-def _slots(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "SLOTS")
+def _cluster_slots(node: Node) -> Any:
     """Return the ranges of slots, each with its nodes."""
-    found = []
-    for first, last, shard in node.cluster.ranges():
+    slot_ranges = []
+    for first, last, shard in node.cluster.owned_slot_ranges():
         if leader_of(node, shard) is None:
             continue
         nodes = []
-        for name in _members(node, shard):
+        for name in _shard_node_names(node, shard):
             if not node.cluster.is_connected(name) and name != leader_of(node, shard):
                 continue
             host, port = node.cluster.addresses[name]
             nodes.append([host.encode(), port, node_id(name), []])
         if nodes:
-            found.append([first, last, *nodes])
-    return found
+            slot_ranges.append([first, last, *nodes])
+    return slot_ranges
 
 
-@subcommand(COMMANDS, "SHARDS")
-def _shards(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "SHARDS")
+def _cluster_shards(node: Node) -> Any:
     """Return the shards, with their nodes."""
     shards = []
-    for shard, known in sorted(node.cluster.shards.items()):
+    for shard, shard_info in sorted(node.cluster.shards.items()):
         leader = leader_of(node, shard)
-        offset = node.shard.progress.n if shard == node.context.shard else known.n
+        offset = node.shard.progress.n if shard == node.context.shard else shard_info.n
         nodes = []
-        for name in _members(node, shard):
+        for name in _shard_node_names(node, shard):
             host, port = node.cluster.addresses[name]
             nodes.append(
                 Map(
@@ -151,17 +151,17 @@ def _shards(node: Node) -> Any:
                     ]
                 )
             )
-        slots = [n for first, last, its in node.cluster.ranges() if its == shard
+        slots = [n for first, last, its in node.cluster.owned_slot_ranges() if its == shard
                  for n in (first, last)]  # fmt: skip
         shards.append(Map([(b"slots", slots), (b"nodes", nodes)]))
     return shards
 
 
-@subcommand(COMMANDS, "NODES")
-def _nodes(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "NODES")
+def _cluster_nodes(node: Node) -> Any:
     """Return the nodes, with their roles and slots, one per line."""
     lines = []
-    ranges = node.cluster.ranges()
+    ranges = node.cluster.owned_slot_ranges()
     for name in sorted(node.cluster.addresses):
         shard = node.cluster.shard_of(name)
         leader = leader_of(node, shard)
@@ -172,25 +172,27 @@ def _nodes(node: Node) -> Any:
         state = "connected" if connected else "disconnected"
         flags = flags if connected else f"{flags},fail"
         primary = "-" if name == leader or leader is None else node_id(leader).decode()
-        its = [f" {a}-{b}" if a < b else f" {a}" for a, b, owner in ranges if owner == shard]
-        slots = "".join(its) if name == leader else ""
+        range_texts = [
+            f" {a}-{b}" if a < b else f" {a}" for a, b, owner in ranges if owner == shard
+        ]
+        slots = "".join(range_texts) if name == leader else ""
         lines.append(
             f"{node_id(name).decode()} {host}:{port}@{port} {flags} {primary} 0 0 "
-            f"{_epoch(node, shard)} {state}{slots}\n"
+            f"{_shard_epoch(node, shard)} {state}{slots}\n"
         )
     return "".join(lines).encode()
 
 
-def _epoch(node: Node, shard: str) -> int:
-    known = node.cluster.shards.get(shard)
-    return 0 if known is None else known.epoch
+def _shard_epoch(node: Node, shard: str) -> int:
+    shard_info = node.cluster.shards.get(shard)
+    return 0 if shard_info is None else shard_info.epoch
 
 
-@subcommand(COMMANDS, "INFO")
-def _info(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "INFO")
+def _cluster_info(node: Node) -> Any:
     """Return the state of the cluster."""
     served = assigned = 0
-    for first, last, shard in node.cluster.ranges():
+    for first, last, shard in node.cluster.owned_slot_ranges():
         assigned += last + 1 - first
         served += last + 1 - first if leader_of(node, shard) is not None else 0
     fields = {
@@ -208,7 +210,7 @@ def _info(node: Node) -> Any:
 
 
 @COMMANDS.command("CLUSTER|FORGET", 3, "admin no_async_loading stale")
-def _forget(node: Node, session: Connection, command: Command) -> None:
+def _cluster_forget(node: Node, session: Connection, command: Command) -> None:
     """<id>: forget a node that was stopped and will not come back."""
     names = {node_id(name): name for name in node.cluster.addresses}
     name = names.get(command[2])
@@ -221,23 +223,23 @@ def _forget(node: Node, session: Connection, command: Command) -> None:
     elif node.cluster.is_last_node_of_shard(name):
         session.reply(Error("ERR It is the last node of a shard that owns slots"))
     else:
-        node.cluster.forget(name)
+        node.cluster.forget_node(name)
         session.reply(OK)
 
 
 @COMMANDS.command("CLUSTER|RESET", -2, "admin noscript stale")
-def _reset(node: Node, session: Connection, command: Command) -> None:
+def _cluster_reset(node: Node, session: Connection, command: Command) -> None:
     """Return an error: a node's state is determined by the transaction log."""
     session.reply(Error("ERR CLUSTER RESET can't be called: the log says what a node has"))
 
 
-@subcommand(COMMANDS, "LINKS")
-def _links(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "LINKS")
+def _cluster_links(node: Node) -> Any:
     """Return the links to other nodes: none, as nodes talk through the log."""
     return []
 
 
-@subcommand(COMMANDS, "MYID")
-def _my_id(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "MYID")
+def _cluster_myid(node: Node) -> Any:
     """Return the id of this node."""
     return node_id(node.host.name)

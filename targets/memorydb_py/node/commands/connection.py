@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Simple
-from targets.engine.parsing import integer, printable
+from targets.engine.parsing import integer, quote_for_error
 from targets.engine.table import ALL
-from targets.memorydb_py.node.commands.clients import INVALID_CLIENT_NAME, is_name
+from targets.memorydb_py.node.commands.clients import INVALID_CLIENT_NAME, is_valid_client_name
 from targets.memorydb_py.node.commands.information import emulated_redis_version
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
@@ -17,7 +17,7 @@ WRONG_PASSWORD = Error("WRONGPASS invalid username-password pair or user is disa
 
 
 @COMMANDS.command("AUTH", -2, "noscript loading stale fast no_auth no_multi allow_busy")
-def _auth(node: Node, session: Connection, command: Command) -> None:
+def _auth_command(node: Node, session: Connection, command: Command) -> None:
     if len(command) > 3:
         session.reply(BadSyntax())
         return
@@ -34,13 +34,13 @@ def _auth(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("HELLO", -1, "noscript loading stale fast no_auth no_multi allow_busy")
-def _hello(node: Node, session: Connection, command: Command) -> None:
-    words = list(command[1:])
+def _hello_command(node: Node, session: Connection, command: Command) -> None:
+    arguments = list(command[1:])
     version = session.protocol
-    if words:
+    if arguments:
         try:
             version = integer(
-                words.pop(0), "ERR Protocol version is not an integer or out of range"
+                arguments.pop(0), "ERR Protocol version is not an integer or out of range"
             )
         except Error as e:
             session.reply(e)
@@ -49,19 +49,19 @@ def _hello(node: Node, session: Connection, command: Command) -> None:
             session.reply(Error("NOPROTO unsupported protocol version"))
             return
     name = None
-    while words:
-        word = words.pop(0).upper()
-        if word == b"AUTH" and len(words) >= 2:
-            if not node.guard.authenticate(session, words.pop(0), words.pop(0)):
+    while arguments:
+        option = arguments.pop(0).upper()
+        if option == b"AUTH" and len(arguments) >= 2:
+            if not node.guard.authenticate(session, arguments.pop(0), arguments.pop(0)):
                 session.reply(WRONG_PASSWORD)
                 return
-        elif word == b"SETNAME" and words:
-            name = words.pop(0)
-            if not is_name(name):
+        elif option == b"SETNAME" and arguments:
+            name = arguments.pop(0)
+            if not is_valid_client_name(name):
                 session.reply(INVALID_CLIENT_NAME)
                 return
         else:
-            session.reply(Error(f"ERR Syntax error in HELLO option '{printable(word)}'"))
+            session.reply(Error(f"ERR Syntax error in HELLO option '{quote_for_error(option)}'"))
             return
     if not session.trusted:
         session.reply(
@@ -91,25 +91,25 @@ def _hello(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("QUIT", -1, "noscript loading stale fast no_auth no_multi allow_busy")
-def _quit(node: Node, session: Connection, command: Command) -> None:
+def _quit_command(node: Node, session: Connection, command: Command) -> None:
     session.reply(OK)
     session.close()
 
 
 @COMMANDS.command("RESET", 1, "noscript loading stale fast no_auth no_multi allow_busy")
-def _reset(node: Node, session: Connection, command: Command) -> None:
+def _reset_command(node: Node, session: Connection, command: Command) -> None:
     node.transactions.end(session)
     session.protocol, session.name, session.readonly = 2, b"", False
     session.replies_wanted = "on"
-    node.channels.forget(session)
-    node.caches.end(session)
+    node.channels.unsubscribe_all(session)
+    node.caches.disable_tracking(session)
     node.activity.stop_monitoring(session)
     session.user, session.trusted = node.guard.users.default, node.guard.users.allow_anonymous
     session.reply(Simple(b"RESET"))
 
 
 @COMMANDS.command("SELECT", 2, "loading stale fast")
-def _select(node: Node, session: Connection, command: Command) -> None:
+def _select_command(node: Node, session: Connection, command: Command) -> None:
     try:
         number = integer(command[1])
     except Error as e:
@@ -119,31 +119,31 @@ def _select(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("READONLY", 1, "loading stale fast")
-def _readonly(node: Node, session: Connection, command: Command) -> None:
+def _readonly_command(node: Node, session: Connection, command: Command) -> None:
     session.readonly = True
     session.reply(OK)
 
 
 @COMMANDS.command("READWRITE", 1, "loading stale fast")
-def _readwrite(node: Node, session: Connection, command: Command) -> None:
+def _readwrite_command(node: Node, session: Connection, command: Command) -> None:
     session.readonly = False
     session.reply(OK)
 
 
-def _reject_inside_multi(node: Node, session: Connection) -> None:
+def _abort_transaction_if_nested(node: Node, session: Connection) -> None:
     """Abort the open transaction, as Valkey 8 does after a nested MULTI or WATCH."""
     if session.queued is not None and node.settings.version.since(valkey=(8, 0)):
         session.aborted = True
 
 
 @COMMANDS.command("MULTI", 1, "noscript loading stale fast allow_busy")
-def _multi(node: Node, session: Connection, command: Command) -> None:
-    _reject_inside_multi(node, session)
+def _multi_command(node: Node, session: Connection, command: Command) -> None:
+    _abort_transaction_if_nested(node, session)
     session.reply(node.transactions.multi(session))
 
 
 @COMMANDS.command("EXEC", 1, "noscript loading stale skip_slowlog")
-def _exec(node: Node, session: Connection, command: Command) -> None:
+def _exec_command(node: Node, session: Connection, command: Command) -> None:
     if session.queued is None:
         session.reply(NO_MULTI)
     else:
@@ -151,24 +151,24 @@ def _exec(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("DISCARD", 1, "noscript loading stale fast allow_busy")
-def _discard(node: Node, session: Connection, command: Command) -> None:
+def _discard_command(node: Node, session: Connection, command: Command) -> None:
     session.reply(node.transactions.discard(session))
 
 
 @COMMANDS.command("WATCH", -2, "noscript loading stale fast allow_busy", ALL)
-def _watch(node: Node, session: Connection, command: Command) -> None:
+def _watch_command(node: Node, session: Connection, command: Command) -> None:
     if session.queued is not None:
-        _reject_inside_multi(node, session)
+        _abort_transaction_if_nested(node, session)
         session.reply(NESTED_WATCH)
         return
-    error = node.admission.redirect(session, command, COMMANDS[b"WATCH"])
+    error = node.admission.routing_error(session, command, COMMANDS[b"WATCH"])
     if error is not None:
-        node.admission.refuse(session, command, error)
+        node.admission.reject(session, command, error)
     else:
         node.atomic.watch(session, command[1:])
 
 
 @COMMANDS.command("UNWATCH", 1, "noscript loading stale fast allow_busy")
-def _unwatch(node: Node, session: Connection, command: Command) -> None:
+def _unwatch_command(node: Node, session: Connection, command: Command) -> None:
     node.transactions.unwatch(session)
     session.reply(OK)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from harness.redis.resp import Command, Error, Simple
-from targets.engine.protocol import Digestible
+from targets.engine.protocol import DigestEngine
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -14,10 +14,10 @@ add_container(COMMANDS, "DEBUG")
 
 
 @COMMANDS.command("DEBUG|DIGEST", 2, "admin noscript loading stale")
-def _digest(node: Node, session: Connection, command: Command) -> None:
+def _debug_digest(node: Node, session: Connection, command: Command) -> None:
     """Return a checksum of all data, once they are committed."""
     shard = node.shard
-    if isinstance(node.engine, Digestible):
-        session.reply(Simple(node.engine.digest()), shard.tracker.last)
+    if isinstance(node.engine, DigestEngine):
+        session.reply(Simple(node.engine.digest()), shard.tracker.last_uncommitted_position)
     else:
         session.reply(Error("ERR this engine has no digest"))

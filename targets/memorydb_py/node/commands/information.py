@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from harness.redis.resp import Command
-from targets.engine.protocol import Scripted
-from targets.engine.version import compatible_with
+from targets.engine.protocol import ScriptingEngine
+from targets.engine.version import reported_redis_version
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -22,22 +22,22 @@ _NON_DEFAULT_SECTIONS = ("commandstats", "latencystats")
 
 def emulated_redis_version(node: Node) -> str:
     """Return the version of Redis whose replies a node imitates."""
-    return ".".join(map(str, compatible_with(node.settings.version)))
+    return ".".join(map(str, reported_redis_version(node.settings.version)))
 
 
-def information(node: Node, sections: Sequence[str]) -> str:
+def format_info_sections(node: Node, sections: Sequence[str]) -> str:
     """Return the INFO text of `sections`, or of the default sections if it is empty."""
     everything = "all" in sections or "everything" in sections
     wants_defaults = not sections or "default" in sections
     parts = []
-    for name, lines in _SECTIONS.items():
+    for name, fields_of in _SECTIONS.items():
         if everything or name in sections or (wants_defaults and name not in _NON_DEFAULT_SECTIONS):
-            fields = [f"{key}:{value}" for key, value in lines(node).items()]
+            fields = [f"{key}:{value}" for key, value in fields_of(node).items()]
             parts.append("\r\n".join([f"# {name.capitalize()}", *fields, ""]))
     return "\r\n".join(parts)
 
 
-def _server(node: Node) -> dict[str, Any]:
+def _server_section(node: Node) -> dict[str, Any]:
     up_s = int(asyncio.get_running_loop().time() - node.since)
     return {
         "redis_version": emulated_redis_version(node),
@@ -54,7 +54,7 @@ def _server(node: Node) -> dict[str, Any]:
     }
 
 
-def _clients(node: Node) -> dict[str, Any]:
+def _clients_section(node: Node) -> dict[str, Any]:
     sessions = node.sessions.values()
     return {
         "connected_clients": len(node.sessions),
@@ -64,23 +64,30 @@ def _clients(node: Node) -> dict[str, Any]:
         "watching_clients": sum(bool(s.watched) for s in sessions),
         "total_watched_keys": len(node.transactions.watchers),
         "total_blocking_keys": len(node.blocking.by_key),
-        "total_blocking_keys_on_nokey": sum(_in_groups(node, key) for key in node.blocking.by_key),
-        "parked_replies": node.waiting_replies(),
+        "total_blocking_keys_on_nokey": sum(
+            _has_blocked_xreadgroup(node, key) for key in node.blocking.by_key
+        ),
+        "parked_replies": node.count_waiting_replies(),
     }
 
 
-def _in_groups(node: Node, key: bytes) -> bool:
+def _has_blocked_xreadgroup(node: Node, key: bytes) -> bool:
     """Return whether a client is blocked in XREADGROUP on `key`.
 
     Deleting the key wakes such a client, so INFO counts it in `total_blocking_keys_on_nokey`.
     """
-    return any(its.again[key][0].upper() == b"XREADGROUP" for _, its in node.blocking.of(key))
+    return any(
+        blocked.again[key][0].upper() == b"XREADGROUP"
+        for _, blocked in node.blocking.clients_blocked_on(key)
+    )
 
 
-def _memory(node: Node) -> dict[str, Any]:
+def _memory_section(node: Node) -> dict[str, Any]:
     """Return the memory usage of the whole process; the dataset's own share is unknown."""
     usage, engine = node.context.usage(), node.engine
-    scripts, libraries, functions = engine.scripts() if isinstance(engine, Scripted) else (0, 0, 0)
+    scripts, libraries, functions = (
+        engine.scripts() if isinstance(engine, ScriptingEngine) else (0, 0, 0)
+    )
     return {
         "used_memory": usage.memory,
         "used_memory_human": _format_bytes(usage.memory),
@@ -107,7 +114,7 @@ def _format_bytes(size: int) -> str:
     return f"{value:.2f}{unit}"
 
 
-def _persistence(node: Node) -> dict[str, Any]:
+def _persistence_section(node: Node) -> dict[str, Any]:
     """Return the fields of RDB and AOF persistence, which the node does not use."""
     return {
         "loading": int(node.shard.role == "replica" and not node.shard.follower.ready),
@@ -120,20 +127,20 @@ def _persistence(node: Node) -> dict[str, Any]:
     }
 
 
-def _stats(node: Node) -> dict[str, Any]:
-    counted, listeners, caches = node.statistics, node.channels.listeners, node.caches
+def _stats_section(node: Node) -> dict[str, Any]:
+    stats, listeners, caches = node.statistics, node.channels.listeners, node.caches
     prefixes = {p for s in caches.clients.values() if s.tracking for p in s.tracking.prefixes}
     return {
-        "total_connections_received": counted.connections,
-        "total_commands_processed": counted.commands,
-        "instantaneous_ops_per_sec": counted.commands_per_second,
-        "total_net_input_bytes": counted.input_bytes,
-        "total_net_output_bytes": counted.output_bytes,
+        "total_connections_received": stats.connections,
+        "total_commands_processed": stats.commands,
+        "instantaneous_ops_per_sec": stats.commands_per_second,
+        "total_net_input_bytes": stats.input_bytes,
+        "total_net_output_bytes": stats.output_bytes,
         "rejected_connections": 0,
-        "expired_keys": counted.expired,
+        "expired_keys": stats.expired,
         "evicted_keys": 0,
-        "keyspace_hits": counted.hits,
-        "keyspace_misses": counted.misses,
+        "keyspace_hits": stats.hits,
+        "keyspace_misses": stats.misses,
         "pubsub_channels": len(listeners[b""]),
         "pubsub_patterns": len(listeners[b"p"]),
         "pubsubshard_channels": len(listeners[b"s"]),
@@ -142,39 +149,39 @@ def _stats(node: Node) -> dict[str, Any]:
         "tracking_total_keys": len(caches.readers),
         "tracking_total_items": sum(map(len, caches.readers.values())),
         "tracking_total_prefixes": len(prefixes),
-        "total_error_replies": sum(counted.errors.values()),
+        "total_error_replies": sum(stats.errors.values()),
     }
 
 
-def _cpu(node: Node) -> dict[str, Any]:
+def _cpu_section(node: Node) -> dict[str, Any]:
     usage = node.context.usage()
     return {"used_cpu_sys": f"{usage.system_s:.6f}", "used_cpu_user": f"{usage.user_s:.6f}"}
 
 
-def _errorstats(node: Node) -> dict[str, Any]:
-    counted = sorted(node.statistics.errors.items())
-    return {f"errorstat_{word}": f"count={count}" for word, count in counted}
+def _errorstats_section(node: Node) -> dict[str, Any]:
+    error_counts = sorted(node.statistics.errors.items())
+    return {f"errorstat_{prefix}": f"count={count}" for prefix, count in error_counts}
 
 
-def _commandstats(node: Node) -> dict[str, Any]:
+def _commandstats_section(node: Node) -> dict[str, Any]:
     fields = {}
-    for name, its in node.statistics.by_name.items():
-        calls, us = sum(its.by_bits), its.ns // 1000
-        if calls or its.rejected:
+    for name, stats in node.statistics.by_name.items():
+        calls, us = sum(stats.by_bits), stats.ns // 1000
+        if calls or stats.rejected:
             fields[f"cmdstat_{name.lower()}"] = (
                 f"calls={calls},usec={us},usec_per_call={us / max(calls, 1):.2f},"
-                f"rejected_calls={its.rejected},failed_calls={its.failed}"
+                f"rejected_calls={stats.rejected},failed_calls={stats.failed}"
             )
     return fields
 
 
-def _latencystats(node: Node) -> dict[str, Any]:
+def _latencystats_section(node: Node) -> dict[str, Any]:
     """Return each command's latency percentiles, rounded up to a power of two in ns."""
     fields = {}
     for name, calls in node.statistics.by_name.items():
-        if below := calls.cumulative_histogram():
+        if histogram := calls.cumulative_histogram():
             times = (
-                (p, next(ns for ns, count in below if 100 * count >= p * below[-1][1]))
+                (p, next(ns for ns, count in histogram if 100 * count >= p * histogram[-1][1]))
                 for p in PERCENTILES
             )
             text = ",".join(f"p{p}={ns / 1000:.3f}" for p, ns in times)
@@ -182,7 +189,7 @@ def _latencystats(node: Node) -> dict[str, Any]:
     return fields
 
 
-def _replication(node: Node) -> dict[str, Any]:
+def _replication_section(node: Node) -> dict[str, Any]:
     shard = node.shard
     fields: dict[str, Any] = {"role": "master" if node.serving else "slave"}
     if node.serving:
@@ -206,11 +213,11 @@ def _replication(node: Node) -> dict[str, Any]:
     }
 
 
-def _cluster(node: Node) -> dict[str, Any]:
+def _cluster_section(node: Node) -> dict[str, Any]:
     return {"cluster_enabled": 1}
 
 
-def _keyspace(node: Node) -> dict[str, Any]:
+def _keyspace_section(node: Node) -> dict[str, Any]:
     keys = node.engine.keys
     if not len(keys):
         return {}
@@ -218,23 +225,23 @@ def _keyspace(node: Node) -> dict[str, Any]:
 
 
 _SECTIONS: dict[str, Callable[[Node], dict[str, Any]]] = {
-    "server": _server,
-    "clients": _clients,
-    "memory": _memory,
-    "persistence": _persistence,
-    "stats": _stats,
-    "replication": _replication,
-    "cpu": _cpu,
+    "server": _server_section,
+    "clients": _clients_section,
+    "memory": _memory_section,
+    "persistence": _persistence_section,
+    "stats": _stats_section,
+    "replication": _replication_section,
+    "cpu": _cpu_section,
     "modules": lambda node: {},
-    "commandstats": _commandstats,
-    "errorstats": _errorstats,
-    "latencystats": _latencystats,
-    "cluster": _cluster,
-    "keyspace": _keyspace,
+    "commandstats": _commandstats_section,
+    "errorstats": _errorstats_section,
+    "latencystats": _latencystats_section,
+    "cluster": _cluster_section,
+    "keyspace": _keyspace_section,
 }
 
 
 @COMMANDS.command("INFO", -1, "loading stale")
-def _info(node: Node, session: Connection, command: Command) -> None:
+def _info_command(node: Node, session: Connection, command: Command) -> None:
     sections = [w.decode("latin-1").lower() for w in command[1:]]
-    session.reply(information(node, sections).encode())
+    session.reply(format_info_sections(node, sections).encode())

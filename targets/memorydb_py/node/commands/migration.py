@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map
-from targets.engine.parsing import integer, printable
-from targets.memorydb_py.node.commands.cluster import leader_of, node_id, subcommand
+from targets.engine.parsing import integer, quote_for_error
+from targets.memorydb_py.node.commands.cluster import cluster_subcommand, leader_of, node_id
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.moves import slot_in_ranges
+from targets.memorydb_py.slots.migrations import slot_in_ranges
 from targets.memorydb_py.slots.ownership import SLOTS
 
 COMMANDS: Commands = Commands()
@@ -21,41 +21,41 @@ Slots = list[tuple[int, int]]
 
 
 @COMMANDS.command("CLUSTER|MIGRATESLOTS", -4, _FLAGS)
-def _migrateslots(node: Node, session: Connection, command: Command) -> None:
+def _cluster_migrateslots(node: Node, session: Connection, command: Command) -> None:
     """SLOTSRANGE <first> <last> [...] NODE <id> [...]: move slots to the shard of another node."""
     try:
-        wanted = _parse_migrations(node, [*command[2:]])
+        migrations = _parse_migrations(node, [*command[2:]])
     except Error as e:
         session.reply(e)
         return
-    for slots, target in wanted:
-        node.mover.exports.begin(slots, target)
+    for slots, target in migrations:
+        node.mover.exports.start_migration(slots, target)
     session.reply(OK)
 
 
-def _parse_migrations(node: Node, words: list[bytes]) -> list[tuple[Slots, str]]:
+def _parse_migrations(node: Node, arguments: list[bytes]) -> list[tuple[Slots, str]]:
     """Return the slots and target shard of each migration. Raises `Error` if one is invalid."""
     if not node.serving:
         raise Error("ERR Slot migration can only be used on primary nodes.")
-    wanted: list[tuple[Slots, str]] = []
-    while words:
-        if words.pop(0).upper() != b"SLOTSRANGE":
+    migrations: list[tuple[Slots, str]] = []
+    while arguments:
+        if arguments.pop(0).upper() != b"SLOTSRANGE":
             raise BadSyntax
-        slots = _pop_slot_ranges(words)
-        _check_owner(node, slots)
-        if any(_overlap(slots, others) for others, _ in wanted):
+        slots = _pop_slot_ranges(arguments)
+        _check_slots_can_be_exported(node, slots)
+        if any(_ranges_overlap(slots, others) for others, _ in migrations):
             raise Error("ERR Slot ranges in migrations overlap")
-        if len(words) < 2 or words.pop(0).upper() != b"NODE":
+        if len(arguments) < 2 or arguments.pop(0).upper() != b"NODE":
             raise BadSyntax
-        wanted.append((slots, _shard_named(node, words.pop(0))))
-    return wanted
+        migrations.append((slots, _resolve_target_shard(node, arguments.pop(0))))
+    return migrations
 
 
-def _pop_slot_ranges(words: list[bytes]) -> Slots:
+def _pop_slot_ranges(arguments: list[bytes]) -> Slots:
     """Consume (first, last) slot ranges from the front of the arguments."""
     slots: Slots = []
-    while len(words) > 1 and words[0].isdigit():
-        first, last = _slot(words.pop(0)), _slot(words.pop(0))
+    while len(arguments) > 1 and arguments[0].isdigit():
+        first, last = _parse_slot(arguments.pop(0)), _parse_slot(arguments.pop(0))
         if first > last:
             raise Error(f"ERR Start slot number {first} is greater than end slot number {last}.")
         for a, b in slots:
@@ -67,9 +67,9 @@ def _pop_slot_ranges(words: list[bytes]) -> Slots:
     return slots
 
 
-def _slot(word: bytes) -> int:
+def _parse_slot(argument: bytes) -> int:
     try:
-        slot = integer(word)
+        slot = integer(argument)
     except Error:
         slot = -1
     if not 0 <= slot < SLOTS:
@@ -77,7 +77,7 @@ def _slot(word: bytes) -> int:
     return slot
 
 
-def _check_owner(node: Node, slots: Slots) -> None:
+def _check_slots_can_be_exported(node: Node, slots: Slots) -> None:
     """Raise `Error` unless this shard owns all the slots and none of them is migrating."""
     own = [node.shard.slots.owns(slot) for first, last in slots for slot in range(first, last + 1)]
     if not any(own):
@@ -91,27 +91,27 @@ def _check_owner(node: Node, slots: Slots) -> None:
                 raise Error(f"ERR I am already migrating slot {slot}.")
 
 
-def _overlap(some: Slots, others: Slots) -> bool:
+def _ranges_overlap(some: Slots, others: Slots) -> bool:
     return any(a <= last and first <= b for a, b in some for first, last in others)
 
 
-def _shard_named(node: Node, id: bytes) -> str:
+def _resolve_target_shard(node: Node, id: bytes) -> str:
     """Return the shard of the node with this id. Raises `Error` if it cannot import slots."""
     if len(id) != _NODE_ID_LENGTH:
-        raise Error(f"ERR Invalid node name: {printable(id)}")
+        raise Error(f"ERR Invalid node name: {quote_for_error(id)}")
     shards = {node_id(name): node.cluster.shard_of(name) for name in node.cluster.addresses}
     if id not in shards:
-        raise Error(f"ERR Unknown node name: {printable(id)}")
+        raise Error(f"ERR Unknown node name: {quote_for_error(id)}")
     if shards[id] == node.context.shard:
         raise Error("ERR Target node can not be this node.")
-    why = node.mover.refusal(shards[id])
+    why = node.mover.refusal_reason(shards[id])
     if why:
         raise Error(f"ERR {why}")
     return shards[id]
 
 
 @COMMANDS.command("CLUSTER|CANCELSLOTMIGRATIONS", 2, _FLAGS)
-def _cancelslotmigrations(node: Node, session: Connection, command: Command) -> None:
+def _cluster_cancelslotmigrations(node: Node, session: Connection, command: Command) -> None:
     """Abort the moves of slots from this shard."""
     if node.mover.exports.under_way:
         node.mover.exports.cancel()
@@ -120,8 +120,8 @@ def _cancelslotmigrations(node: Node, session: Connection, command: Command) -> 
         session.reply(Error("ERR No migrations ongoing"))
 
 
-@subcommand(COMMANDS, "GETSLOTMIGRATIONS")
-def _getslotmigrations(node: Node) -> Any:
+@cluster_subcommand(COMMANDS, "GETSLOTMIGRATIONS")
+def _cluster_getslotmigrations(node: Node) -> Any:
     """Return the slot migrations that this node has run as a primary, newest first."""
     return [
         Map(

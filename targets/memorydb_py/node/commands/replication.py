@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from harness.redis.resp import OK, BadSyntax, Command, Encoded, Error, encode
 from targets.engine.parsing import integer
-from targets.memorydb_py.node.blocking import Reply
+from targets.memorydb_py.node.blocking import WaitReplyBuilder
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -15,11 +15,13 @@ COMMANDS: Commands = Commands()
 
 
 @COMMANDS.command("WAIT", 3, "noscript")
-def _wait(node: Node, session: Connection, command: Command) -> None:
+def _wait_command(node: Node, session: Connection, command: Command) -> None:
     wait_for_replicas(node, session, command, int)
 
 
-def wait_for_replicas(node: Node, session: Connection, command: Command, reply: Reply) -> None:
+def wait_for_replicas(
+    node: Node, session: Connection, command: Command, reply: WaitReplyBuilder
+) -> None:
     """Execute WAIT or WAITAOF, whose last arguments are a replica count and a timeout.
 
     Args:
@@ -35,7 +37,7 @@ def wait_for_replicas(node: Node, session: Connection, command: Command, reply: 
         session.reply(reply(node.waits.count_replicas_at(session.written)))
     elif timeout_ms < 0:
         session.reply(Error("ERR timeout is negative"))
-    elif not node.serving and not node.admission.waits_for_renewal(session, command):
+    elif not node.serving and not node.admission.postpone_if_lease_in_doubt(session, command):
         session.reply(
             Error(
                 "ERR WAIT cannot be used with replica instances. Please also note that since "
@@ -44,11 +46,11 @@ def wait_for_replicas(node: Node, session: Connection, command: Command, reply: 
             )
         )
     elif node.serving:
-        node.waits.add(session, wanted, timeout_ms, reply)
+        node.waits.block_session(session, wanted, timeout_ms, reply)
 
 
 @COMMANDS.command("ROLE", 1, "noscript loading stale fast")
-def _role(node: Node, session: Connection, command: Command) -> None:
+def _role_command(node: Node, session: Connection, command: Command) -> None:
     if node.serving:
         nodes = node.cluster.addresses
         replicas = tuple((nodes.get(name), n) for name, n in sorted(node.waits.positions.items()))
@@ -56,11 +58,11 @@ def _role(node: Node, session: Connection, command: Command) -> None:
         return
     # A primary whose lease renewal is late must not report itself as a replica: the client's next
     # command would wait for the renewal and then succeed on that "replica".
-    if session.diverted is None and node.admission.waits_for_renewal(session, command):
+    if session.diverted is None and node.admission.postpone_if_lease_in_doubt(session, command):
         return
     shard, election = node.shard, node.shard.election
     host, port = _encode_address(node.cluster.addresses.get(election.leader or ""))
-    link = b"connected" if shard.follower.ready and election.knows_leader else b"connect"
+    link = b"connected" if shard.follower.ready and election.has_recent_primary else b"connect"
     session.reply([b"slave", host, int(port), link, shard.progress.n])
 
 
@@ -71,20 +73,20 @@ def _encode_replicas(replicas: tuple[tuple[tuple[str, int] | None, int], ...]) -
 
 
 @COMMANDS.command("REPLICAOF", 3, "admin noscript stale no_async_loading no_multi")
-def _replicaof(node: Node, session: Connection, command: Command) -> None:
+def _replicaof_command(node: Node, session: Connection, command: Command) -> None:
     session.reply(Error("ERR REPLICAOF not allowed in cluster mode."))
 
 
 @COMMANDS.command("FAILOVER", -1, "admin noscript stale no_multi")
-def _failover(node: Node, session: Connection, command: Command) -> None:
+def _failover_command(node: Node, session: Connection, command: Command) -> None:
     """FAILOVER [TO host port]: transfer the lease to another node.
 
     The named successor may be unreachable. The shard then has no primary until another node's
     election backoff has elapsed.
     """
     successor = None
-    words = [w.upper() for w in command[1:]]
-    if words[:1] == [b"TO"] and len(words) == 3:
+    arguments = [w.upper() for w in command[1:]]
+    if arguments[:1] == [b"TO"] and len(arguments) == 3:
         wanted = (command[2].decode("latin-1"), command[3])
         for name in node.cluster.nodes_of(node.context.shard):
             host, port = node.cluster.addresses[name]
@@ -93,7 +95,7 @@ def _failover(node: Node, session: Connection, command: Command) -> None:
         if successor is None or successor == node.host.name:
             session.reply(Error("ERR FAILOVER target HOST and PORT is not a replica."))
             return
-    elif words:
+    elif arguments:
         session.reply(BadSyntax())
         return
     if not node.serving:
@@ -104,13 +106,13 @@ def _failover(node: Node, session: Connection, command: Command) -> None:
         session.reply(Error("ERR FAILOVER requires connected replicas."))
         return
     session.reply(OK)
-    node.hand_over(successor)
+    node.start_planned_failover(successor)
 
 
 @COMMANDS.command("SHUTDOWN", -1, "admin noscript loading stale no_multi allow_busy")
-def _shutdown(node: Node, session: Connection, command: Command) -> None:
-    words = [w.upper() for w in command[1:]]
-    if any(w not in (b"NOSAVE", b"SAVE", b"NOW", b"FORCE") for w in words):
+def _shutdown_command(node: Node, session: Connection, command: Command) -> None:
+    arguments = [w.upper() for w in command[1:]]
+    if any(w not in (b"NOSAVE", b"SAVE", b"NOW", b"FORCE") for w in arguments):
         session.reply(BadSyntax())
         return
     # As in Redis, a successful SHUTDOWN sends no reply.

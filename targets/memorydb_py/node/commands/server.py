@@ -16,7 +16,7 @@ COMMANDS: Commands = Commands()
 
 
 @COMMANDS.command("MEMORY|STATS", 2)
-def _stats(node: Node, session: Connection, command: Command) -> None:
+def _memory_stats(node: Node, session: Connection, command: Command) -> None:
     """Return the process's memory usage; the dataset size is estimated from growth since start."""
     usage, keys = node.context.usage(), len(node.engine.keys)
     clients = sum(each.unsent_bytes + each.unexecuted_bytes for each in node.sessions.values())
@@ -38,7 +38,7 @@ def _stats(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("MEMORY|DOCTOR", 2)
-def _doctor(node: Node, session: Connection, command: Command) -> None:
+def _memory_doctor(node: Node, session: Connection, command: Command) -> None:
     """Return a human-readable summary of the process's memory usage."""
     usage = node.context.usage()
     session.reply(
@@ -47,25 +47,25 @@ def _doctor(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("MEMORY|MALLOC-STATS", 2)
-def _malloc_stats(node: Node, session: Connection, command: Command) -> None:
+def _memory_malloc_stats(node: Node, session: Connection, command: Command) -> None:
     """Return the message that Redis returns when it is built without jemalloc."""
     session.reply(b"Stats not supported for the current allocator")
 
 
 @COMMANDS.command("MEMORY|PURGE", 2)
-def _purge(node: Node, session: Connection, command: Command) -> None:
+def _memory_purge(node: Node, session: Connection, command: Command) -> None:
     """Do nothing, as Redis without jemalloc."""
     session.reply(OK)
 
 
 @COMMANDS.command("LASTSAVE", 1, "loading stale fast")
-def _lastsave(node: Node, session: Connection, command: Command) -> None:
+def _lastsave_command(node: Node, session: Connection, command: Command) -> None:
     """Return the current time, because every acknowledged write is already durable in the log."""
     session.reply(node.time_ms() // 1000)
 
 
 @COMMANDS.command("BGSAVE", -1, "admin noscript no_async_loading")
-def _bgsave(node: Node, session: Connection, command: Command) -> None:
+def _bgsave_command(node: Node, session: Connection, command: Command) -> None:
     session.reply(Simple(b"Nothing to save: the log has all that was acknowledged"))
 
 
@@ -73,26 +73,26 @@ add_container(COMMANDS, "MODULE")
 
 
 @COMMANDS.command("MODULE|LIST", 2, "admin noscript")
-def _modules(node: Node, session: Connection, command: Command) -> None:
+def _module_list(node: Node, session: Connection, command: Command) -> None:
     """Return the modules: a node has none."""
     session.reply([])
 
 
 @COMMANDS.command("LOLWUT", -1, "readonly fast")
 @as_command_handler
-def _lolwut(node: Node, session: Connection, command: Command) -> bytes:
+def _lolwut_command(node: Node, session: Connection, command: Command) -> bytes:
     if len(command) > 2 and command[1].upper() == b"VERSION":
         integer(command[2])
     return f"memorydb_py {VERSION}, Redis ver. {emulated_redis_version(node)}\n".encode()
 
 
 @COMMANDS.command("ASKING", 1, "fast")
-def _asking(node: Node, session: Connection, command: Command) -> None:
+def _asking_command(node: Node, session: Connection, command: Command) -> None:
     """Do nothing: slots migrate atomically, so no node sends an ASK redirection."""
     session.reply(OK)
 
 
 @COMMANDS.command("MOVE", 3, "write fast", ONE)
 @COMMANDS.command("SWAPDB", 3, "write fast")
-def _other_database(node: Node, session: Connection, command: Command) -> None:
+def _reject_cross_database_command(node: Node, session: Connection, command: Command) -> None:
     session.reply(Error(f"ERR {command[0].upper().decode()} is not allowed in cluster mode"))

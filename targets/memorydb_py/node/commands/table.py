@@ -19,14 +19,14 @@ def as_command_handler(reply_to: Callable[[Node, Connection, Command], Any]) -> 
     """Wrap a function that returns its reply or raises `Error` as a command handler."""
 
     @wraps(reply_to)
-    def run(node: Node, session: Connection, command: Command) -> None:
+    def handle_command(node: Node, session: Connection, command: Command) -> None:
         try:
             reply = reply_to(node, session, command)
         except Error as e:
             reply = e
         session.reply(reply)
 
-    return run
+    return handle_command
 
 
 def disconnect(session: Connection, victims: Iterable[Connection]) -> None:

@@ -19,7 +19,7 @@ COMMANDS[b"WAIT"] = replace(replication.COMMANDS[b"WAIT"], flags=(), noscript=Fa
 
 
 @COMMANDS.command("WAITAOF", 4)
-def _waitaof(node: Node, session: Connection, command: Command) -> None:
+def _waitaof_command(node: Node, session: Connection, command: Command) -> None:
     """Behave like WAIT, because every write that a node shows is already durable in the log."""
     try:
         if integer(command[1]) not in (0, 1):
@@ -31,18 +31,18 @@ def _waitaof(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("CLIENT|NO-TOUCH", 3, "noscript loading stale")
-def _no_touch(node: Node, session: Connection, command: Command) -> None:
+def _client_no_touch(node: Node, session: Connection, command: Command) -> None:
     """(ON|OFF): do nothing, as no key has a time of access."""
     session.reply(OK if command[2].upper() in (b"ON", b"OFF") else BadSyntax())
 
 
 @COMMANDS.command("CLIENT|CAPA", -3, "noscript loading stale")
-def _capa(node: Node, session: Connection, command: Command) -> None:
+def _client_capa(node: Node, session: Connection, command: Command) -> None:
     """<capability> ...: do nothing, as a node redirects every client."""
     session.reply(OK)
 
 
 @COMMANDS.command("CLUSTER|MYSHARDID", 2, "stale")
-def _myshardid(node: Node, session: Connection, command: Command) -> None:
+def _cluster_myshardid(node: Node, session: Connection, command: Command) -> None:
     """Return the id of this node's shard."""
     session.reply(node_id(f"shards/{node.context.shard}"))

@@ -30,30 +30,34 @@ from typing import Protocol
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import Command
-from targets.engine.parsing import printable
-from targets.engine.protocol import Engine, Movable
+from targets.engine.parsing import quote_for_error
+from targets.engine.protocol import Engine, KeyMigrationEngine
 from targets.memorydb_py import entries
-from targets.memorydb_py.node.caches import TrackingTable
-from targets.memorydb_py.node.cluster import NEW_OWNER_TIMEOUT_S, Cluster
+from targets.memorydb_py.node.client_tracking import TrackingTable
+from targets.memorydb_py.node.cluster import NEW_OWNER_TIMEOUT_S, ClusterView
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.node.lease import LONG_WORK
+from targets.memorydb_py.node.key_sizes import estimate_elements
+from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.moving.jobs import Job, Jobs, MigrationTasks, State
 from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.node.sizes import elements
-from targets.memorydb_py.slots.moves import Outgoing, slot_in_ranges, split_migrating_effects
-from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
+from targets.memorydb_py.slots.migrations import (
+    OutgoingMigration,
+    slot_in_ranges,
+    split_migrating_effects,
+)
+from targets.memorydb_py.slots.ownership import Range, format_slot_ranges, slot_of
 
 MIGRATION_MIN_VERSION = 3  # the first engine version that supports slot migration
 POLL_INTERVAL_S = 0.02
 KEYS_PER_SCAN = 64  # keys scanned before yielding to clients
-COPIED_BYTES = 1 << 18  # approximate size limit of a `Copied` entry
+COPIED_ENTRY_MAX_BYTES = 1 << 18  # approximate size limit of a `Copied` entry
 TARGET_TIMEOUT_S = 10.0  # abort if the target takes longer to receive an entry
 CAUGHT_UP_LAG_S = 0.02  # replication lag at which the target counts as caught up
 
 
-class TooBig(Exception):
+class KeyTooLarge(Exception):
     """A key is larger than `max-record-bytes`, so it cannot be copied in one log entry."""
 
 
@@ -65,7 +69,7 @@ class ExportNode(Protocol):
     settings: Settings
     context: NodeContext
     shard: Shard
-    cluster: Cluster
+    cluster: ClusterView
     routing: Routing
     news: NodeAnnouncer
     caches: TrackingTable
@@ -81,34 +85,34 @@ class Exports:
     def __init__(self, node: ExportNode, work: MigrationTasks, jobs: Jobs) -> None:
         self.under_way: dict[str, None] = {}
         self._node = node
-        self._work = work
+        self._tasks = work
         self._jobs = jobs
         self._moves = node.shard.moves
         # Big keys whose copy waits for a longer lease, each with the name of its migration.
-        self._big: dict[bytes, str] = {}
-        self._positions: Mapping[str, int] = {}
-        self._progress = asyncio.Event()
+        self._deferred_big_keys: dict[bytes, str] = {}
+        self._follower_positions: Mapping[str, int] = {}
+        self._positions_changed = asyncio.Event()
 
-    def moved(self, positions: Mapping[str, int]) -> None:
+    def update_follower_positions(self, positions: Mapping[str, int]) -> None:
         """Record how far the followers of this shard's log have received it."""
-        self._positions = positions
-        self._progress.set()
+        self._follower_positions = positions
+        self._positions_changed.set()
 
-    def forget(self) -> None:
+    def clear_on_demotion(self) -> None:
         """Drop all state on demotion. The next primary completes or aborts the migrations."""
         self.under_way.clear()
-        self._big.clear()
+        self._deferred_big_keys.clear()
 
     # --- starting and ending a migration
 
-    def refusal(self, target: str) -> str:
+    def refusal_reason(self, target: str) -> str:
         """Return why slots cannot migrate to `target`, or "" if they can.
 
         A target with an older engine version might not understand the forwarded effects. One check
         suffices, because a shard's version never decreases.
         """
         version = self._node.settings.engine_version
-        if not isinstance(self._node.engine, Movable) or version < MIGRATION_MIN_VERSION:
+        if not isinstance(self._node.engine, KeyMigrationEngine) or version < MIGRATION_MIN_VERSION:
             return "this shard can't move slots"
         known = self._node.cluster.shards.get(target)
         if known is None or known.version is None:
@@ -121,76 +125,78 @@ class Exports:
         """Return the slots that are being moved to other shards."""
         return [each for out in self._moves.outgoing.values() for each in out.slots]
 
-    def begin(self, slots: Sequence[tuple[int, int]], target: str) -> str:
+    def start_migration(self, slots: Sequence[tuple[int, int]], target: str) -> str:
         """Start migrating the given slots; return the migration's name."""
-        owned = self._moves.slots.within(slots)
+        owned = self._moves.slots.owned_ranges_within(slots)
         move = f"{self._node.host.rng.getrandbits(160):040x}"
-        job = self._jobs.begin(move, "EXPORT", owned, self._node.context.shard, target)
-        n = self._work.append_and_apply(entries.Export(move, target, to_text(owned)))
+        job = self._jobs.add_job(move, "EXPORT", owned, self._node.context.shard, target)
+        n = self._tasks.append_and_apply(entries.Export(move, target, format_slot_ranges(owned)))
         self.under_way[move] = None
-        self._work.start(move, partial(self._hand_over, move, target, n, job))
+        self._tasks.start(move, partial(self._run_export, move, target, n, job))
         return move
 
     def cancel(self) -> None:
         """Abort every outgoing migration that has not begun to commit."""
         for move in list(self.under_way):
-            self._work.cancel(move)
-            self._abort(move, "cancelled", "")
+            self._tasks.cancel(move)
+            self._abort_migration(move, "cancelled", "")
 
-    def _abort(self, move: str, state: State, why: str) -> None:
+    def _abort_migration(self, move: str, state: State, why: str) -> None:
         sometimes("a move of slots was aborted by its source")
         del self.under_way[move]
-        self._big = {key: key_move for key, key_move in self._big.items() if key_move != move}
-        self._work.append_and_apply(entries.Abort(move))
-        job = self._jobs.named(move)
+        self._deferred_big_keys = {
+            key: key_move for key, key_move in self._deferred_big_keys.items() if key_move != move
+        }
+        self._tasks.append_and_apply(entries.Abort(move))
+        job = self._jobs.find_by_name(move)
         assert job is not None, "a primary knows the moves that it has begun"
-        self._jobs.tell(job, state, why)
+        self._jobs.set_state(job, state, why)
         self._node.news.announce_change()
 
-    async def _hand_over(self, move: str, target: str, began: int, job: Job) -> None:
+    async def _run_export(self, move: str, target: str, began: int, job: Job) -> None:
         """Copy the slots' keys, freeze the slots, commit the migration and close it.
 
         Args:
             began: The log position of the migration's `Export` entry.
         """
         node, slots = self._node, job.slots
-        await self._work.committed(began)
+        await self._tasks.wait_until_committed(began)
         node.news.announce_change()
         try:
-            await self._replicate(move, job)
+            await self._copy_until_caught_up(move, job)
         except TimeoutError:
-            self._abort(move, "failed", f"{target} does not receive the slots")
+            self._abort_migration(move, "failed", f"{target} does not receive the slots")
             return
-        except TooBig as e:
-            self._abort(move, "failed", str(e))
+        except KeyTooLarge as e:
+            self._abort_migration(move, "failed", str(e))
             return
-        self._jobs.tell(job, "failover-paused")
+        self._jobs.set_state(job, "failover-paused")
         sometimes("a primary began to hand over slots")
         # Freeze before appending `Commit`: the target may serve as soon as it reads that entry.
         node.routing.frozen += slots
         node.caches.check()
         del self.under_way[move]
         commit = entries.Commit(move)
-        n = self._work.append(commit)
-        await self._work.committed(n)
+        n = self._tasks.append(commit)
+        await self._tasks.wait_until_committed(n)
         self._moves.apply(n, commit)
         node.news.announce_change()
         # Keep the clients waiting until the new owner is known, so that MOVED can name it.
-        await self._work.wait_for_owner(slots, NEW_OWNER_TIMEOUT_S)
+        await self._tasks.wait_for_new_owner(slots, NEW_OWNER_TIMEOUT_S)
         node.news.announce_change()
         node.routing.frozen = [each for each in node.routing.frozen if each not in slots]
-        node.routing.release()
-        await self.close(move, self._moves.outgoing[move])
+        node.routing.retry_postponed_commands()
+        await self.close_migration(move, self._moves.outgoing[move])
 
-    async def close(self, move: str, out: Outgoing) -> None:
+    async def close_migration(self, move: str, out: OutgoingMigration) -> None:
         """Close a committed migration once the target serves the slots."""
-        job = self._jobs.named(move) or self._jobs.begin(
+        job = self._jobs.find_by_name(move) or self._jobs.add_job(
             move, "EXPORT", out.slots, self._node.context.shard, out.target
         )
-        while not await self._work.wait_for_owner(out.slots, NEW_OWNER_TIMEOUT_S):  # noqa: ASYNC110
+        while not await self._tasks.wait_for_new_owner(out.slots, NEW_OWNER_TIMEOUT_S):  # noqa: ASYNC110
             await asyncio.sleep(POLL_INTERVAL_S)
-        self._work.append_and_apply(entries.Closed(move))
-        self._jobs.tell(job, "success")
+        self._tasks.append_and_apply(entries.Closed(move))
+        self._jobs.set_state(job, "success")
 
     # --- copying keys
 
@@ -200,77 +206,81 @@ class Exports:
         for move in list(self.under_way):
             out = self._moves.outgoing[move]
             _, missing = split_migrating_effects(effects, out.slots, out.copied, engine.commands)
-            for key in [k for k in missing if elements(engine, k) >= LONG_WORK]:
+            for key in [k for k in missing if estimate_elements(engine, k) >= LONG_WORK_ELEMENTS]:
                 if key not in out.copied:  # defer the copy until the lease is long enough
-                    self._big[key] = move
+                    self._deferred_big_keys[key] = move
                     del missing[key]
             try:
                 if missing:
                     sometimes("a key was written before it was copied to another shard")
-                self._copy(move, missing)
-            except TooBig as e:
-                self._work.cancel(move)
-                self._abort(move, "failed", str(e))
+                self._append_key_copies(move, missing)
+            except KeyTooLarge as e:
+                self._tasks.cancel(move)
+                self._abort_migration(move, "failed", str(e))
 
-    async def _replicate(self, move: str, job: Job) -> None:
+    async def _copy_until_caught_up(self, move: str, job: Job) -> None:
         """Copy the slots until the target has caught up. Raises TimeoutError or `KeyTooLarge`."""
-        copied = await self._copy_all(move, job.slots)
-        self._jobs.tell(job, "replicating")
+        copied_elements = await self._copy_all_keys(move, job.slots)
+        self._jobs.set_state(job, "replicating")
         while True:
             await self._wait_for_small_lag(move)
             # `Commit` deletes the copied keys here, and the lease must outlast that work.
-            await self._work.wait_for_lease(copied)
-            if move not in self._big.values():
+            await self._tasks.wait_for_lease(copied_elements)
+            if move not in self._deferred_big_keys.values():
                 return
-            copied += await self._copy_big(move)
+            copied_elements += await self._copy_deferred_big_keys(move)
 
-    async def _copy_all(self, move: str, slots: Sequence[Range]) -> int:
+    async def _copy_all_keys(self, move: str, slots: Sequence[Range]) -> int:
         """Copy all keys in the slots that are not copied yet; return their number of elements."""
         total = 0
-        for keys in chunks(list(self._node.engine.keys)):
-            await self._work.wait_for_log()
-            total += await self._copy_remaining(
+        for keys in scan_batches(list(self._node.engine.keys)):
+            await self._tasks.wait_for_backpressure()
+            total += await self._copy_uncopied_keys(
                 move, [k for k in keys if slot_in_ranges(slot_of(k), slots)]
             )
             await asyncio.sleep(0)
         return total
 
-    async def _copy_big(self, move: str) -> int:
+    async def _copy_deferred_big_keys(self, move: str) -> int:
         """Copy big keys that were written before they were copied."""
-        keys = [key for key in self._big if self._big[key] == move]
+        keys = [key for key in self._deferred_big_keys if self._deferred_big_keys[key] == move]
         for key in keys:
-            del self._big[key]
-        return await self._copy_remaining(move, keys)
+            del self._deferred_big_keys[key]
+        return await self._copy_uncopied_keys(move, keys)
 
-    async def _copy_remaining(self, move: str, keys: Sequence[bytes]) -> int:
+    async def _copy_uncopied_keys(self, move: str, keys: Sequence[bytes]) -> int:
         """Copy keys that were not copied yet; return how many elements they had."""
         copied = self._moves.outgoing[move].copied
-        size = sum(elements(self._node.engine, key) for key in keys if key not in copied)
-        await self._work.wait_for_lease(size)
+        size = sum(estimate_elements(self._node.engine, key) for key in keys if key not in copied)
+        await self._tasks.wait_for_lease(size)
         # Check again: a write during the wait may have copied some of the keys.
         left = [key for key in keys if key not in copied]
         if left:
-            self._copy(move, left)
+            self._append_key_copies(move, left)
         return size
 
-    def _copy(self, move: str, keys: Iterable[bytes]) -> None:
+    def _append_key_copies(self, move: str, keys: Iterable[bytes]) -> None:
         """Append the keys' current values to the log as `Copied` entries. Raises `KeyTooLarge`."""
         engine, max_bytes = self._node.engine, self._node.settings.max_record_bytes
-        assert isinstance(engine, Movable)
+        assert isinstance(engine, KeyMigrationEngine)
         commands: list[Command] = []
         size = 0
         for key in keys:
             command = engine.recreated(key)
             length = sum(map(len, command))
             if length > max_bytes:
-                raise TooBig(f"{printable(key)} has {length} bytes, more than max-record-bytes")
+                raise KeyTooLarge(
+                    f"{quote_for_error(key)} has {length} bytes, more than max-record-bytes"
+                )
             commands.append(command)
             size += length
-            if size > COPIED_BYTES:
-                self._work.append_and_apply(entries.Copied(move, entries.encode_commands(commands)))
+            if size > COPIED_ENTRY_MAX_BYTES:
+                self._tasks.append_and_apply(
+                    entries.Copied(move, entries.encode_commands(commands))
+                )
                 commands, size = [], 0
         if commands:
-            self._work.append_and_apply(entries.Copied(move, entries.encode_commands(commands)))
+            self._tasks.append_and_apply(entries.Copied(move, entries.encode_commands(commands)))
 
     # --- the target's replication lag
 
@@ -279,24 +289,24 @@ class Exports:
 
         The lag stops shrinking when the log is slow or the load is high.
         """
-        loop, before, no_closer = asyncio.get_running_loop(), TARGET_TIMEOUT_S, 0
+        loop, previous_lag_s, stalled_rounds = asyncio.get_running_loop(), TARGET_TIMEOUT_S, 0
         while True:
             began = loop.time()
             async with asyncio.timeout(TARGET_TIMEOUT_S):
                 await self._wait_until_received(move, self._node.shard.progress.n)
-            took = loop.time() - began
-            no_closer += took > 0.8 * before
-            if took <= CAUGHT_UP_LAG_S or no_closer == 2:
+            lag_s = loop.time() - began
+            stalled_rounds += lag_s > 0.8 * previous_lag_s
+            if lag_s <= CAUGHT_UP_LAG_S or stalled_rounds == 2:
                 return
-            before = took
+            previous_lag_s = lag_s
 
     async def _wait_until_received(self, move: str, n: int) -> None:
         """Wait until the migration's target has durably received entry `n` of this log."""
         self._node.shard.log.report_at(n)
-        while self._positions.get(move, 0) < n:
-            self._progress.clear()
-            await self._progress.wait()
+        while self._follower_positions.get(move, 0) < n:
+            self._positions_changed.clear()
+            await self._positions_changed.wait()
 
 
-def chunks(keys: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
+def scan_batches(keys: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
     return (keys[i : i + KEYS_PER_SCAN] for i in range(0, len(keys), KEYS_PER_SCAN))

@@ -16,9 +16,9 @@ from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.moving.jobs import Jobs, MigrationTasks
 from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.moves import Incoming, split_migrating_effects
+from targets.memorydb_py.slots.migrations import IncomingMigration, split_migrating_effects
 
-SMALL_ELEMENT = 20  # assumed minimum bytes per element, to estimate work
+MIN_BYTES_PER_ELEMENT = 20  # assumed minimum bytes per element, to estimate work
 
 
 class ImportNode(Protocol):
@@ -51,11 +51,11 @@ class Imports:
             logs: Opens another shard's log, given that shard's name and the migration's name.
         """
         self._node = node
-        self._work = work
+        self._tasks = work
         self._jobs = jobs
-        self._logs = logs
+        self._open_log = logs
 
-    async def take_over(self, move: str, its: Incoming) -> None:
+    async def take_over(self, move: str, its: IncomingMigration) -> None:
         """Follow the source's log until the source commits or aborts the migration.
 
         Args:
@@ -63,75 +63,77 @@ class Imports:
             its: The migration's state on this shard, including the staged keys.
         """
         node = self._node
-        log = self._logs(its.source, move)
-        job = self._jobs.begin(move, "IMPORT", its.slots, its.source, node.context.shard)
-        coming: asyncio.Queue[Batch | None] = asyncio.Queue()
-        log.follow(its.upto, coming.put_nowait, lambda n: coming.put_nowait(None))
-        owns, size = None, 0
+        log = self._open_log(its.source, move)
+        job = self._jobs.add_job(move, "IMPORT", its.slots, its.source, node.context.shard)
+        batches: asyncio.Queue[Batch | None] = asyncio.Queue()
+        log.follow(its.upto, batches.put_nowait, lambda n: batches.put_nowait(None))
+        source_committed, estimated_elements = None, 0
         try:
-            while owns is None:
-                batch = await coming.get()
+            while source_committed is None:
+                batch = await batches.get()
                 # The source retains a committed migration's entries until this shard owns the
                 # slots, so a trimmed log means that the migration was aborted.
                 if batch is None:
-                    owns = False
+                    source_committed = False
                     break
-                size += len(batch.payload) // SMALL_ELEMENT
-                await self._work.wait_for_lease(len(batch.payload) // SMALL_ELEMENT)
-                owns = self._receive(move, its, log, batch)
-            if owns:
-                await self._work.wait_for_lease(max(size, len(its.copied)))
+                estimated_elements += len(batch.payload) // MIN_BYTES_PER_ELEMENT
+                await self._tasks.wait_for_lease(len(batch.payload) // MIN_BYTES_PER_ELEMENT)
+                source_committed = self._receive(move, its, log, batch)
+            if source_committed:
+                await self._tasks.wait_for_lease(max(estimated_elements, len(its.copied)))
                 sometimes("a primary began to take over slots")
-                n = self._work.append(entries.Own(move))
-                slots = node.shard.moves.take(move)
-                await self._work.committed(n)
+                n = self._tasks.append(entries.Own(move))
+                slots = node.shard.moves.merge_staged_keys(move)
+                await self._tasks.wait_until_committed(n)
                 # Serve the slots only now that `Own` is committed.
                 node.shard.slots.add(slots)
                 node.news.announce_change()
-                self._jobs.tell(job, "success")
+                self._jobs.set_state(job, "success")
             else:
                 sometimes("a shard dropped slots that it was taking over")
-                self._work.append_and_apply(entries.Drop(move))
-                node.routing.release()
-                self._jobs.tell(job, "failed", f"{its.source} has aborted the move")
+                self._tasks.append_and_apply(entries.Drop(move))
+                node.routing.retry_postponed_commands()
+                self._jobs.set_state(job, "failed", f"{its.source} has aborted the move")
         finally:
             log.close()
 
-    def _receive(self, move: str, its: Incoming, log: TransactionLog, batch: Batch) -> bool | None:
+    def _receive(
+        self, move: str, incoming: IncomingMigration, log: TransactionLog, batch: Batch
+    ) -> bool | None:
         """Append the slot data in a batch of the source's log to this shard's log.
 
         Return True if the batch commits the migration, False if it aborts it, and otherwise None.
         """
-        parts: list[entries.Part] = []
-        fresh: dict[bytes, None] = {}
-        ended, upto = None, batch.last
+        parts: list[entries.MigratedPart] = []
+        newly_copied: dict[bytes, None] = {}
+        outcome, upto = None, batch.last
         for n, entry in enumerate(entries.decode(batch.payload), batch.first):
-            if n <= its.upto:
+            if n <= incoming.upto:
                 continue
             match entry:
-                case entries.Copied(of, commands) if of == move:
+                case entries.Copied(entry_move, commands) if entry_move == move:
                     effects = entries.decode_commands(commands)
-                    fresh.update(dict.fromkeys(effect[1] for effect in effects))
+                    newly_copied.update(dict.fromkeys(effect[1] for effect in effects))
                     parts.append((True, effects))
-                case entries.Commit(of) | entries.Abort(of) if of == move:
+                case entries.Commit(entry_move) | entries.Abort(entry_move) if entry_move == move:
                     # Stop before this entry, so that the next primary reads it again after a
                     # failover.
-                    ended, upto = isinstance(entry, entries.Commit), n - 1
+                    outcome, upto = isinstance(entry, entries.Commit), n - 1
                     break
-                case _ if not isinstance(entry, entries.Control):
-                    copied = ChainMap(fresh, its.copied)
-                    wanted, _ = split_migrating_effects(
-                        entry, its.slots, copied, self._node.engine.commands
+                case _ if not isinstance(entry, entries.ControlEntry):
+                    copied = ChainMap(newly_copied, incoming.copied)
+                    forwarded, _ = split_migrating_effects(
+                        entry, incoming.slots, copied, self._node.engine.commands
                     )
-                    if wanted:
-                        parts.append((False, wanted))
+                    if forwarded:
+                        parts.append((False, forwarded))
         if parts:
             self._node.host.charge(sum(len(effects) for _, effects in parts))
-            self._work.append_and_apply(entries.Received(move, upto, entries.encode_parts(parts)))
+            self._tasks.append_and_apply(entries.Received(move, upto, entries.encode_parts(parts)))
         # The source takes the reported position as durable, so report it only after the commit.
         last = self._node.shard.progress.n
         if self._node.committed >= last:
             log.applied(upto)
         else:
             self._node.wait_for(last, lambda _: log.applied(upto))
-        return ended
+        return outcome

@@ -15,8 +15,8 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.entries import InapplicableEntry
-from targets.memorydb_py.node.cluster import Cluster
-from targets.memorydb_py.node.lease import LONG_WORK
+from targets.memorydb_py.node.cluster import ClusterView
+from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range
 
@@ -53,7 +53,7 @@ class Jobs:
         self._now_ms = now_ms
         self._log = log
 
-    def begin(
+    def add_job(
         self, name: str, operation: Operation, slots: Sequence[Range], source: str, target: str
     ) -> Job:
         now = self._now_ms()
@@ -62,10 +62,10 @@ class Jobs:
         self.all = [job, *(each for each in self.all if each not in forgotten)]
         return job
 
-    def named(self, name: str) -> Job | None:
+    def find_by_name(self, name: str) -> Job | None:
         return next((job for job in self.all if job.name == name), None)
 
-    def tell(self, job: Job, state: State, message: str = "") -> None:
+    def set_state(self, job: Job, state: State, message: str = "") -> None:
         """Update a job's state and log it."""
         job.state, job.message, job.updated_ms = state, message, self._now_ms()
         slots = " ".join(f"{first}-{last}" for first, last, _ in job.slots)
@@ -77,7 +77,7 @@ class Jobs:
         for job in self.all:
             if job.state not in FINAL_STATES:
                 sometimes("a primary was demoted while slots moved")
-                self.tell(job, "failed", "another node goes on, or aborts")
+                self.set_state(job, "failed", "another node goes on, or aborts")
 
 
 RETRY_DELAY_S = 1.0  # retry delay after an inapplicable entry in the other shard's log
@@ -88,7 +88,7 @@ class MigrationTaskNode(Protocol):
 
     host: Host
     shard: Shard
-    cluster: Cluster
+    cluster: ClusterView
     committed: int
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
@@ -109,7 +109,7 @@ class MigrationTasks:
 
         # The coroutine is created inside the task: if the task is cancelled before it starts, no
         # coroutine is left unawaited.
-        async def whole() -> None:
+        async def run_migration() -> None:
             try:
                 await work()
             except (
@@ -120,7 +120,7 @@ class MigrationTasks:
                 await asyncio.sleep(RETRY_DELAY_S)
             self._tasks.pop(move, None)
 
-        self._tasks[move] = asyncio.get_running_loop().create_task(whole())
+        self._tasks[move] = asyncio.get_running_loop().create_task(run_migration())
 
     def cancel(self, move: str) -> None:
         self._tasks.pop(move).cancel()
@@ -130,42 +130,44 @@ class MigrationTasks:
             task.cancel()
         self._tasks.clear()
 
-    def append_and_apply(self, entry: entries.Moving) -> int:
+    def append_and_apply(self, entry: entries.MigrationEntry) -> int:
         """Append an entry and apply it; return its position."""
         n = self.append(entry)
         self._node.shard.moves.apply(n, entry)
         return n
 
-    def append(self, entry: entries.Moving) -> int:
+    def append(self, entry: entries.MigrationEntry) -> int:
         """Append an entry, to be applied when it is committed; return its position."""
         return self._node.shard.appends.append_migration_entry(entry)
 
-    async def committed(self, n: int) -> None:
+    async def wait_until_committed(self, n: int) -> None:
         """Wait until entry `n` is committed. If the commit fails, demotion cancels the wait."""
         if self._node.committed < n:
             done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._node.wait_for(n, lambda _: None if done.done() else done.set_result(None))
             await done
 
-    async def wait_for_log(self) -> None:
+    async def wait_for_backpressure(self) -> None:
         """Wait once for backpressure to clear. A loop could be starved by client writes."""
         appends = self._node.shard.appends
         if appends.is_full:
-            room = asyncio.Event()
-            appends.call_when_window_opens(room.set)
-            await room.wait()
+            window_opened = asyncio.Event()
+            appends.call_when_window_opens(window_opened.set)
+            await window_opened.wait()
 
     async def wait_for_lease(self, size: int) -> None:
         """Wait for a lease that outlasts work on `size` elements, if that work is slow."""
         renewed = asyncio.Event()
-        while size >= LONG_WORK and not self._node.shard.lease.outlasts(size, renewed.set):
+        while size >= LONG_WORK_ELEMENTS and not self._node.shard.lease.covers_work_or_extend(
+            size, renewed.set
+        ):
             await renewed.wait()
             renewed.clear()
 
-    async def wait_for_owner(self, slots: Sequence[Range], within_s: float) -> bool:
+    async def wait_for_new_owner(self, slots: Sequence[Range], within_s: float) -> bool:
         """Wait until another shard announces that it owns `slots`; return False on timeout."""
         deadline = asyncio.get_running_loop().time() + within_s
-        while not self._node.cluster.have_moved(slots):
+        while not self._node.cluster.have_migrated_since(slots):
             if asyncio.get_running_loop().time() > deadline:
                 return False
             await asyncio.sleep(0.001)

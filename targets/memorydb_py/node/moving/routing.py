@@ -16,14 +16,14 @@ from harness.redis.resp import Command, Error
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.log.interface import Directory, NodeInfo
 from targets.memorydb_py.node.blocking import Blocking
-from targets.memorydb_py.node.channels import Channels
-from targets.memorydb_py.node.cluster import Cluster
+from targets.memorydb_py.node.channels import PubSubChannels
+from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.moves import FLUSHES, slot_in_ranges
-from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
+from targets.memorydb_py.slots.migrations import FLUSHES, slot_in_ranges
+from targets.memorydb_py.slots.ownership import Range, format_slot_ranges, slot_of
 from targets.servers.transactions import Transactions
 
 
@@ -32,11 +32,11 @@ class RoutingNode(Protocol):
 
     context: NodeContext
     shard: Shard
-    cluster: Cluster
+    cluster: ClusterView
     table: Mapping[bytes, CommandSpec[Any]]
     transactions: Transactions
     blocking: Blocking
-    channels: Channels
+    channels: PubSubChannels
 
 
 class Routing:
@@ -51,7 +51,7 @@ class Routing:
         self._node = node
         self._shard = node.shard
         self._cluster = node.cluster
-        self._held: list[Connection] = []
+        self._postponed_sessions: list[Connection] = []
 
     # --- slot ownership
 
@@ -76,13 +76,15 @@ class Routing:
         owner = self._cluster.owner_of(slot)
         known = owner is not None and owner.shard != self._node.context.shard
         return (
-            self._cluster.moved(slot) if known or slot in self._cluster.orphaned_slots() else None
+            self._cluster.moved_error(slot)
+            if known or slot in self._cluster.orphaned_slots()
+            else None
         )
 
     # --- postponing commands
 
     @property
-    def unsettled(self) -> bool:
+    def may_postpone_commands(self) -> bool:
         """Whether some commands may have to wait; see `postpone_if_migrating`."""
         return bool(self.frozen) or self._cluster.unowned or bool(self._shard.moves.incoming)
 
@@ -93,7 +95,7 @@ class Routing:
         if not self._must_wait(command, spec):
             return False
         sometimes("a command waited until a shard served its slot")
-        self._held.append(session)
+        self._postponed_sessions.append(session)
         session.postpone(command)
         return True
 
@@ -102,59 +104,59 @@ class Routing:
         if command[0].upper() in FLUSHES and self._shard.moves.incoming:
             return True  # otherwise the flush would miss the keys that are being imported
         if not keys:  # FLUSHALL, KEYS or a script may touch the frozen slots
-            data = spec.write or spec.nested or "readonly" in spec.flags
-            return data and bool(self.frozen)
+            accesses_data = spec.write or spec.nested or "readonly" in spec.flags
+            return accesses_data and bool(self.frozen)
         slot = slot_of(keys[0])
         unowned = self.is_foreign(slot) and self.moved_error(slot) is None
         return unowned or slot_in_ranges(slot, self.frozen)
 
-    def holds_transaction(self, session: Connection) -> bool:
+    def postpone_transaction_if_migrating(self, session: Connection) -> bool:
         """Postpone EXEC if a queued command must wait for its slot; return whether it did."""
-        named = [(c, find(self._node.table, c)) for c in session.queued or ()]
-        waits = any(spec is not None and self._must_wait(c, spec) for c, spec in named)
+        queued_with_specs = [(c, find(self._node.table, c)) for c in session.queued or ()]
+        waits = any(spec is not None and self._must_wait(c, spec) for c, spec in queued_with_specs)
         if session.aborted or not waits:
             return False
         sometimes("a transaction waited until a shard served its slot")
-        self._held.append(session)
+        self._postponed_sessions.append(session)
         session.postpone((b"EXEC",))
         return True
 
-    def release(self) -> None:
+    def retry_postponed_commands(self) -> None:
         """Let the postponed commands retry."""
-        held, self._held = self._held, []
+        held, self._postponed_sessions = self._postponed_sessions, []
         for session in held:
             if not session.closing:
                 session.unblock()
 
-    def give_up(self) -> None:
+    def retry_if_slots_orphaned(self) -> None:
         """Release the waiting clients if some slots have had no owner for too long."""
-        if self._held and self._cluster.orphaned_slots():
+        if self._postponed_sessions and self._cluster.orphaned_slots():
             sometimes("a slot had no owner for so long that its clients were sent away")
-            self.release()
+            self.retry_postponed_commands()
 
     # --- slots that have moved
 
-    def settle(self) -> None:
+    def on_ownership_change(self) -> None:
         """Redirect the clients of slots that have moved, and retry the postponed commands."""
         self._redirect_clients_of_moved_slots()
-        self.release()
+        self.retry_postponed_commands()
 
     def _redirect_clients_of_moved_slots(self) -> None:
         """Notify clients that watch, block on or subscribe to keys whose slots have moved away."""
         node, slots = self._node, self._shard.slots
         if not slots.known or slots.whole:
             return
-        node.transactions.touch([k for k in node.transactions.watchers if self._has_left(k)])
-        for key in [key for key in node.blocking.by_key if self._has_left(key)]:
-            for session, _ in node.blocking.of(key):
+        node.transactions.touch([k for k in node.transactions.watchers if self._has_moved_away(k)])
+        for key in [key for key in node.blocking.by_key if self._has_moved_away(key)]:
+            for session, _ in node.blocking.clients_blocked_on(key):
                 sometimes("a client was blocked on a key whose slot moved away")
                 node.blocking.remove(session)
-                session.reply(self._cluster.moved(slot_of(key)))
+                session.reply(self._cluster.moved_error(slot_of(key)))
                 session.unblock()
-        for name in [name for name in node.channels.listeners[b"s"] if self._has_left(name)]:
-            node.channels.end_sharded(name)
+        for name in [name for name in node.channels.listeners[b"s"] if self._has_moved_away(name)]:
+            node.channels.close_shard_channel(name)
 
-    def _has_left(self, key: bytes) -> bool:
+    def _has_moved_away(self, key: bytes) -> bool:
         """Return whether a key's slot belongs to another, known shard."""
         slot = slot_of(key)
         return not self._shard.slots.owns(slot) and self._cluster.owner_of(slot) is not None
@@ -167,7 +169,7 @@ class AnnouncerNode(Protocol):
     settings: Settings
     context: NodeContext
     shard: Shard
-    cluster: Cluster
+    cluster: ClusterView
     routing: Routing
     committed: int
 
@@ -186,31 +188,31 @@ class NodeAnnouncer:
 
     def announce_change(self) -> None:
         """Announce a change of this shard's primary or slots."""
-        info = self.info()
-        self._node.cluster.hear([info])
+        info = self.build_announcement()
+        self._node.cluster.record_announcements([info])
         if self._directory is not None:
             self._directory.tell(info)
-        self._node.routing.settle()
+        self._node.routing.on_ownership_change()
 
     def on_announcements(self, nodes: Sequence[NodeInfo], connected: Collection[str]) -> None:
         """Handle other nodes' announcements. `connected` names all connected nodes."""
-        self._node.cluster.hear(nodes, connected)
-        self._node.routing.settle()
+        self._node.cluster.record_announcements(nodes, connected)
+        self._node.routing.on_ownership_change()
 
-    def info(self) -> NodeInfo:
+    def build_announcement(self) -> NodeInfo:
         """Return this node's announcement."""
         node, shard = self._node, self._node.shard
         name = node.host.name
         host, port = node.cluster.addresses.get(name, ("", 0))
         election, serves = shard.election, shard.serves()
-        leader = election.leader if serves or election.knows_leader else None
+        leader = election.leader if serves or election.has_recent_primary else None
         # Omit exports whose `Export` entry is uncommitted. If that entry were lost, the target
         # would wait forever for a `Commit` or `Abort`.
-        known = node.committed if shard.role == "primary" else sys.maxsize
+        committed_position = node.committed if shard.role == "primary" else sys.maxsize
         exports = [
-            (move, out.target, to_text(out.slots), out.began)
+            (move, out.target, format_slot_ranges(out.slots), out.began)
             for move, out in shard.moves.outgoing.items()
-            if not out.committed and out.began <= known
+            if not out.committed and out.began <= committed_position
         ]
         version = node.settings.engine_version if serves else None
         return NodeInfo(

@@ -30,14 +30,16 @@ MS = 1_000_000
 BEGAN_MS = 1_800_000_000_000
 
 
-def sent(*commands: tuple[Any, ...], f: str = "write") -> Recorded:
+def command_history(*commands: tuple[Any, ...], f: str = "write") -> Recorded:
     """Return a sequential history of commands, each given as (arguments, reply)."""
     history = History()
-    for i, (words, reply) in enumerate(commands):
+    for i, (arguments, reply) in enumerate(commands):
         times = [BEGAN_MS + i, BEGAN_MS + i + 1]
-        kind = "exec" if words[0] == "EXEC" else f
-        history.append(Op(2 * i, i * MS, "invoke", 1, kind, [0, [words, None, times[0], None]]))
-        history.append(Op(2 * i + 1, i * MS + MS // 2, "ok", 1, kind, [0, [words, reply, *times]]))
+        kind = "exec" if arguments[0] == "EXEC" else f
+        history.append(Op(2 * i, i * MS, "invoke", 1, kind, [0, [arguments, None, times[0], None]]))
+        history.append(
+            Op(2 * i + 1, i * MS + MS // 2, "ok", 1, kind, [0, [arguments, reply, *times]])
+        )
     return Recorded(history)
 
 
@@ -62,29 +64,29 @@ INCREMENT = ["EXEC", ["1"], [["INCR", "a"], ["GET", "a"]]]
         ([(["XADD", "x", "*", "f", "v"], "5-1"), (["XLEN", "x"], 1)], True),
     ],
 )  # fmt: skip
-def test_replies_are_judged_with_watches_and_choices_of_the_server(
+def test_replies_are_checked_including_watch_and_nondeterministic_commands(
     commands: list[Any], valid: bool
 ) -> None:
-    recorded = sent(*commands)
+    recorded = command_history(*commands)
     verdicts = [claim.check(recorded) for claim in application().claims().values()]
     assert all(verdict.valid is not False for verdict in verdicts) is valid, verdicts
 
 
-def test_the_workload_sends_nothing() -> None:
+def test_the_application_workload_generates_no_operations() -> None:
     with pytest.raises(UsageError, match="pass --application"):
         application().generator()
     op = Op(0, 0, "invoke", 1, "exec", [0, [INCREMENT, None, 0, None]])
     assert list(application().keys_of(op)) == ["a"]
 
 
-def test_a_key_that_was_changed_in_an_unknown_way_is_judged_from_its_next_value_on() -> None:
+def test_a_key_changed_by_an_unknown_command_is_checked_from_its_next_read() -> None:
     model = RecordedCommands()
     state = model.step(model.init(), "other", (("JSON.SET", "a", "$", "1"), ("a",), 0, 1), True)
-    for words, reply, right in [
+    for arguments, reply, is_consistent in [
         (("GET", "a"), "7", True), (("GET", "a"), "7", True), (("GET", "a"), "8", False),
     ]:  # fmt: skip
-        after = model.step(state, "read", (words, reply, 0, 1), True)
-        assert isinstance(after, tuple) is right
+        after = model.step(state, "read", (arguments, reply, 0, 1), True)
+        assert isinstance(after, tuple) is is_consistent
         state = after
 
 
@@ -183,7 +185,7 @@ def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, coun
     assert sorted(recorded.by_index[i].value[1][0] for i in told) == sorted(lost)
 
 
-def test_interrupted_connections_and_commands_that_came_again_are_told() -> None:
+def test_interrupted_connections_and_retried_commands_are_reported() -> None:
     push = [["RPUSH", "q", "order:1"], None, BEGAN_MS, None]
     done = [*push[:1], 1, BEGAN_MS, BEGAN_MS + 1]
     history = History(
@@ -197,18 +199,18 @@ def test_interrupted_connections_and_commands_that_came_again_are_told() -> None
     verdicts = {
         name: claim.check(Recorded(history)) for name, claim in application().claims().items()
     }
-    interrupted, again = verdicts["interrupted"], verdicts["sent-again"]
+    interrupted, retried = verdicts["interrupted"], verdicts["sent-again"]
     assert "lasted 0.800 s (connection 2," in interrupted.why
     assert (
         "1 connection ended after a failed or unanswered write, and other connections"
         in interrupted.why
     )
-    assert "connection 2 sent the same command at 2.100 s" in again.why
+    assert "connection 2 sent the same command at 2.100 s" in retried.why
     assert not interrupted.judged
-    assert not again.judged
+    assert not retried.judged
 
 
-def test_a_connection_that_waits_while_others_are_answered_is_told() -> None:
+def test_a_connection_that_hangs_while_others_get_replies_is_reported() -> None:
     ops = [Op(0, 0, "invoke", 1, "write", ["q", [["INCR", "a"], None, BEGAN_MS, None]])]
     for i in range(1, 5):
         value = ["q", [["INCR", "a"], i, BEGAN_MS, BEGAN_MS + 1]]
@@ -224,8 +226,8 @@ def test_a_connection_that_waits_while_others_are_answered_is_told() -> None:
     )
 
 
-def test_replies_that_nobody_judges_are_named() -> None:
-    recorded = sent((["SET", "a", "1"], "OK"), (["GET", "a"], "1"))
+def test_unchecked_replies_are_listed() -> None:
+    recorded = command_history((["SET", "a", "1"], "OK"), (["GET", "a"], "1"))
     seen = TrafficSeen(asked={"PING": 7, "SCAN": 3, "DBSIZE": 2})
     for op in events.operations(seen, None, len(recorded.history), MS * 9):
         recorded.history.append(op)
@@ -234,9 +236,9 @@ def test_replies_that_nobody_judges_are_named() -> None:
     assert verdict.why.endswith("; replies to DBSIZE (2), SCAN (3) were not checked")
 
 
-def test_a_wrong_reply_is_no_loss_of_the_flush_before() -> None:
+def test_an_incorrect_reply_is_not_blamed_on_a_lost_flush() -> None:
     """Before the flush, the keys of an external server may have held any value."""
-    recorded = sent((["FLUSHALL"], "OK"), (["INCR", "a"], 1), (["INCR", "a"], 3))
+    recorded = command_history((["FLUSHALL"], "OK"), (["INCR", "a"], 1), (["INCR", "a"], 3))
     for op in events.operations(TrafficSeen(), None, len(recorded.history), MS * 9):
         recorded.history.append(op)
     claims = application().claims()
@@ -244,16 +246,16 @@ def test_a_wrong_reply_is_no_loss_of_the_flush_before() -> None:
     assert claims["linearizable"].check(recorded).valid is False
 
 
-def test_a_flush_that_did_not_happen_is_seen_at_once() -> None:
+def test_a_flush_without_effect_is_detected_by_the_next_read() -> None:
     """FLUSHDB names no key, but the search must still include it among a key's operations."""
     verdicts = application().claims()
-    recorded = sent((["SET", "a", "1"], "OK"), (["FLUSHDB"], "OK"), (["GET", "a"], "1"))
+    recorded = command_history((["SET", "a", "1"], "OK"), (["FLUSHDB"], "OK"), (["GET", "a"], "1"))
     assert worst(claim.check(recorded).valid for claim in verdicts.values()) is False
 
 
-def test_databases_have_keys_of_their_own() -> None:
+def test_each_database_has_its_own_keyspace() -> None:
     """Flushing one database must not affect the others, even if their keys have the same names."""
-    said = [
+    commands = [
         ("a", ["SET", "a", "v"], "OK"),
         ("1", ["SET", "1", "v"], "OK"),
         ([1, "a"], ["SET", "a", "1"], "OK"),
@@ -263,26 +265,29 @@ def test_databases_have_keys_of_their_own() -> None:
         ("a", ["GET", "a"], "v"),
         ([1, "a"], ["GET", "a"], None),
     ]
-    recorded = sent(*((words, reply) for _, words, reply in said))
+    recorded = command_history(*((arguments, reply) for _, arguments, reply in commands))
     for i, op in enumerate(recorded.history):
-        op.value[0] = said[i // 2][0]
+        op.value[0] = commands[i // 2][0]
     found = by_database(recorded.pairs, RecordedCommands())
-    keys = {database: {k for op in its for k in op.keys} for database, its in found.items()}
+    keys = {
+        database: {k for op in operations for k in op.keys}
+        for database, operations in found.items()
+    }
     assert keys == {"0": {b"a", b"1"}, "1": {b"a", b"b"}}
     assert Analyzer(RecordedCommands()).of(recorded).found.count == 0
 
 
 @pytest.mark.parametrize("between", [["SET", "a", "2"], ["DEL", "a"], ["FLUSHDB"]])
-def test_a_loss_without_a_failover_is_only_of_the_last_value(between: list[str]) -> None:
+def test_without_a_failover_only_the_last_write_is_reported_as_lost(between: list[str]) -> None:
     reply = 1 if between[0] == "DEL" else "OK"
-    recorded = sent(
+    recorded = command_history(
         (["SET", "a", "1"], "OK"), (between, reply), (["SET", "a", "3"], "OK"), (["GET", "a"], None)
     )  # fmt: skip
     found = Analyzer(RecordedCommands()).of(recorded).found
     assert [[*each.write.value[0]] for each in found.lost] == [["SET", "a", "3"]]
 
 
-def test_commands_of_a_queue_are_told_apart_by_their_replies() -> None:
+def test_concurrent_pushes_are_ordered_by_their_replies_without_search() -> None:
     """Fifty pushes are in flight at once, so trying every order would be infeasible."""
     ops, rng = [], random.Random(1)
     for begin in range(0, 400, 50):
@@ -302,9 +307,9 @@ def test_commands_of_a_queue_are_told_apart_by_their_replies() -> None:
 
 
 @pytest.mark.parametrize(("server", "valid"), [("redis 7.0.15", False), ("redis 7.4.0", True)])
-def test_fields_of_a_hash_that_was_there_before_may_expire(server: str, valid: bool) -> None:
+def test_fields_of_a_preexisting_hash_may_expire_since_redis_7_4(server: str, valid: bool) -> None:
     read = ["HGETALL", "h"]
-    recorded = sent((read, ["a", "1", "b", "2"]), (read, ["a", "1"]), f="read")
+    recorded = command_history((read, ["a", "1", "b", "2"]), (read, ["a", "1"]), f="read")
     for op in events.operations(TrafficSeen(), None, len(recorded.history), MS * 9):
         recorded.history.append(op)
     claims = Application(WorkloadOptions(nodes=("n1",), concurrency=1, server=server)).claims()
@@ -313,10 +318,10 @@ def test_fields_of_a_hash_that_was_there_before_may_expire(server: str, valid: b
 
 @pytest.mark.parametrize(("seen", "empty", "valid"), [(2, True, True), (3, True, False),
                                                       (3, False, True)])  # fmt: skip
-def test_no_more_replicas_acknowledge_a_write_than_there_are(
-    seen: int, empty: bool, valid: bool
-) -> None:
-    recorded = sent((["SET", "a", "1"], "OK"), (["WAIT", "3", "9"], seen), (["GET", "a"], "1"))
+def test_wait_cannot_report_more_replicas_than_exist(seen: int, empty: bool, valid: bool) -> None:
+    recorded = command_history(
+        (["SET", "a", "1"], "OK"), (["WAIT", "3", "9"], seen), (["GET", "a"], "1")
+    )
     for op in recorded.history[1::2]:
         op.node = "n1"
     ops = events.operations(TrafficSeen(empty=empty), None, len(recorded.history), MS * 9)
@@ -324,8 +329,8 @@ def test_no_more_replicas_acknowledge_a_write_than_there_are(
     record: Any = SimpleNamespace(
         asked=None, found=SimpleNamespace(shards=shards), target=SimpleNamespace(clock_error_ms=10)
     )
-    told = Recorded(History([*recorded.history, *ops]), record=record)
-    assert (application().claims()["linearizable"].check(told).valid is not False) is valid
+    with_topology = Recorded(History([*recorded.history, *ops]), record=record)
+    assert (application().claims()["linearizable"].check(with_topology).valid is not False) is valid
 
 
 @pytest.mark.parametrize(
@@ -334,9 +339,13 @@ def test_no_more_replicas_acknowledge_a_write_than_there_are(
      (["SET", "k", "1", "NX"], None, False), (["SETNX", "k", "1"], 0, False),
      (["SET", "k", "1", "XX"], "OK", False)],
 )  # fmt: skip
-def test_a_lock_that_was_taken_tells_its_value(words: list[str], reply: Any, known: bool) -> None:
+def test_a_successful_set_nx_determines_the_value_of_an_unknown_key(
+    words: list[str], reply: Any, known: bool
+) -> None:
     """The model does not support JSON.SET, so the key's value is unknown after that command."""
-    recorded = sent((["JSON.SET", "k", "$", "1"], ["k"]), (words, reply), (["GET", "k"], "2"))
+    recorded = command_history(
+        (["JSON.SET", "k", "$", "1"], ["k"]), (words, reply), (["GET", "k"], "2")
+    )
     for op in recorded.history[:2]:
         op.f = "other"
     verdicts = [claim.check(recorded).valid for claim in application().claims().values()]
@@ -363,7 +372,7 @@ def test_a_wrong_count_is_found_when_writes_no_longer_overlap() -> None:
     served.run(200, counted)
     served.now_ms += 10
     served.roll_back(served.state, "n1")
-    served._free = {1: served.now_ms}
+    served._next_send_ms = {1: served.now_ms}
     served.run(7, lambda rng, i: ["GET", f"k{i}"] if i < 6 else ["LLEN", "l"])
     served.lie = lambda words, reply: reply + 1
     served.run(1, lambda rng, i: ["DBSIZE"])

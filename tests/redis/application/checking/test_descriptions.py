@@ -13,12 +13,12 @@ from harness.redis.application.checking.formatting import command_text, reply_te
 from harness.redis.application.checking.loss_effects import effective_lost_writes
 from harness.redis.application.checking.operations import by_database
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.checking.test_checks import MS, application, sent
+from tests.redis.application.checking.test_checks import MS, application, command_history
 from tests.redis.application.checking.test_write_coverage import (
     FAILOVER,
     NO_FAILOVER,
-    Sent,
-    checked,
+    TimedCommand,
+    check_commands,
 )
 
 SHA = "628bd136a573a06b346879695681af12ccef300f"
@@ -32,14 +32,14 @@ def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
         ("cart:", 2, "SET {} old", "DEL {}", "GET {}", "old"),
         ("lease:", 1, "SET {} old EX 1000", "EXPIRE {} 5000", "TTL {}", 980),
     ]
-    commands: list[Sent] = []
-    for prefix, count, kept, lost, read, reply in cases:
+    commands: list[TimedCommand] = []
+    for prefix, count, replicated, lost, read, reply in cases:
         for key in (f"{prefix}{i}" for i in range(count)):
             ms = len(commands)
-            commands += [(ms, kept.format(key), "OK")] if kept else []
+            commands += [(ms, replicated.format(key), "OK")] if replicated else []
             commands += [(9500 + ms, lost.format(key), "OK" if lost.startswith("SET") else 1)]
             commands += [(20_000 + ms, read.format(key), reply)]
-    verdict = checked(commands, FAILOVER)["kept-writes"]
+    verdict = check_commands(commands, FAILOVER)["kept-writes"]
     assert verdict.why.startswith(
         "12 acknowledged writes are lost: 2 deleted cart:* keys came back, 4 session:* keys "
         "reverted, and 6 other keys lost writes; for example, DEL cart:0 was acknowledged by n1"
@@ -68,10 +68,12 @@ DELIVER = "XREADGROUP GROUP g c COUNT 1 STREAMS k >"
         (["HSET k f 1"], ["HEXPIRE k 100 FIELDS 1 f"], "ttl-reverted"),
     ],
 )
-def test_the_effect_names_what_differs(kept: list[str], lost: list[str], effect: str) -> None:
+def test_the_effect_of_a_loss_names_the_part_of_the_value_that_differs(
+    kept: list[str], lost: list[str], effect: str
+) -> None:
     model = RecordedCommands.of("Redis 8.2.0")
     keyspace = model.keyspace()
-    pairs = sent(*((command.split(), None) for command in [*kept, *lost])).pairs
+    pairs = command_history(*((command.split(), None) for command in [*kept, *lost])).pairs
     (operations,) = by_database(pairs, model).values()
     for op in operations[: len(kept)]:
         keyspace.execute(op.f, op.value, False)
@@ -82,10 +84,14 @@ def test_the_effect_names_what_differs(kept: list[str], lost: list[str], effect:
 
 
 @pytest.mark.parametrize("failover", [FAILOVER, NO_FAILOVER])
-def test_a_lost_flush_names_every_key_that_shows_it(failover: Any) -> None:
-    commands: list[Sent] = [(1, "SET a 1", "OK"), (2, "SET b 1", "OK"), (9500, "FLUSHDB", "OK")]
+def test_a_lost_flush_lists_every_key_that_survived_it(failover: Any) -> None:
+    commands: list[TimedCommand] = [
+        (1, "SET a 1", "OK"),
+        (2, "SET b 1", "OK"),
+        (9500, "FLUSHDB", "OK"),
+    ]
     commands += [(20_000, "GET a", "1"), (20_001, "GET b", "1")]
-    evidence = checked(commands, failover)["kept-writes"].evidence
+    evidence = check_commands(commands, failover)["kept-writes"].evidence
     assert evidence["lost_commands"] == [{"command": "FLUSHDB", "writes": 1, "keys": ["a", "b"]}]
     assert [finding["keys"] for finding in evidence["findings"]] == [["a", "b"]]
 
@@ -115,7 +121,7 @@ def test_a_reply_shows_no_binary_value_or_digest() -> None:
 
 def test_a_script_is_named_by_the_writes_in_its_trace() -> None:
     trace = [["GET", "limit"], ["incr", "limit"], ["EXPIRE", "limit", "60"]]
-    recorded = sent((["EVALSHA", f"{SHA}#1", "1", "limit"], 1), (["GET", "limit"], None))
+    recorded = command_history((["EVALSHA", f"{SHA}#1", "1", "limit"], 1), (["GET", "limit"], None))
     for op in recorded.history[:2]:
         op.f = "script"
     seen = TrafficSeen(empty=True, scripts={"#1": encoded_call(ScriptCall(trace=trace))})
@@ -140,7 +146,7 @@ INCREMENTS = ["EXEC", ["1"], [["INCR", "a"], ["INCR", "b"]]]
     ],
 )  # fmt: skip
 def test_a_contradiction_shows_the_expected_reply_and_why(commands: Any, text: str) -> None:
-    recorded = sent(*commands)
+    recorded = command_history(*commands)
     for op in recorded.history:
         op.f = "read" if op.value[1][0][0] in ("GET", "KEYS") else op.f
     assert text in application().claims()["linearizable"].check(recorded).why

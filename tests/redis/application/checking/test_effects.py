@@ -26,7 +26,7 @@ from targets.engine.execution import Call
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State
-from tests.redis.application.checking.test_failovers import lost_by
+from tests.redis.application.checking.test_failovers import lost_writes_across_terms
 from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
 
@@ -43,14 +43,14 @@ READS = [
 def command(rng: random.Random, number: int) -> list[str]:
     """Return a random write that adds a new element, or removes or replaces a recent one."""
     new, old = f"e{number}", f"e{rng.randrange(max(1, number - 8), number + 1)}"
-    field, place = f"f{rng.randrange(2)}", str(rng.randrange(-1, 2))
+    field, index = f"f{rng.randrange(2)}", str(rng.randrange(-1, 2))
     power = str(2**number)  # so that no two sums are equal
     return rng.choice(
         [
             ["SET", "s", new], ["APPEND", "s", new], ["GETDEL", "s"], ["SETRANGE", "s", "1", new],
             ["INCRBY", "n", power], ["DECRBY", "n", power],
             ["RPUSH", "l", new], ["LPUSH", "l", new], ["LPOP", "l"], ["RPOP", "l"],
-            ["LTRIM", "l", place, "-1"], ["LREM", "l", "0", old],
+            ["LTRIM", "l", index, "-1"], ["LREM", "l", "0", old],
             ["LINSERT", "l", "AFTER", old, new],
             ["LMOVE", "l", "l", "LEFT", "RIGHT"],
             ["HSET", "h", field, new], ["HDEL", "h", field], ["HINCRBY", "h", "n", power],
@@ -62,19 +62,21 @@ def command(rng: random.Random, number: int) -> list[str]:
     )  # fmt: skip
 
 
-def replies(state: State, commands: list[list[str]]) -> list[Any]:
+def execute_commands(state: State, commands: list[list[str]]) -> list[Any]:
     context = Context(0, random.Random(0))
     return [
-        to_resp2(Call(state, COMMANDS, context).run(tuple(word.encode() for word in words)))
-        for words in commands
+        to_resp2(
+            Call(state, COMMANDS, context).run(tuple(argument.encode() for argument in arguments))
+        )
+        for arguments in commands
     ]
 
 
 def shown(kept: list[list[str]], commands: list[list[str]]) -> str:
     """Return the replies to `READS`, as text, after executing `kept` and then `commands`."""
     state = State(sharded=True)
-    replies(state, [*kept, *commands])
-    return repr(replies(state, READS))
+    execute_commands(state, [*kept, *commands])
+    return repr(execute_commands(state, READS))
 
 
 @given(st.integers(0, 10**9), st.integers(0, 12), st.integers(1, 12))
@@ -128,13 +130,13 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
         ([], [["SET", "a", "1", "PX", "1000"], ["PERSIST", "a"]], [1]),
     ],
 )
-def test_what_has_expired_since_is_not_lost(
+def test_a_write_that_has_since_expired_is_not_lost(
     kept: list[list[str]], lost: list[list[str]], told: list[int]
 ) -> None:
     before = ServerWithClients(random.Random(1), clients=1)
     before.run(len(kept), lambda rng, i: kept[i])
-    named = lost_by((None, [*kept, *lost]), (before.state, [["GET", "a"]]))
-    assert named == sorted(lost[i] for i in told)
+    reported = lost_writes_across_terms((None, [*kept, *lost]), (before.state, [["GET", "a"]]))
+    assert reported == sorted(lost[i] for i in told)
 
 
 def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int]]:
@@ -145,10 +147,10 @@ def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int
     """
     history = History()
     for process, (ms, node, command, reply) in enumerate(sent):
-        words = command.split()
-        f = "read" if words[0] in ("GET", "TYPE") else "write"
-        asked, done = ["g", [words, None, ms, None]], ["g", [words, reply, ms, ms + 1]]
-        history.append(Op(len(history), ms * MS, "invoke", process, f, asked))
+        arguments = command.split()
+        f = "read" if arguments[0] in ("GET", "TYPE") else "write"
+        invoked, done = ["g", [arguments, None, ms, None]], ["g", [arguments, reply, ms, ms + 1]]
+        history.append(Op(len(history), ms * MS, "invoke", process, f, invoked))
         history.append(Op(len(history), (ms + 1) * MS, "ok", process, f, done, node=node))
     changes = Primaries(changes=[(0, "s1", "n1"), (1000 * MS, "s1", "n2")])
     history += events.operations(changes, None, len(history), 60_000 * MS)

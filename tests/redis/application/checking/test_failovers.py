@@ -22,7 +22,7 @@ from harness.redis.application.checking.failovers import FailoverExplainer, term
 from harness.redis.application.checking.operations import by_database
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.state import State
-from tests.redis.application.checking.test_checks import sent, unique
+from tests.redis.application.checking.test_checks import command_history, unique
 from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
 
@@ -34,18 +34,18 @@ def push_or_pop(rng: random.Random, number: int) -> list[Any]:
     return rng.choice([["LPUSH", "q", f"job{number}-{rng.random()}"], ["RPOP", "q"], ["INCR", "n"]])
 
 
-def failed_over(served: ServerWithClients, draw: Any, lost: int) -> list[Any]:
+def failed_over(served: ServerWithClients, generate_command: Any, lost: int) -> list[Any]:
     """Execute commands, then fail over to a node that lacks the last `lost` of them.
 
     Return the time and the arguments of each lost command whose reply was not nil.
     """
     saved = {}
 
-    def heard(executed: int) -> None:
+    def save_state_at_cutoff(executed: int) -> None:
         if executed == 40:
             saved[len(served.history)] = served.saved()
 
-    served.run(40 + lost, draw, heard)
+    served.run(40 + lost, generate_command, save_state_at_cutoff)
     ((known, before),) = saved.items()
     done = [op for op in served.history[known:] if op.type == "ok" and op.value[1][1] is not None]
     served.roll_back(before, "n2" if served.node == "n1" else "n1")
@@ -90,17 +90,17 @@ def test_several_failovers_lose_what_is_named_and_nothing_else(
     assert all(each in lost for each in named)
 
 
-def test_thousands_of_lost_keys_take_no_search_each() -> None:
+def test_thousands_of_lost_keys_do_not_need_one_search_each() -> None:
     served = ServerWithClients(random.Random(1), clients=3, late=2)
     lost = failed_over(served, unique, 2000)
     keys = sorted({op.value[1][0][1] for op in served.history} - {"l", "z", "h"})
     served.run(len(keys), lambda rng, i: ["GET", keys[i]])
     found = Analyzer(RecordedCommands()).of(served.recorded()).found
-    assert len(found.lost) == sum(words[0] == "SET" for _, words in lost)
+    assert len(found.lost) == sum(arguments[0] == "SET" for _, arguments in lost)
     assert found.searched < 1000
 
 
-def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
+def test_a_repromoted_node_starts_its_new_term_at_its_first_reply_after_a_gap() -> None:
     """The harness observes the promotion only some time after the node's first replies."""
     served = ServerWithClients(random.Random(1), clients=1)
     served.run(3)
@@ -121,20 +121,20 @@ def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
 
 @pytest.mark.parametrize(("read", "beside", "valid"), [("1", False, False), ("2", False, True),
                                                        ("1", True, True)])  # fmt: skip
-def test_a_node_that_was_replaced_answers_with_old_values(
+def test_an_old_value_from_a_replaced_primary_is_a_stale_read(
     read: str, beside: bool, valid: bool
 ) -> None:
     """The old value is correct if the newer write was still in flight (`beside`)."""
-    said = [
+    commands = [
         ("n1", 0, 1, "write", ["SET", "k", "1"], "OK"),
         ("n2", 10, 25 if beside else 11, "write", ["SET", "k", "2"], "OK"),
         ("n1", 20, 21, "read", ["GET", "k"], read),
         ("n2", 30, 31, "read", ["GET", "k"], "2"),
     ]
     ops = []
-    for process, (node, called, returned, f, words, reply) in enumerate(said):
-        ops.append(Op(0, called * MS, "invoke", process, f, ["k", [words, None, called, None]]))
-        done = ["k", [words, reply, called, returned]]
+    for process, (node, called, returned, f, arguments, reply) in enumerate(commands):
+        ops.append(Op(0, called * MS, "invoke", process, f, ["k", [arguments, None, called, None]]))
+        done = ["k", [arguments, reply, called, returned]]
         ops.append(Op(0, returned * MS, "ok", process, f, done, node=node))
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
@@ -145,7 +145,7 @@ def test_a_node_that_was_replaced_answers_with_old_values(
 
 
 @pytest.mark.parametrize("primaries", [["n1"], ["n2", "n1"]])
-def test_a_primary_that_is_back_without_its_data_has_lost_all(primaries: list[str]) -> None:
+def test_a_primary_that_restarts_empty_loses_all_writes(primaries: list[str]) -> None:
     """The loss includes the writes that the node had replicated from the previous primary."""
     served = ServerWithClients(random.Random(1), clients=2, late=2)
     changes: list[tuple[int, str, str | None]] = []
@@ -165,27 +165,27 @@ def test_a_primary_that_is_back_without_its_data_has_lost_all(primaries: list[st
     served.run(len(keys), lambda rng, i: ["GET", keys[i]])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
-    shown = [op for op in written if op.value[1][0][0] in ("SET", "RPUSH")]
-    assert len(explained.lost) == len(shown)
+    observable = [op for op in written if op.value[1][0][0] in ("SET", "RPUSH")]
+    assert len(explained.lost) == len(observable)
     assert not explained.unexplained
 
 
-def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
-    said = [
+def test_an_indeterminate_write_to_a_former_primary_may_be_read_later() -> None:
+    commands = [
         ("n1", 0, 1, ["SET", "k", "0"], "OK"),
         ("n1", 2, None, ["SET", "k", "a"], None),
         ("n2", 10, 11, ["SET", "other", "b"], "OK"),
         ("n2", 12, 13, ["GET", "k"], "a"),
     ]
     ops = []
-    for process, (node, called, returned, words, reply) in enumerate(said):
-        f = "read" if words[0] == "GET" else "write"
-        asked = ["k", [words, None, called, None]]
-        ops.append(Op(0, called * MS, "invoke", process, f, asked))
+    for process, (node, called, returned, arguments, reply) in enumerate(commands):
+        f = "read" if arguments[0] == "GET" else "write"
+        invoked = ["k", [arguments, None, called, None]]
+        ops.append(Op(0, called * MS, "invoke", process, f, invoked))
         if returned is None:
-            ops.append(Op(0, 5 * MS, "info", process, f, asked, node=node))
+            ops.append(Op(0, 5 * MS, "info", process, f, invoked, node=node))
         else:
-            done = ["k", [words, reply, called, returned]]
+            done = ["k", [arguments, reply, called, returned]]
             ops.append(Op(0, returned * MS, "ok", process, f, done, node=node))
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
@@ -197,10 +197,10 @@ def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
     assert not explained.lost
 
 
-def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
+def test_the_latest_cutoff_that_explains_all_keys_is_chosen() -> None:
     """The fault's time is tried first as the cutoff. It explains the new key b, but not key a."""
     history = History()
-    for ms, node, words, reply in [
+    for ms, node, arguments, reply in [
         (900, "n1", ["INCR", "a"], 1), (1000, "", [], None), (1100, "n1", ["INCR", "a"], 2),
         (1200, "n1", ["INCR", "a"], 3), (1300, "n1", ["INCR", "a"], 4),
         (1400, "n1", ["INCR", "b"], 1), (2100, "n2", ["INCR", "b"], 1),
@@ -210,10 +210,10 @@ def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
             began = FaultBegan(fault="kill")
             history += events.operations(began, None, len(history), ms * MS)
             continue
-        f, key = "read" if words[0] == "GET" else "write", words[1]
-        asked, answered = [words, None, ms, None], [words, reply, ms, ms + 1]
-        history.append(Op(len(history), ms * MS, "invoke", 1, f, [key, asked]))
-        history.append(Op(len(history), (ms + 1) * MS, "ok", 1, f, [key, answered], node=node))
+        f, key = "read" if arguments[0] == "GET" else "write", arguments[1]
+        invoked, completed = [arguments, None, ms, None], [arguments, reply, ms, ms + 1]
+        history.append(Op(len(history), ms * MS, "invoke", 1, f, [key, invoked]))
+        history.append(Op(len(history), (ms + 1) * MS, "ok", 1, f, [key, completed], node=node))
     changes = Primaries(changes=[(0, "s1", "n1"), (2000 * MS, "s1", "n2")])
     history += events.operations(changes, None, len(history), 3000 * MS)
     found = Analyzer(RecordedCommands()).of(Recorded(history)).found
@@ -223,7 +223,7 @@ def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
     assert not found.wrong
 
 
-def test_a_later_silence_begins_no_term() -> None:
+def test_a_later_gap_in_replies_does_not_start_a_term() -> None:
     served = ServerWithClients(random.Random(1), clients=1)
     for now_ms, node in ((0, "n1"), (3000, "n2"), (4500, "n1"), (9000, "n1")):
         served.now_ms = max(served.now_ms, now_ms)
@@ -235,7 +235,7 @@ def test_a_later_silence_begins_no_term() -> None:
     assert [len(term.operations) for term in (first, second, third)] == [3, 3, 6]
 
 
-def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty() -> None:
+def test_an_empty_primary_loses_the_writes_of_both_previous_terms() -> None:
     """A cutoff in one term cannot explain this loss, because the second primary had all writes."""
     served = ServerWithClients(random.Random(1), clients=1, late=2)
     changes: list[tuple[int, str, str | None]] = []
@@ -254,7 +254,7 @@ def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty()
     assert not explained.unexplained
 
 
-def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
+def lost_writes_across_terms(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
     """Run one term for each (initial state, commands), and return the commands reported as lost.
 
     An initial state of None means that the primary continues with the state of its predecessor.
@@ -282,18 +282,23 @@ def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
         ([["SET", "b", "1"]], []),
     ],
 )
-def test_what_the_application_had_replaced_itself_is_not_lost(
+def test_a_write_that_the_application_had_overwritten_is_not_lost(
     before: list[list[str]], after: list[list[str]]
 ) -> None:
     """This holds for an overwrite before the failover, and for one before the key is next read."""
-    kept, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
+    durable, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
     other = ServerWithClients(random.Random(1), clients=1)
-    other.run(1, lambda rng, i: kept)
-    shown = [["GET", "c"], ["GET", "b"], *after, ["EXISTS", "a"]]
-    assert lost_by((None, [kept, lost[1], *before, lost[0]]), (other.state, shown)) == lost
+    other.run(1, lambda rng, i: durable)
+    later_commands = [["GET", "c"], ["GET", "b"], *after, ["EXISTS", "a"]]
+    assert (
+        lost_writes_across_terms(
+            (None, [durable, lost[1], *before, lost[0]]), (other.state, later_commands)
+        )
+        == lost
+    )
 
 
-def test_a_write_that_changed_something_after_all_is_lost() -> None:
+def test_a_loss_is_reported_when_a_later_term_reveals_it() -> None:
     """Both the DEL and the push are lost, in different failovers.
 
     The push seems to be retained until the last primary starts empty. The LTRIM is not reported,
@@ -302,7 +307,7 @@ def test_a_write_that_changed_something_after_all_is_lost() -> None:
     push, trim, read = ["RPUSH", "q", "a", "b"], ["LTRIM", "q", "0", "0"], ["LRANGE", "q", "0", "9"]
     other = ServerWithClients(random.Random(1), clients=1)
     other.run(1, lambda rng, i: push)
-    lost = lost_by(
+    lost = lost_writes_across_terms(
         (None, [push, ["DEL", "q"]]), (other.state, [trim]), (None, [read]),
         (State(sharded=True), [read]),
     )  # fmt: skip
@@ -311,5 +316,5 @@ def test_a_write_that_changed_something_after_all_is_lost() -> None:
 
 def test_a_history_without_a_failover_is_not_replayed_term_by_term(monkeypatch: Any) -> None:
     monkeypatch.delattr(FailoverExplainer, "explain")
-    recorded = sent((["INCR", "a"], 1), (["INCR", "a"], 3))
+    recorded = command_history((["INCR", "a"], 1), (["INCR", "a"], 3))
     assert len(Analyzer(RecordedCommands()).of(recorded).found.wrong) == 1

@@ -13,106 +13,132 @@ from harness.checkers.verdict import UNKNOWN
 from harness.redis.application.checking import guessing
 from harness.redis.application.recording import frames
 from harness.redis.resp import encode
-from tests.redis.application.checking.test_unnoticed_losses import GROUP, run, script, verdict
+from tests.redis.application.checking.test_unnoticed_losses import (
+    CONSUMER_GROUP_SETUP,
+    check_failover,
+    eval_command,
+    overall_validity,
+)
 from tests.support.exploration import seeds
 
-SET = [("SADD", "k", 1, 2)]
-PENDING = [
-    *GROUP, ("XADD", "k", "2-1", "f", "v"), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">"),
+SET_SETUP = [("SADD", "k", 1, 2)]
+PENDING_ENTRIES_SETUP = [
+    *CONSUMER_GROUP_SETUP,
+    ("XADD", "k", "2-1", "f", "v"),
+    ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">"),
     ("XDEL", "k", "2-1"),
-]  # fmt: skip
-CLAIM = script("$('XAUTOCLAIM', 'k', 'g', 'd', 1, 0)")
+]
+CLAIM = eval_command("$('XAUTOCLAIM', 'k', 'g', 'd', 1, 0)")
 # Each case is (setup commands, writes that the failover may lose, commands after the failover).
 CASES = {
-    "pop": (SET, [("SADD", "k", 3)], [script("$('SPOP', 'k')")]),
-    "returned pop": (SET, [("SADD", "k", 3)], [script("return $('SPOP', 'k')")]),
-    "lost pop": (SET, [script("return $('SPOP', 'k')")], []),
+    "pop": (SET_SETUP, [("SADD", "k", 3)], [eval_command("$('SPOP', 'k')")]),
+    "returned pop": (SET_SETUP, [("SADD", "k", 3)], [eval_command("return $('SPOP', 'k')")]),
+    "lost pop": (SET_SETUP, [eval_command("return $('SPOP', 'k')")], []),
     "cached count": (
-        [("PFADD", "k", 1)], [("PFADD", "k", 2)], [script("return $('PFCOUNT', 'k')")]
+        [("PFADD", "k", 1)], [("PFADD", "k", 2)], [eval_command("return $('PFCOUNT', 'k')")]
     ),
     "lexical range": (
         [("ZADD", "k", 2, "a", 1, "b")], [("ZADD", "k", 3, "z")],
-        [script("$('ZREMRANGEBYLEX', 'k', '-', '[c')")],
+        [eval_command("$('ZREMRANGEBYLEX', 'k', '-', '[c')")],
     ),
-    "claim": (PENDING, [("XADD", "k", "3-1", "f", "v")], [CLAIM]),
-    "lost claim": (PENDING, [CLAIM], []),
+    "claim": (PENDING_ENTRIES_SETUP, [("XADD", "k", "3-1", "f", "v")], [CLAIM]),
+    "lost claim": (PENDING_ENTRIES_SETUP, [CLAIM], []),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_guess_checks_a_write_that_survived(tmp_path, monkeypatch, case):
-    assert verdict(run(tmp_path / "guessed", *CASES[case], lost=False)) is True
+def test_guessing_lets_a_surviving_write_be_verified(tmp_path, monkeypatch, case):
+    assert overall_validity(check_failover(tmp_path / "guessed", *CASES[case], lost=False)) is True
     monkeypatch.setattr(guessing, "MAX_ATTEMPTS", 0)
-    assert verdict(run(tmp_path / "plain", *CASES[case], lost=False)) == UNKNOWN
+    assert overall_validity(check_failover(tmp_path / "plain", *CASES[case], lost=False)) == UNKNOWN
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_guess_neither_hides_a_loss_nor_proves_it(tmp_path, case):
-    assert verdict(run(tmp_path, *CASES[case], lost=True)) == UNKNOWN
+    assert overall_validity(check_failover(tmp_path, *CASES[case], lost=True)) == UNKNOWN
 
 
 def test_a_guess_must_explain_the_reply_of_its_script(tmp_path):
     """Both sets end up empty, but only the stale set could have returned 1."""
     at_risk = [("SREM", "k", 1), ("SADD", "k", 3)]
-    later = [script("return {$('SPOP', 'k'), $('SPOP', 'k')}")]
-    assert verdict(run(tmp_path, SET, at_risk, later, lost=True)) == UNKNOWN
+    later = [eval_command("return {$('SPOP', 'k'), $('SPOP', 'k')}")]
+    assert (
+        overall_validity(check_failover(tmp_path, SET_SETUP, at_risk, later, lost=True)) == UNKNOWN
+    )
 
 
-def test_a_claim_without_a_reply_is_not_guessed_to_have_done_nothing(tmp_path):
-    claim = script("$('XCLAIM', 'k', 'g', 'd', 1, '1-1', '1-1')")
-    assert verdict(run(tmp_path, PENDING, [claim], [], lost=True)) == UNKNOWN
+def test_an_xclaim_with_an_unknown_result_is_not_guessed_to_be_a_no_op(tmp_path):
+    claim = eval_command("$('XCLAIM', 'k', 'g', 'd', 1, '1-1', '1-1')")
+    assert (
+        overall_validity(check_failover(tmp_path, PENDING_ENTRIES_SETUP, [claim], [], lost=True))
+        == UNKNOWN
+    )
 
 
-STEPS = ["$('SPOP', 'k')", "v = v .. tostring($('SPOP', 'k'))", "$('INCR', 'j')", "T;"]
+SCRIPT_STATEMENTS = ["$('SPOP', 'k')", "v = v .. tostring($('SPOP', 'k'))", "$('INCR', 'j')", "T;"]
 
 
 @pytest.mark.parametrize("seed", seeds(10))
 def test_a_loss_that_changes_the_size_of_a_set_is_never_valid(tmp_path, seed):
     rng = random.Random(seed)
-    body = " ".join(rng.choices(STEPS, k=3))
-    later = [script(f"local v = '' {body} return v .. ' ' .. $('SCARD', 'k')"), ("DEL", "k")]
+    body = " ".join(rng.choices(SCRIPT_STATEMENTS, k=3))
+    later = [eval_command(f"local v = '' {body} return v .. ' ' .. $('SCARD', 'k')"), ("DEL", "k")]
     setup = [("SADD", "k", 1, 2, 3, 4, 5)]
-    at_risk = [rng.choice([("SADD", "k", 7), ("SREM", "k", 1), script("$('SPOP', 'k')")])]
-    assert verdict(run(tmp_path / "kept", setup, at_risk, later, lost=False)) is not False
-    assert verdict(run(tmp_path / "lost", setup, at_risk, later, lost=True)) is not True
+    at_risk = [rng.choice([("SADD", "k", 7), ("SREM", "k", 1), eval_command("$('SPOP', 'k')")])]
+    assert (
+        overall_validity(check_failover(tmp_path / "kept", setup, at_risk, later, lost=False))
+        is not False
+    )
+    assert (
+        overall_validity(check_failover(tmp_path / "lost", setup, at_risk, later, lost=True))
+        is not True
+    )
 
 
-def unanswered(server):
+def send_commands_without_replies(server):
     """Send two commands that get no reply: a script that never runs, and an INCR that does.
 
     The model cannot predict the script's effect, because the script uses TIME.
     """
     server.tape.open(3)
-    call = script("$('SET', 'k', $('TIME')[1])")
+    call = eval_command("$('SET', 'k', $('TIME')[1])")
     server.tape.ask([str(word).encode() for word in call], 3)
     server.tape.add(frames.CLOSED, 3, frames.BY_SERVER)
-    server.unanswered(("INCR", "k"), durable=True)
+    server.execute_without_reply(("INCR", "k"), durable=True)
 
 
 @pytest.mark.parametrize("lost", [False, True])
 def test_an_unanswered_script_is_left_out_if_other_commands_explain_the_replies(tmp_path, lost):
-    found = run(tmp_path, [("SET", "k", 1)], [("INCRBY", "k", 10)], [unanswered], lost=lost)
-    assert verdict(found) == (UNKNOWN if lost else True)
+    found = check_failover(
+        tmp_path,
+        [("SET", "k", 1)],
+        [("INCRBY", "k", 10)],
+        [send_commands_without_replies],
+        lost=lost,
+    )
+    assert overall_validity(found) == (UNKNOWN if lost else True)
 
 
-def reply_to(line, reply):
+def scripted_exchange(line, reply):
     """Return a step that records the command `line` with the given reply."""
     return lambda server: server.tape.say(line, reply)
 
 
 @pytest.mark.parametrize(("counted", "expected"), [(2, True), (1, UNKNOWN), (0, UNKNOWN)])
-def test_idempotency_records_are_checked_by_their_number(tmp_path, counted, expected):
-    records = [reply_to(f"XIDMPRECORD k producer {name} 1-1", b"+OK\r\n") for name in "ab"]
-    info = reply_to("XINFO STREAM k", encode([b"length", 1, b"iids-added", counted], 2))
-    found = run(tmp_path, GROUP, records, [info], lost=False, version="redis 8.8.0")
-    assert verdict(found) == expected
+def test_idempotency_records_are_checked_by_their_count(tmp_path, counted, expected):
+    records = [scripted_exchange(f"XIDMPRECORD k producer {name} 1-1", b"+OK\r\n") for name in "ab"]
+    info = scripted_exchange("XINFO STREAM k", encode([b"length", 1, b"iids-added", counted], 2))
+    found = check_failover(
+        tmp_path, CONSUMER_GROUP_SETUP, records, [info], lost=False, version="redis 8.8.0"
+    )
+    assert overall_validity(found) == expected
 
 
 @pytest.mark.parametrize(("version", "expected"), [("memorydb", True), ("redis 7.0.15", UNKNOWN)])
 def test_a_copy_to_another_database_needs_a_read_unless_the_server_has_only_one(
     tmp_path, version, expected
 ):
-    copy = script("redis.pcall('COPY', 'k', 'j', 'DB', 1)")
+    copy = eval_command("redis.pcall('COPY', 'k', 'j', 'DB', 1)")
     setup = [("SET", "k", 1), ("SET", "j", 1)]
-    found = run(tmp_path, setup, [copy], [("SET", "j", 2)], lost=False, version=version)
-    assert verdict(found) == expected
+    found = check_failover(tmp_path, setup, [copy], [("SET", "j", 2)], lost=False, version=version)
+    assert overall_validity(found) == expected

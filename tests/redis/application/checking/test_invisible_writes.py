@@ -9,7 +9,7 @@ from harness.redis.application.checking.invisible_writes import invisible_writes
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.recording.values import commands_in
 from harness.redis.resp import pack
-from targets.engine.models.keyspace import encoded
+from targets.engine.models.keyspace import command_bytes
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.recording.conversation import Tape
 
@@ -31,7 +31,7 @@ def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
     tape.say("XINFO CONSUMERS s g", b"*1\r\n" + pack([b"name", name]))
     pairs = History(list(tape.recording().operations)).pairs()
     history = by_database(pairs, RecordedCommands())["0"]
-    executed = [(op, [*map(encoded, commands_in(op.value[0]))]) for op in history]
+    executed = [(op, [*map(command_bytes, commands_in(op.value[0]))]) for op in history]
     assert [op for op, _ in invisible_writes(executed)] == history[:is_listed]
 
 
@@ -43,6 +43,6 @@ def test_field_ttls_need_a_read_only_if_the_key_is_still_a_hash(tmp_path, kind):
     tape.say("TYPE k", b"+%b\r\n" % kind)
     tape.say("PTTL k", b":-1\r\n")
     history = by_database(History(list(tape.recording(model).operations)).pairs(), model)["0"]
-    executed = [(op, [encoded(op.value[0])]) for op in history]
+    executed = [(op, [command_bytes(op.value[0])]) for op in history]
     unread = unread_metadata(model, b"k", executed, {history[0]: 0}.get)
     assert [op for op, _ in unread] == history[: kind == b"hash"]

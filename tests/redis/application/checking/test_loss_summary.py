@@ -23,7 +23,7 @@ from harness.redis.application.checking.loss_summary import (
 from harness.redis.application.checking.operations import AppOperation, by_database
 from targets.engine.models.recorded import RecordedCommands
 
-S = 1_000_000_000
+SECOND_NS = 1_000_000_000
 
 
 @pytest.mark.parametrize(
@@ -34,41 +34,43 @@ S = 1_000_000_000
         ("rq:job:9f-x", "rq:job:*-x"), ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
     ],
 )  # fmt: skip
-def test_names_of_keys_are_alike_but_for_what_has_digits(key: str, name: str) -> None:
+def test_key_name_patterns_replace_parts_with_digits_by_a_wildcard(key: str, name: str) -> None:
     assert key_name_pattern(key) == name
 
 
-def write(at_s: float, node: str, key: str, value: str = "paid") -> Pair:
-    words = [0, [["SET", key, value], "OK", 0, 1]]
-    index, at = int(at_s * 1000), int(at_s * S)
-    done = Op(index, at + 1, "ok", 1, "write", words, node=node)
-    return Pair(Op(index, at, "invoke", 1, "write", words), done)
+def acknowledged_write(at_s: float, node: str, key: str, value: str = "paid") -> Pair:
+    recorded_value = [0, [["SET", key, value], "OK", 0, 1]]
+    index, at = int(at_s * 1000), int(at_s * SECOND_NS)
+    done = Op(index, at + 1, "ok", 1, "write", recorded_value, node=node)
+    return Pair(Op(index, at, "invoke", 1, "write", recorded_value), done)
 
 
-def recorded(roles: list[tuple[float, str, str | None]], *events: tuple[float, object]) -> Recorded:
+def history_with_roles(
+    roles: list[tuple[float, str, str | None]], *events: tuple[float, object]
+) -> Recorded:
     """Return a history of role changes (seconds, node, role) and events (seconds, event)."""
     changes = [
-        NodeRole(since=int(at * S), node=node, role=role, history=f"{node}{at}")
+        NodeRole(since=int(at * SECOND_NS), node=node, role=role, history=f"{node}{at}")
         for at, node, role in roles
     ]
     history = History()
     for at, what in [*events, (99.0, RolesSeen(changes=changes))]:
-        for op in operations(what, None, len(history), int(at * S)):  # type: ignore[arg-type]
+        for op in operations(what, None, len(history), int(at * SECOND_NS)):  # type: ignore[arg-type]
             history.append(op)
     return Recorded(history)
 
 
-def lost(*pairs: tuple[Pair, Pair]) -> list[LostWrite]:
+def as_lost_writes(*pairs: tuple[Pair, Pair]) -> list[LostWrite]:
     """Build a `LostWrite` from each pair of a write and the operation that reveals its loss."""
 
-    def done(pair: Pair) -> AppOperation:
+    def to_app_operation(pair: Pair) -> AppOperation:
         return by_database([pair], RecordedCommands())["0"][0]
 
-    return [LostWrite(done(write), done(shown)) for write, shown in pairs]
+    return [LostWrite(to_app_operation(write), to_app_operation(shown)) for write, shown in pairs]
 
 
-def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
-    run = recorded(
+def test_lost_writes_are_reported_with_the_next_primary_and_the_fault() -> None:
+    run = history_with_roles(
         [(0, "n1", "primary"), (0, "n2", "replica"), (4, "n2", "primary"),
          (6.8, "n1", "replica"), (8, "n1", "primary"),
          (12, "n2", None), (13, "n2", "primary")],
@@ -76,15 +78,17 @@ def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
         (6, FaultEnded(fault="partition", number=0, effective=True)),
         (7, FaultBegan(fault="kill", number=1, did={"node": "n2"})),
     )  # fmt: skip
-    last = write(30, "n1", "x")
+    last = acknowledged_write(30, "n1", "x")
     found = losses_by_term(
         run,
-        lost(
-            (write(5, "n1", "order:2"), last), (write(3, "n1", "order:1"), last),
-            (write(3.5, "n1", "stock"), last), (write(3.6, "n1", "stock"), last),
-            (write(6.5, "n2", "order:3"), last),
+        as_lost_writes(
+            (acknowledged_write(5, "n1", "order:2"), last),
+            (acknowledged_write(3, "n1", "order:1"), last),
+            (acknowledged_write(3.5, "n1", "stock"), last),
+            (acknowledged_write(3.6, "n1", "stock"), last),
+            (acknowledged_write(6.5, "n2", "order:3"), last),
         ),
-    )  # fmt: skip
+    )
     assert [str(each) for each in found] == [
         "2 order:* keys lost writes, the key stock lost a write: 4 writes acknowledged by n1 from "
         "3.000 s to 5.000 s, during partition; n2 was promoted at 4.000 s",
@@ -97,46 +101,66 @@ def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
 
 
 def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it() -> None:
-    run = recorded(
+    run = history_with_roles(
         [(0, "n1", "primary"), (0, "n2", "replica"), (4, "n2", "primary")],
         (2, FaultBegan(fault="partition", number=0)),
         (6, FaultEnded(fault="partition", number=0, effective=True)),
         (7, FaultBegan(fault="pause", number=1)),
     )
-    (term,) = losses_by_term(run, lost((write(8, "n1", "a"), write(20, "n2", "a"))))
+    (term,) = losses_by_term(
+        run, as_lost_writes((acknowledged_write(8, "n1", "a"), acknowledged_write(20, "n2", "a")))
+    )
     assert str(term).endswith("at 8.000 s, after partition; n2 was promoted at 4.000 s")
 
 
-def test_a_primary_that_came_back_without_its_data_is_its_own_successor() -> None:
-    run = recorded(
+def test_a_primary_that_restarted_empty_is_its_own_successor() -> None:
+    run = history_with_roles(
         [(0, "n1", "primary"), (4, "n1", None), (5, "n1", "primary"), (9, "n2", "primary")]
     )
-    (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(20, "n2", "a"))))
+    (term,) = losses_by_term(
+        run, as_lost_writes((acknowledged_write(3, "n1", "a"), acknowledged_write(20, "n2", "a")))
+    )
     assert str(term).endswith("; n1 was primary again at 5.000 s")
-    (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(4.9, "n1", "a"))))
+    (term,) = losses_by_term(
+        run, as_lost_writes((acknowledged_write(3, "n1", "a"), acknowledged_write(4.9, "n1", "a")))
+    )
     assert term.next == ("n1", 5)  # n1 replied to a client before the harness polled its role
-    (term,) = losses_by_term(run, lost((write(3, "n1", "a"), write(3.9, "n1", "a"))))
+    (term,) = losses_by_term(
+        run, as_lost_writes((acknowledged_write(3, "n1", "a"), acknowledged_write(3.9, "n1", "a")))
+    )
     assert term.next is None  # the loss was observed before the restart
 
 
-def test_a_primary_that_did_not_say_so_is_known_from_where_clients_were_sent() -> None:
+def test_a_primary_without_a_role_report_is_inferred_from_client_routing() -> None:
     """A node's role may not have been polled, or the node may not know that it was replaced."""
     routed: list[tuple[int, str, str | None]] = [
-        (0, "s1", "n1"), (5 * S, "s1", "n2"), (6 * S, "s1", None), (7 * S, "s1", "n3"),
-        (9 * S, "s1", "n1"), (10 * S, "s1", None), (11 * S, "s1", "n1"),
-    ]  # fmt: skip
-    run = recorded([(0, "n1", "primary"), (6.5, "n3", "primary")], (99, Primaries(changes=routed)))
-    nexts = [
+        (0, "s1", "n1"),
+        (5 * SECOND_NS, "s1", "n2"),
+        (6 * SECOND_NS, "s1", None),
+        (7 * SECOND_NS, "s1", "n3"),
+        (9 * SECOND_NS, "s1", "n1"),
+        (10 * SECOND_NS, "s1", None),
+        (11 * SECOND_NS, "s1", "n1"),
+    ]
+    run = history_with_roles(
+        [(0, "n1", "primary"), (6.5, "n3", "primary")], (99, Primaries(changes=routed))
+    )
+    successors = [
         term.next
         for at, node in ((3, "n1"), (5.5, "n2"), (8, "n3"), (9.5, "n1"))
-        for term in losses_by_term(run, lost((write(at, node, "a"), write(20, "n1", "a"))))
+        for term in losses_by_term(
+            run,
+            as_lost_writes((acknowledged_write(at, node, "a"), acknowledged_write(20, "n1", "a"))),
+        )
     ]
-    assert nexts == [("n2", 5), ("n3", 6.5), ("n1", 9), None]
+    assert successors == [("n2", 5), ("n3", 6.5), ("n1", 9), None]
 
 
-def test_many_keys_are_counted_and_some_are_told() -> None:
-    shown = write(90, "n1", "x")
-    many = [(write(1 + i / 1000, "n1", f"order:{i}"), shown) for i in range(MAX_KEYS + 5)]
-    (term,) = losses_by_term(recorded([(0, "n1", "primary")]), lost(*many))
+def test_all_lost_keys_are_counted_but_only_some_are_listed() -> None:
+    shown = acknowledged_write(90, "n1", "x")
+    many = [
+        (acknowledged_write(1 + i / 1000, "n1", f"order:{i}"), shown) for i in range(MAX_KEYS + 5)
+    ]
+    (term,) = losses_by_term(history_with_roles([(0, "n1", "primary")]), as_lost_writes(*many))
     (kind,) = term.alike
     assert (kind.count, len(kind.keys), kind.keys[0]) == (MAX_KEYS + 5, MAX_KEYS, "order:0")

@@ -20,20 +20,25 @@ from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.replay import Replay
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application, judged
-from tests.support.server_histories import ServerWithClients, Words
+from tests.support.server_histories import Arguments, ServerWithClients
 
-LANE = 1_000_000  # each in-flight command of a connection has its own process ID
-Sent = tuple[int, int, int, Words, Any]  # connection, call ms, return ms, arguments, reply
+PROCESS_ID_STRIDE = 1_000_000  # each in-flight command of a connection has its own process ID
+TimedCommand = tuple[
+    int, int, int, Arguments, Any
+]  # connection, call ms, return ms, arguments, reply
 
 
-def history(*commands: Sent) -> Recorded:
+def pipelined_history(*commands: TimedCommand) -> Recorded:
     found = []
-    for i, (connection, called, returned, words, reply) in enumerate(commands):
-        process, f = connection + LANE * i, "read" if words[0] == "GET" else "write"
+    for i, (connection, called, returned, arguments, reply) in enumerate(commands):
+        process, f = (
+            connection + PROCESS_ID_STRIDE * i,
+            "read" if arguments[0] == "GET" else "write",
+        )
         times = [BEGAN_MS + called, BEGAN_MS + returned]
-        asked, done = [words, None, times[0], None], [words, reply, *times]
-        found.append(Op(0, called * MS, "invoke", process, f, [words[1], asked]))
-        found.append(Op(0, returned * MS, "ok", process, f, [words[1], done], node="n1"))
+        invoked, done = [arguments, None, times[0], None], [arguments, reply, *times]
+        found.append(Op(0, called * MS, "invoke", process, f, [arguments[1], invoked]))
+        found.append(Op(0, returned * MS, "ok", process, f, [arguments[1], done], node="n1"))
     history = History()
     for i, op in enumerate(sorted(found, key=lambda op: op.time)):
         op.index = i
@@ -41,31 +46,33 @@ def history(*commands: Sent) -> Recorded:
     return Recorded(history)
 
 
-def valid(recorded: Recorded) -> Any:
+def overall_validity(recorded: Recorded) -> Any:
     return worst(claim.check(recorded).valid for claim in application().claims().values())
 
 
 @pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
-def test_the_last_write_of_a_pipeline_stays(second: int, right: bool) -> None:
+def test_the_last_write_of_a_pipeline_wins(second: int, right: bool) -> None:
     """If another connection sends the second write, both orders are valid."""
-    recorded = history(
+    recorded = pipelined_history(
         (1, 0, 5, ["SET", "a", "1"], "OK"),
         (second, 1, 6, ["SET", "a", "2"], "OK"),
         (3, 8, 9, ["GET", "a"], "1"),
     )
-    assert (valid(recorded) is not False) is right
+    assert (overall_validity(recorded) is not False) is right
 
 
 @pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
-def test_who_sees_a_write_of_a_pipeline_sees_what_was_sent_before(second: int, right: bool) -> None:
-    recorded = history(
+def test_a_reader_of_a_pipelined_write_also_sees_the_earlier_writes(
+    second: int, right: bool
+) -> None:
+    recorded = pipelined_history(
         (1, 0, 9, ["SET", "a", "1"], "OK"),
         (second, 1, 10, ["SET", "b", "2"], "OK"),
         (3, 2, 3, ["GET", "b"], "2"),
         (3, 4, 5, ["GET", "a"], None),
         (3, 12, 13, ["GET", "a"], "1"),
     )
-    assert (valid(recorded) is not False) is right
+    assert (overall_validity(recorded) is not False) is right
 
 
 @given(st.integers(0, 10**9), st.integers(2, 6), st.sampled_from([0.0, 0.2]))
@@ -80,44 +87,48 @@ def test_a_right_server_is_never_accused_for_a_pipeline(
     assert all(verdict.valid is not False for verdict in judged(served).values())
 
 
-def test_answers_in_another_order_than_the_requests_need_no_search() -> None:
+def test_replies_reordered_across_connections_need_no_search() -> None:
     """Redis executes the requests that arrive together, and replies to the last connection
     first."""
-    rng, data, commands = random.Random(1), dict[str, int](), list[Sent]()
+    rng, data, commands = random.Random(1), dict[str, int](), list[TimedCommand]()
     for begin in range(0, 3000, 100):
         for connection in range(5):
             for i in range(6):
-                words = [rng.choice(["GET", "INCR"]), f"k{rng.randrange(3)}"]
-                data[words[1]] = data.get(words[1], 0) + (words[0] == "INCR")
-                reply = data[words[1]] if words[0] == "INCR" else str(data[words[1]] or "") or None
+                arguments = [rng.choice(["GET", "INCR"]), f"k{rng.randrange(3)}"]
+                data[arguments[1]] = data.get(arguments[1], 0) + (arguments[0] == "INCR")
+                reply = (
+                    data[arguments[1]]
+                    if arguments[0] == "INCR"
+                    else str(data[arguments[1]] or "") or None
+                )
                 called = begin + 6 * connection + i
-                answered = begin + 40 + 6 * (5 - connection) + i
-                commands.append((connection, called, answered, words, reply))
+                returned = begin + 40 + 6 * (5 - connection) + i
+                commands.append((connection, called, returned, arguments, reply))
     model = RecordedCommands()
     replay = Replay(model, model.keyspace(), searches=False)
-    (operations,) = by_database(history(*commands).pairs, model).values()
+    (operations,) = by_database(pipelined_history(*commands).pairs, model).values()
     replay.run(operations)
     assert not replay.unexplained
 
 
-def test_a_search_ends_though_each_state_stands_for_thousands(monkeypatch) -> None:
+def test_search_respects_its_budget_when_one_state_has_thousands_of_variants(monkeypatch) -> None:
     """Each INCR without a reply may have run before or after its key expired."""
     keys = [f"k{n}" for n in range(14)]
     sent = [(1, 2 * n, 2 * n + 1, ["SET", k, "5", "EX", "600"], "OK") for n, k in enumerate(keys)]
     sent += [(2 + n, 50 + n, 70 + n, ["INCR", key], None) for n, key in enumerate(keys)]
     sent += [(1, 100 + n, 200 + n, ["GET", key], "6") for n, key in enumerate(keys)]
-    recorded = history(*sent, (1, 150, 250, ["GET", "other"], "never written"))
+    recorded = pipelined_history(*sent, (1, 150, 250, ["GET", "other"], "never written"))
     for op in recorded.history:
         if op.type == "ok" and op.value[1][0][0] == "INCR":
             op.type, op.value[1][3] = "info", None
     model, steps = RecordedCommands(), count()
-    executed = model._executed
+    executed = model._execute_in_state
 
-    def counted(*given):
+    def count_executions(*args):
         assert next(steps) < 20_000
-        return executed(*given)
+        return executed(*args)
 
-    monkeypatch.setattr(model, "_executed", counted)
+    monkeypatch.setattr(model, "_execute_in_state", count_executions)
     (operations,) = by_database(recorded.pairs, model).values()
     _, outcome = search_linearization(
         model, model.init(), operations, OPEN - 1, Budget(configurations=2000)

@@ -26,7 +26,7 @@ from tests.redis.application.recording.conversation import Tape
         ("1 1~ 2", [(1, 2)]),
     ],
 )
-def test_retries(tmp_path, command, sent, expected):
+def test_retries_are_matched_to_writes_without_a_reply(tmp_path, command, sent, expected):
     """`sent` lists the connections that send the command, each with an optional suffix.
 
     - `?`: the command gets no reply.

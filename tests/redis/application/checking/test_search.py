@@ -9,7 +9,7 @@ import pytest
 
 from harness.redis.application.checking.search import MIN_SEGMENT_OPS
 from tests.redis.application.recording.conversation import Tape, bulk
-from tests.redis.application.recording.test_judged import QUEUED, checked, verdicts
+from tests.redis.application.recording.test_verdicts import QUEUED, check_recording, verdicts
 
 SAME_NODE, NEW_PRIMARY = 2, 3  # connection numbers
 
@@ -58,7 +58,7 @@ def test_an_unanswered_write_takes_effect_in_only_one_segment(tape, was_executed
 @pytest.mark.parametrize("reader", [SAME_NODE, NEW_PRIMARY])
 class TestALostWriteWithAnUndeliveredReply:
     @pytest.mark.parametrize("command", ["SET k x", "FLUSHALL"])
-    def test_is_no_violation(self, tape, reader, command):
+    def test_is_not_a_violation(self, tape, reader, command):
         send_undelivered(tape, command)
         tape.say("GET k", bulk(b"first"), reader)
         assert set(verdicts(tape).values()) == {True}
@@ -67,7 +67,7 @@ class TestALostWriteWithAnUndeliveredReply:
         tape.say("SET k acknowledged")
         send_undelivered(tape, "SET k x")
         tape.say("GET k", bulk(b"first"), reader)
-        verdict = checked(tape)["kept-writes"]
+        verdict = check_recording(tape)["kept-writes"]
         assert verdict.valid is False
         assert "SET k acknowledged" in verdict.why
 

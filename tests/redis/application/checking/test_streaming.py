@@ -24,7 +24,7 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.version import REFERENCE
 from tests.redis.application.recording.conversation import Tape
-from tests.redis.application.recording.test_judged import checked
+from tests.redis.application.recording.test_verdicts import check_recording
 from tests.support.exploration import seeds
 
 COMMANDS = [
@@ -37,7 +37,7 @@ FINAL_READS = ["GET s{k}", "GET n{k}", "LRANGE l{k} 0 -1", "HGETALL h{k}", "GET 
 KEYS, CONNECTIONS = 4, (1, 2, 3)
 
 
-class Server:
+class MonitoredServer:
     """Executes concurrent pipelines in a random order, and writes frames and MONITOR output."""
 
     def __init__(self, path, rng):
@@ -47,7 +47,7 @@ class Server:
             self.tape.open(number)
             self.tape.add(frames.PORT, number, b"%d" % number)
 
-    def round(self, pipelines):
+    def execute_pipelines(self, pipelines):
         """Execute one pipeline per connection, and send the replies in an independent random
         order."""
         for number, commands in pipelines.items():
@@ -68,16 +68,18 @@ class Server:
 
     def run(self, rounds):
         for _ in range(rounds):
-            self.round({number: [self._command(), self._command()] for number in CONNECTIONS})
+            self.execute_pipelines(
+                {number: [self._command(), self._command()] for number in CONNECTIONS}
+            )
 
     def _command(self):
         return self.rng.choice(COMMANDS).format(k=self.rng.randrange(KEYS), v=self.tape.time)
 
     def read_all(self):
         for k in range(KEYS):
-            self.round({1: [read.format(k=k) for read in FINAL_READS]})
+            self.execute_pipelines({1: [read.format(k=k) for read in FINAL_READS]})
 
-    def streamed(self, output=None):
+    def streaming_arguments(self, output=None):
         """Return the keyword arguments that make `Tape.recording` use the streaming check.
 
         Args:
@@ -91,51 +93,58 @@ class Server:
 @pytest.fixture
 def server_for(tmp_path, monkeypatch):
     monkeypatch.setattr(streaming, "SORT_BATCH_SIZE", 8)
-    return lambda seed: Server(tmp_path / "traffic.bin", random.Random(seed))
+    return lambda seed: MonitoredServer(tmp_path / "traffic.bin", random.Random(seed))
 
 
-def valid(tape, **given):
-    claims = checked(tape, **given)
+def loss_and_linearizability_verdicts(tape, **options):
+    claims = check_recording(tape, **options)
     return [claims[name].valid for name in ("kept-writes", "linearizable")]
 
 
 @pytest.mark.parametrize("seed", seeds(4))
-def test_the_order_of_the_server_verifies_every_operation(server_for, seed):
+def test_the_monitor_order_verifies_every_operation(server_for, seed):
     server = server_for(seed)
     server.run(30)
     server.read_all()
-    verified = server.tape.recording(**server.streamed()).seen.verified
+    verified = server.tape.recording(**server.streaming_arguments()).seen.verified
     assert verified.commands == 30 * 6 + KEYS * len(FINAL_READS)
     assert sum(verified.omitted.values()) > verified.commands / 2
-    assert valid(server.tape, **server.streamed()) == [True, True]
+    assert loss_and_linearizability_verdicts(server.tape, **server.streaming_arguments()) == [
+        True,
+        True,
+    ]
 
 
 @pytest.mark.parametrize("seed", seeds(4))
-def test_a_wrong_or_missing_order_causes_no_violation(server_for, seed):
+def test_a_wrong_or_missing_monitor_order_causes_no_violation(server_for, seed):
     server = server_for(seed)
     server.run(10)
     server.read_all()
     swapped = server.output.getvalue().replace(b":1]", b":x]").replace(b":2]", b":1]")
     for output in (swapped.replace(b":x]", b":2]"), b""):
-        assert False not in valid(server.tape, **server.streamed(io.BytesIO(output)))
+        assert False not in loss_and_linearizability_verdicts(
+            server.tape, **server.streaming_arguments(io.BytesIO(output))
+        )
 
 
 @pytest.mark.parametrize("seed", seeds(8))
-def test_a_key_that_disappears_is_found_as_without_streaming(server_for, seed):
+def test_a_lost_key_is_detected_with_and_without_streaming(server_for, seed):
     server = server_for(seed)
     server.run(10)
     server.state.drop(server.rng.choice(sorted(server.state.values)))
     server.read_all()
-    assert False in valid(server.tape)
-    assert False in valid(server.tape, **server.streamed())
-    assert server.tape.recording(**server.streamed()).seen.verified.commands > 0
+    assert False in loss_and_linearizability_verdicts(server.tape)
+    assert False in loss_and_linearizability_verdicts(server.tape, **server.streaming_arguments())
+    assert server.tape.recording(**server.streaming_arguments()).seen.verified.commands > 0
 
 
-def test_a_write_whose_loss_no_reply_shows_is_not_verified(server_for):
+def test_a_write_whose_loss_would_be_invisible_is_not_verified(server_for):
     server = server_for(0)
     server.run(3)
-    server.round({1: ["XGROUP CREATE jobs g $ MKSTREAM", "XGROUP DELCONSUMER jobs g worker"]})
-    verified = server.tape.recording(**server.streamed()).verified_keys
+    server.execute_pipelines(
+        {1: ["XGROUP CREATE jobs g $ MKSTREAM", "XGROUP DELCONSUMER jobs g worker"]}
+    )
+    verified = server.tape.recording(**server.streaming_arguments()).verified_keys
     assert verified
     assert (0, b"jobs") not in verified
 
@@ -147,7 +156,7 @@ def test_a_command_that_may_involve_any_key_keeps_the_whole_history(server_for, 
     server = server_for(0)
     server.run(3)
     server.tape.say(command, b"*0\r\n" if command == "KEYS *" else b":1\r\n")
-    recording = server.tape.recording(**server.streamed())
+    recording = server.tape.recording(**server.streaming_arguments())
     assert recording.seen.verified is None
     assert list(recording.operations) == list(server.tape.recording().operations)
 
@@ -155,10 +164,10 @@ def test_a_command_that_may_involve_any_key_keeps_the_whole_history(server_for, 
 def test_an_unanswered_write_keeps_all_operations_on_its_key(server_for):
     server = server_for(0)
     for _ in range(20):
-        server.round({1: ["INCR a", "INCR b"]})
+        server.execute_pipelines({1: ["INCR a", "INCR b"]})
     server.tape.ask("INCR a", 2)
     server.tape.close(2)
-    operations = list(server.tape.recording(**server.streamed()).operations)
+    operations = list(server.tape.recording(**server.streaming_arguments()).operations)
     keys = [op.value[0] for op in operations if op.type == "invoke"]
     assert keys.count("a") == 21
     assert keys.count("b") < 20
@@ -175,7 +184,7 @@ r.eval("redis.call('SET', 'at', redis.call('TIME')[2])", 0)
 
 @pytest.mark.real
 @pytest.mark.parametrize("target", ["redis", "memorydb"])
-def test_a_real_server_is_observed(tmp_path, monkeypatch, target):
+def test_writes_to_a_real_server_are_verified_while_streaming(tmp_path, monkeypatch, target):
     """The program ends with a script. Streaming can verify the writes only if the script is
     traced."""
     monkeypatch.setattr(traffic, "MIN_STREAMED_COMMANDS", 100)

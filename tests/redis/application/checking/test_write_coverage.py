@@ -20,19 +20,21 @@ from harness.history.operations import History, Op
 from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
 from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application
-from tests.support.claims import overlapping
 from tests.support.exploration import seeds
+from tests.support.history_builders import overlapping
 
 FAILOVER_MS = 10_000
 FAILOVER = (0, Primaries(changes=[(0, "s1", "n1"), (FAILOVER_MS * MS, "s1", "n2")]))
 NO_FAILOVER = (0, Primaries(changes=[(0, "s1", "n1")]))
 READS = {"GET", "HGET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER", "TTL"}
-Sent = tuple[int, str, Any]  # time in ms, command, reply (`...` for no reply)
+TimedCommand = tuple[int, str, Any]  # time in ms, command, reply (`...` for no reply)
 # Checkable writes that the tests add, so that enough writes are checked for a verdict.
-FILLER: list[Sent] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
+FILLER: list[TimedCommand] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
 
 
-def checked(sent: Sequence[Sent], *noted: tuple[int, Any]) -> dict[str, Verdict]:
+def check_commands(
+    sent: Sequence[TimedCommand], *run_events: tuple[int, Any]
+) -> dict[str, Verdict]:
     """Check commands together with events given as (ms, event). Return each property's verdict.
 
     n1 replies to all commands, except to those after `FAILOVER_MS` if the events include
@@ -41,32 +43,32 @@ def checked(sent: Sequence[Sent], *noted: tuple[int, Any]) -> dict[str, Verdict]
     """
     history = History()
     for process, (ms, command, reply) in enumerate(sorted(sent, key=lambda each: each[0])):
-        words = command.split()
-        f = "other" if "." in words[0] else "read" if words[0] in READS else "write"
-        if words[0] == "EVALSHA":
+        arguments = command.split()
+        f = "other" if "." in arguments[0] else "read" if arguments[0] in READS else "write"
+        if arguments[0] == "EVALSHA":
             f = "script"
-        seen = words[1:2] if f == "other" else None if reply is ... else reply
-        node = "n2" if ms > FAILOVER_MS and FAILOVER in noted else "n1"
-        asked = ["g", [words, seen if f == "other" else None, BEGAN_MS + ms, None]]
-        history.append(Op(len(history), ms * MS, "invoke", process, f, asked))
-        done = ["g", [words, seen, BEGAN_MS + ms, BEGAN_MS + ms + 1]]
-        outcome: Any = ("info", asked) if reply is ... else ("ok", done)
+        seen = arguments[1:2] if f == "other" else None if reply is ... else reply
+        node = "n2" if ms > FAILOVER_MS and FAILOVER in run_events else "n1"
+        invoked = ["g", [arguments, seen if f == "other" else None, BEGAN_MS + ms, None]]
+        history.append(Op(len(history), ms * MS, "invoke", process, f, invoked))
+        done = ["g", [arguments, seen, BEGAN_MS + ms, BEGAN_MS + ms + 1]]
+        outcome: Any = ("info", invoked) if reply is ... else ("ok", done)
         history.append(Op(len(history), ms * MS + 1, outcome[0], process, f, outcome[1], node=node))
-    for ms, what in noted:
+    for ms, what in run_events:
         history += events.operations(what, None, len(history), (ms or 40_000) * MS)
     harms = {"kill": ["memory"], "move-slots": ["slots"]}
     recorded = Recorded(history, replace(overlapping([]).record, asked=ResolvedSpec(harms=harms)))
     return {name: each.check(recorded) for name, each in application().claims_of_database().items()}
 
 
-def unchecked(verdict: Verdict) -> list[tuple[str, str, bool, int]]:
+def unchecked_groups(verdict: Verdict) -> list[tuple[str, str, bool, int]]:
     groups = verdict.evidence["unchecked"]
     return sorted((g["command"], g["reason"], g["at_risk"], g["writes"]) for g in groups)
 
 
 def test_one_unchecked_write_at_risk_makes_the_run_unknown() -> None:
     sent = [*FILLER, (9500, "JSON.SET doc $ 1", "OK"), (20_000, "TYPE doc", "none")]
-    verdict = checked(sent, FAILOVER)["judged-keys"]
+    verdict = check_commands(sent, FAILOVER)["judged-keys"]
     assert verdict.valid == UNKNOWN
     assert verdict.why.startswith(
         "a fault may have lost 1 acknowledged write that could not be checked: JSON.SET (1) on the "
@@ -79,61 +81,82 @@ def test_one_unchecked_write_at_risk_makes_the_run_unknown() -> None:
 
 @pytest.mark.parametrize("ms", [100, 15_000])
 def test_an_unchecked_write_that_was_not_at_risk_is_only_listed(ms: int) -> None:
-    verdict = checked([*FILLER, (ms, "JSON.SET doc $ 1", "OK")], FAILOVER)["judged-keys"]
+    verdict = check_commands([*FILLER, (ms, "JSON.SET doc $ 1", "OK")], FAILOVER)["judged-keys"]
     assert verdict.valid is True
     assert "9 of 10 acknowledged writes were checked" in verdict.why
     assert "no fault could have lost the other 1: JSON.SET (1) on the key doc" in verdict.why
 
 
-def test_writes_are_counted_and_not_keys() -> None:
-    settings: list[Sent] = [(i, f"SET s{i} 1", "OK") for i in range(9)]
-    reads: list[Sent] = [(900 + i, f"GET s{i}", "1") for i in range(9)]
-    orders: list[Sent] = [(100 + i, "TS.ADD orders * 1", i) for i in range(10)]
-    verdict = checked([*settings, *orders, *reads], NO_FAILOVER)["judged-keys"]
+def test_coverage_counts_writes_rather_than_keys() -> None:
+    settings: list[TimedCommand] = [(i, f"SET s{i} 1", "OK") for i in range(9)]
+    reads: list[TimedCommand] = [(900 + i, f"GET s{i}", "1") for i in range(9)]
+    orders: list[TimedCommand] = [(100 + i, "TS.ADD orders * 1", i) for i in range(10)]
+    verdict = check_commands([*settings, *orders, *reads], NO_FAILOVER)["judged-keys"]
     assert verdict.valid == UNKNOWN
     assert verdict.why.startswith("10 of 19 acknowledged writes could not be checked: TS.ADD (10)")
 
 
-PUSH, OPAQUE = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")
-HIDDEN = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
+PUSH, UNSUPPORTED_COMMAND = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")
+BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
 
 
 @pytest.mark.parametrize(
     ("sent", "expected"),
     [
-        ([PUSH, OPAQUE], HIDDEN),
-        ([PUSH, (12_000, "LLEN q", 1), OPAQUE], HIDDEN),  # LLEN does not read the whole value
-        ([PUSH, (9600, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN),  # the read precedes the failover
-        ([PUSH, (12_000, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN[:1]),
-        ([PUSH, (12_000, "DEL q", 1), OPAQUE], [("DEL", "M.TRIM", False, 1), HIDDEN[0]]),
-        ([PUSH, OPAQUE, (16_000, "DEL q", 1)], []),
-        ([PUSH, OPAQUE, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)], []),
-        ([PUSH, OPAQUE, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
+        ([PUSH, UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
+        (
+            [PUSH, (12_000, "LLEN q", 1), UNSUPPORTED_COMMAND],
+            BOTH_UNCHECKED,
+        ),  # LLEN does not read the whole value
+        (
+            [PUSH, (9600, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND],
+            BOTH_UNCHECKED,
+        ),  # the read precedes the failover
+        ([PUSH, (12_000, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND], BOTH_UNCHECKED[:1]),
+        (
+            [PUSH, (12_000, "DEL q", 1), UNSUPPORTED_COMMAND],
+            [("DEL", "M.TRIM", False, 1), BOTH_UNCHECKED[0]],
+        ),
+        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "DEL q", 1)], []),
+        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)], []),
+        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
         # the key is known again, but not overwritten
-        ([PUSH, OPAQUE, (16_000, "LLEN q", 0)], HIDDEN),
-        ([PUSH, (9900, "M.TRIM q", ...)], HIDDEN[1:]),  # it gets no reply, but explains the loss
+        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "LLEN q", 0)], BOTH_UNCHECKED),
+        (
+            [PUSH, (9900, "M.TRIM q", ...)],
+            BOTH_UNCHECKED[1:],
+        ),  # it gets no reply, but explains the loss
     ],
 )
-def test_a_later_unknown_command_hides_earlier_writes(sent: list[Sent], expected: Any) -> None:
-    found = checked([*FILLER, *sent, (20_000, "TYPE q", "none")], FAILOVER)
+def test_a_later_unknown_command_hides_earlier_writes(
+    sent: list[TimedCommand], expected: Any
+) -> None:
+    found = check_commands([*FILLER, *sent, (20_000, "TYPE q", "none")], FAILOVER)
     assert found["kept-writes"].valid is True
-    assert unchecked(found["judged-keys"]) == expected
+    assert unchecked_groups(found["judged-keys"]) == expected
 
 
 def test_a_flush_overwrites_every_key() -> None:
     sent = [
         PUSH,
-        OPAQUE,
+        UNSUPPORTED_COMMAND,
         (16_000, "FLUSHDB", "OK"),
         (17_000, "RPUSH q b", 1),
         (18_000, "LLEN q", 1),
     ]
-    assert unchecked(checked(sent, FAILOVER)["judged-keys"]) == []
+    assert unchecked_groups(check_commands(sent, FAILOVER)["judged-keys"]) == []
 
 
 def test_a_read_of_the_value_does_not_check_a_ttl() -> None:
-    sent = [(20, "SET q 1", "OK"), (9500, "EXPIRE q 900", 1), (12_000, "GET q", "1"), OPAQUE]
-    assert ("EXPIRE", "M.TRIM", True, 1) in unchecked(checked(sent, FAILOVER)["judged-keys"])
+    sent = [
+        (20, "SET q 1", "OK"),
+        (9500, "EXPIRE q 900", 1),
+        (12_000, "GET q", "1"),
+        UNSUPPORTED_COMMAND,
+    ]
+    assert ("EXPIRE", "M.TRIM", True, 1) in unchecked_groups(
+        check_commands(sent, FAILOVER)["judged-keys"]
+    )
 
 
 @pytest.mark.parametrize(
@@ -141,8 +164,10 @@ def test_a_read_of_the_value_does_not_check_a_ttl() -> None:
     [([], UNKNOWN), ([(9600, "LLEN q", 1)], UNKNOWN), ([(12_000, "LLEN q", 1)], True),
      ([(12_000, "KEYS *", ["n", "q"])], True)],
 )  # fmt: skip
-def test_a_write_at_risk_needs_a_read_after_the_failover(reads: list[Sent], valid: Any) -> None:
-    assert checked([*FILLER, PUSH, *reads], FAILOVER)["judged-keys"].valid == valid
+def test_a_write_at_risk_needs_a_read_after_the_failover(
+    reads: list[TimedCommand], valid: Any
+) -> None:
+    assert check_commands([*FILLER, PUSH, *reads], FAILOVER)["judged-keys"].valid == valid
 
 
 @pytest.mark.parametrize(
@@ -161,14 +186,14 @@ def test_a_restart_or_a_slot_migration_puts_all_earlier_writes_at_risk(
 ) -> None:
     began, ended = (9000, FaultBegan(fault=fault, did=did)), (11_000, FaultEnded(fault=fault))
     sent = [*FILLER, (100, "JSON.SET doc $ 1", "OK")]
-    assert checked(sent, began, ended, primaries)["judged-keys"].valid == valid
+    assert check_commands(sent, began, ended, primaries)["judged-keys"].valid == valid
 
 
-def test_what_no_check_covers_is_listed() -> None:
+def test_unchecked_features_are_listed() -> None:
     sent = [*FILLER, (20, "JSON.SET doc $ 1", "OK"), (30, "TYPE doc", "ReJSON-RL")]
     sent += [(40, "SADD s a b", 2), (50, "SRANDMEMBER s", "a")]
     seen = TrafficSeen(empty=True, asked={"PUBLISH": 2, "PING": 1})
-    verdict = checked(sent, (0, seen))["judged-keys"]
+    verdict = check_commands(sent, (0, seen))["judged-keys"]
     assert verdict.valid is True
     assert verdict.why.endswith(
         "not checked: the delivery of pub/sub messages; some replies to SRANDMEMBER and TYPE"
@@ -177,7 +202,7 @@ def test_what_no_check_covers_is_listed() -> None:
 
 def test_writes_that_were_verified_while_streaming_count_as_checked() -> None:
     seen = TrafficSeen(empty=True, verified=Verified(commands=900, writes=500, keys=3))
-    verdict = checked([(20, "JSON.SET doc $ 1", "OK")], (0, seen))["judged-keys"]
+    verdict = check_commands([(20, "JSON.SET doc $ 1", "OK")], (0, seen))["judged-keys"]
     assert verdict.valid is True
     assert verdict.why.startswith("500 of 501 acknowledged writes were checked")
 
@@ -199,7 +224,7 @@ def test_every_key_that_a_failover_changed_is_reported_as_lost_or_unchecked(seed
         for state in (served, lossless):
             state[key] = [] if name == "DEL" else [*state[key], str(ms)]
     sent += [(20_000 + ord(key), f"LRANGE {key} 0 -1", value) for key, value in served.items()]
-    found = checked(sent, FAILOVER)
+    found = check_commands(sent, FAILOVER)
     at_risk = [each for each in found["judged-keys"].evidence["unchecked"] if each["at_risk"]]
     lost = found["kept-writes"].evidence.get("lost_commands", [])
     reported = {key for each in [*lost, *at_risk] for key in each["keys"]}

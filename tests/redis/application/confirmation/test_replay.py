@@ -27,7 +27,7 @@ from targets.engine.models.keyspace import Keyspace
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import soak
 from tests.support.fault_plans import LOSSY_FAILOVER
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 APPLICATION = """
 import os, sys, time
@@ -52,7 +52,7 @@ SCRIPTS = {
 }
 
 
-def run(folder: Path, target: str = "redis", *, lossy: bool = False) -> Results:
+def run_application(folder: Path, target: str = "redis", *, lossy: bool = False) -> Results:
     spec = Spec(
         target=target,
         nodes=2 if lossy else 1,
@@ -70,19 +70,19 @@ def stored_outcomes(folder: Path) -> set[str]:
 @pytest.fixture
 def wrong_model(monkeypatch: pytest.MonkeyPatch) -> None:
     """Patch the model so that it disagrees with the server about STRLEN by one."""
-    shown = Keyspace.shown
+    shown = Keyspace.to_history_reply
 
     def off_by_one(self: Keyspace, words: Any, reply: Any) -> Any:
         return shown(self, words, reply + 1 if words[0] == "STRLEN" else reply)
 
-    monkeypatch.setattr(Keyspace, "shown", off_by_one)
+    monkeypatch.setattr(Keyspace, "to_history_reply", off_by_one)
 
 
 @pytest.mark.real
 @pytest.mark.usefixtures("wrong_model")
 @pytest.mark.parametrize("target", ["redis", soak("memorydb")])
 def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
-    results = run(tmp_path / "run", target)
+    results = run_application(tmp_path / "run", target)
     assert results.valid == "unknown"
     assert not results.violations
     assert "model of the server is wrong about 1 reply: STRLEN" in results.why
@@ -93,7 +93,7 @@ def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
 @pytest.mark.real
 @pytest.mark.usefixtures("wrong_model")
 def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path: Path) -> None:
-    results = run(tmp_path / "run", lossy=True)
+    results = run_application(tmp_path / "run", lossy=True)
     for each in (results, pipeline.recheck_run(Run(tmp_path / "run")).results):
         assert each.claims["kept-writes"].valid is False
         assert each.claims["kept-writes"].evidence["confirmation"] == "confirmed"
@@ -116,7 +116,7 @@ def test_a_replay_needs_one_local_binary(given: dict[str, Any]) -> None:
     assert reason_to_skip_confirmation(Spec(**given)) is not None
 
 
-def operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> AppOperation:
+def app_operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> AppOperation:
     """Return an operation that was recorded `index` seconds after the first one."""
     words = tuple(words.split()) if isinstance(words, str) else words
     value = words, reply, index * 1000, index * 1000 + 1
@@ -133,15 +133,15 @@ def port(tmp_path: Path):
 
 @pytest.fixture
 def server(port: int):
-    made = FreshServer(
+    fresh = FreshServer(
         lambda: open_authenticated_socket(("127.0.0.1", port), Credentials()),
         RecordedCommands.of("Redis 7.0.15"),
         TrafficSeen(scripts=SCRIPTS),
         deadline=float("inf"),
     )
-    made.begin([])
-    yield made
-    made.close()
+    fresh.begin([])
+    yield fresh
+    fresh.close()
 
 
 @pytest.mark.real
@@ -161,8 +161,10 @@ def server(port: int):
     ],
     ids=str,
 )
-def test_only_a_deterministic_difference_confirms(server: FreshServer, steps, outcome) -> None:
-    operations = [operation(index, *step) for index, step in enumerate(steps)]
+def test_only_a_deterministic_difference_confirms_a_violation(
+    server: FreshServer, steps, outcome
+) -> None:
+    operations = [app_operation(index, *step) for index, step in enumerate(steps)]
     comparison = ReplayComparison(RecordedCommands.of("Redis 7.0.15"), server, operations)
     assert [reply.outcome for reply in comparison.replies({len(steps) - 1})] == [outcome]
 
@@ -172,8 +174,11 @@ def test_only_a_deterministic_difference_confirms(server: FreshServer, steps, ou
     ("call", "reply", "outcome"),
     [("EVALSHA default#1 1 k", 1, "inconclusive"), ("FCALL get#2 1 k", None, "confirmed")],
 )
-def test_a_script_that_saw_a_loss_is_no_model_defect(server, call, reply, outcome) -> None:
-    operations = [operation(0, "write", "SET k v", "OK"), operation(1, "script", call, reply)]
+def test_a_script_that_observed_a_loss_is_not_a_model_defect(server, call, reply, outcome) -> None:
+    operations = [
+        app_operation(0, "write", "SET k v", "OK"),
+        app_operation(1, "script", call, reply),
+    ]
     model = RecordedCommands.of("Redis 7.0.15")
     model.learn(without_traces(SCRIPTS))
     assert [each.outcome for each in ReplayComparison(model, server, operations).replies({1})] == [
@@ -184,9 +189,9 @@ def test_a_script_that_saw_a_loss_is_no_model_defect(server, call, reply, outcom
 @pytest.mark.real
 def test_a_watch_is_replayed(server: FreshServer) -> None:
     operations = [
-        operation(0, "read", "WATCH 1 k", "OK"),
-        operation(1, "write", "SET k v", "OK"),
-        operation(2, "exec", ("EXEC", ("1",), (("GET", "k"),)), ("v",)),
+        app_operation(0, "read", "WATCH 1 k", "OK"),
+        app_operation(1, "write", "SET k v", "OK"),
+        app_operation(2, "exec", ("EXEC", ("1",), (("GET", "k"),)), ("v",)),
     ]
     (reply,) = ReplayComparison(RecordedCommands.of("Redis 7.0.15"), server, operations).replies(
         {2}
@@ -198,8 +203,8 @@ def test_a_watch_is_replayed(server: FreshServer) -> None:
 def test_administrative_commands_and_migrate_are_never_sent(server: FreshServer) -> None:
     others = "SHUTDOWN", "NEW k", "MOVE k 1", "COPY k l DB 1", "FUNCTION FLUSH", "FCALL f#9 1 k"
     for text in ("migrate h 1 k 0 1", "CONFIG SET dir k", "REPLICAOF h 1", *others):
-        alone = operation(0, "write", text, "OK")
+        alone = app_operation(0, "write", text, "OK")
         inside = replace(alone, f="exec", value=(("EXEC", (), (("GET", "k"), alone.value[0])),))
         assert not server.can_send(alone)
         assert not server.can_send(inside)
-    assert server.send(operation(0, "script", "EVALSHA config 0", None)) == 0
+    assert server.send(app_operation(0, "script", "EVALSHA config 0", None)) == 0

@@ -18,7 +18,7 @@ from pathlib import Path
 from harness.errors import HarnessError
 from tests.redis.application.programs.runner import check_program, has_failover
 
-MIN_VALID = 0.95
+MIN_VALID_FRACTION = 0.95
 
 
 def main() -> int:
@@ -53,7 +53,7 @@ def main() -> int:
     else:
         root.rmdir()
     failed = counts["invalid"] or counts["error"]
-    return int(bool(failed) or counts["valid"] < MIN_VALID * options.programs)
+    return int(bool(failed) or counts["valid"] < MIN_VALID_FRACTION * options.programs)
 
 
 if __name__ == "__main__":

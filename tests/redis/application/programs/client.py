@@ -19,7 +19,7 @@ from typing import IO, Any, Final
 from tests.redis.application.programs.generator import Connection, Pipeline, generate
 
 TIMEOUT_S: Final = 20.0
-_TIME: Final = re.compile(r"<(m?s)\+(-?\d+)>")
+_TIME_PLACEHOLDER: Final = re.compile(r"<(m?s)\+(-?\d+)>")
 
 
 class Error(str):
@@ -85,22 +85,26 @@ class Client:
 
     def _exchange(self, pipeline: Pipeline) -> list[Any]:
         for command in pipeline:
-            words = [_filled(word).encode("latin-1") for word in command]
-            self._stream.write(b"*%d\r\n" % len(words))
-            self._stream.writelines(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+            arguments = [_fill_placeholder(argument).encode("latin-1") for argument in command]
+            self._stream.write(b"*%d\r\n" % len(arguments))
+            self._stream.writelines(
+                b"$%d\r\n%b\r\n" % (len(argument), argument) for argument in arguments
+            )
         self._stream.flush()
         return [read_reply(self._stream) for _ in pipeline]
 
 
-def _filled(word: str) -> str:
+def _fill_placeholder(argument: str) -> str:
     """Replace a time or `<dump>` placeholder with its current value. Other arguments are kept."""
-    if match := _TIME.fullmatch(word):
+    if match := _TIME_PLACEHOLDER.fullmatch(argument):
         ms = time.time_ns() // 1_000_000 + int(match[2])
         return str(ms if match[1] == "ms" else ms // 1000)
-    return Client.dump if word == "<dump>" else word
+    return Client.dump if argument == "<dump>" else argument
 
 
-def _run(address: tuple[str, int], number: int, connection: Connection, seconds: float) -> int:
+def _send_pipelines(
+    address: tuple[str, int], number: int, connection: Connection, seconds: float
+) -> int:
     """Send a connection's pipelines; return the number of replies that are not errors."""
     client, succeeded = Client(address, connection.protocol), 0
     for pipeline in connection.pipelines:
@@ -119,10 +123,10 @@ def main(seed: int, seconds: float) -> None:
     (docs,) = client.send([["COMMAND", "DOCS"]])
     client.close()
     program = generate(docs, seed)
-    _run(address, 0, Connection(2, [program.setup]), 0)
+    _send_pipelines(address, 0, Connection(2, [program.setup]), 0)
     with ThreadPoolExecutor(len(program.connections)) as pool:
         running = [
-            pool.submit(_run, address, number, connection, seconds)
+            pool.submit(_send_pipelines, address, number, connection, seconds)
             for number, connection in enumerate(program.connections, 1)
         ]
     total = sum(len(pipeline) for each in program.connections for pipeline in each.pipelines)

@@ -25,21 +25,21 @@ KEYS_PER_TYPE: Final = 3
 MEMBERS: Final = ("a", "b", "c", "d", "1", "2")
 VALUES: Final = (*MEMBERS, "10", "-7", "3.5", "", "two words", "\xff\x00\r\n", "long " * 30)
 # An allowlist, so that a newer server's administrative commands are never generated.
-_GROUPS: Final = frozenset({*TYPES, "generic", "scripting"})
-_OTHERS: Final = frozenset(
+_ALLOWED_GROUPS: Final = frozenset({*TYPES, "generic", "scripting"})
+_ALLOWED_SERVER_COMMANDS: Final = frozenset(
     {"DBSIZE", "ECHO", "FLUSHALL", "FLUSHDB", "PING", "PUBLISH", "SELECT", "SWAPDB", "TIME"}
 )
 _EXCLUDED: Final = frozenset(
     {"MIGRATE", "PFDEBUG", "PFSELFTEST", "SCRIPT DEBUG", "SCRIPT KILL", "FUNCTION KILL"}
 )
-_ADDRESSES: Final = frozenset({"host", "port", "path", "filename"})
-_COUNTS: Final = frozenset({"numkeys", "numfields", "numids"})
-_SMALL: Final = ("0", "1", "1", "2", "3", "5")
+_ADDRESS_ARGUMENTS: Final = frozenset({"host", "port", "path", "filename"})
+_COUNT_ARGUMENTS: Final = frozenset({"numkeys", "numfields", "numids"})
+_SMALL_INTEGERS: Final = ("0", "1", "1", "2", "3", "5")
 _INDEXES: Final = ("0", "0", "1", "2", "4", "-1", "-1", "-2", "100")
 _SCORES: Final = ("0", "1", "2", "3", "-1", "2.5", "0.1", "1e3")
 _IDS: Final = ("1-0", "2-0", "3-0", "4-0", "5", "0")
 _DURATIONS_MS: Final = (20, 100_000, 200_000, 300_000, 400_000)
-_BY_NAME: Final[Mapping[str, Sequence[str]]] = {
+_VALUES_BY_ARGUMENT_NAME: Final[Mapping[str, Sequence[str]]] = {
     name: values
     for names, values in {
         "field member member1 member2 element pivot pid iid": MEMBERS,
@@ -50,7 +50,7 @@ _BY_NAME: Final[Mapping[str, Sequence[str]]] = {
         "cursor numlocal": ("0",),
         "id last-id lastid max-deleted-id max_deleted_entry_id stream-id": _IDS,
         "min-idle-time": ("0", "0", "0", "5", "100000"),
-        "threshold": _SMALL,
+        "threshold": _SMALL_INTEGERS,
         "seconds": ("1", "100", "200", "300"),
         "milliseconds": tuple(map(str, _DURATIONS_MS)),
         "ttl": ("0", "100000"),
@@ -81,18 +81,18 @@ def key_name(kind: str, number: int) -> str:
     return f"{{p}}{kind}:{number}"
 
 
-def usable(docs: Mapping[str, Doc]) -> dict[str, Doc]:
+def allowed_commands(docs: Mapping[str, Doc]) -> dict[str, Doc]:
     """Return the docs of the commands and subcommands that programs may send, by upper-case
     name."""
     found = {}
     for parent, parent_doc in docs.items():
         for full_name, doc in (parent_doc.get("subcommands") or {parent: parent_doc}).items():
             name = full_name.upper().replace("|", " ")
-            allowed = name in _OTHERS or doc.get("group") in _GROUPS
+            allowed = name in _ALLOWED_SERVER_COMMANDS or doc.get("group") in _ALLOWED_GROUPS
             if doc.get("group") == "module":  # only vector sets, which are part of Redis 8
                 allowed = doc.get("module") == "vectorset"
             internal = "syscmd" in doc.get("doc_flags", ())
-            addresses = _ADDRESSES.intersection(_argument_names(doc))
+            addresses = _ADDRESS_ARGUMENTS.intersection(_argument_names(doc))
             if allowed and not (name in _EXCLUDED or internal or addresses):
                 found[name] = doc
     return dict(sorted(found.items()))
@@ -104,7 +104,7 @@ def _argument_names(doc: Doc) -> Iterator[str]:
         yield from _argument_names(argument)
 
 
-class Commands:
+class CommandGenerator:
     """Generates random commands on the keys of the given data types.
 
     Attributes:
@@ -126,17 +126,17 @@ class Commands:
         # and weights or IDs match their keys or streams.
         self._repeats = rng.choice((1, 1, 2, 3))
         if name in ("VADD", "VSIM"):  # their documented syntax cannot express a vector
-            return [name, self._key(), *self._with_vector(doc["arguments"][1:])]
-        return [*name.split(), *self._sequence(doc.get("arguments", ()))]
+            return [name, self._random_key(), *self._vector_arguments(doc["arguments"][1:])]
+        return [*name.split(), *self._generate_arguments(doc.get("arguments", ()))]
 
-    def _with_vector(self, arguments: Sequence[Doc]) -> Iterator[str]:
+    def _vector_arguments(self, arguments: Sequence[Doc]) -> Iterator[str]:
         """Yield the arguments of VADD or VSIM.
 
         The first two required arguments describe the vector.
         """
         first = next(i for i, each in enumerate(arguments) if each["type"] == "oneof")
         if first and self._rng.random() < 0.1:
-            yield from self._argument(arguments[0])
+            yield from self._generate_argument(arguments[0])
         notation = self._rng.choice(arguments[first]["arguments"])["token"]
         vector = self._rng.sample(_SCORES, 2)
         yield notation
@@ -145,48 +145,48 @@ class Commands:
             "FP32": [struct.pack("<2f", *map(float, vector)).decode("latin-1")],
             "VALUES": ["2", *vector],
         }[notation]
-        yield from self._sequence(arguments[first + 2 :])
+        yield from self._generate_arguments(arguments[first + 2 :])
 
-    def _sequence(self, arguments: Sequence[Doc]) -> Iterator[str]:
+    def _generate_arguments(self, arguments: Sequence[Doc]) -> Iterator[str]:
         optional = sum("optional" in each.get("flags", ()) for each in arguments)
         for argument in arguments:
             is_optional = "optional" in argument.get("flags", ())
             # Include about 1.5 optional arguments on average, however many the command has.
             if not is_optional or self._rng.random() < min(0.5, 1.5 / optional):
-                yield from self._argument(argument)
+                yield from self._generate_argument(argument)
 
-    def _argument(self, argument: Doc) -> Iterator[str]:
+    def _generate_argument(self, argument: Doc) -> Iterator[str]:
         flags, token, kind = argument.get("flags", ()), argument.get("token"), argument["type"]
         for repeat in range(self._repeats if "multiple" in flags else 1):
             if token is not None and (repeat == 0 or "multiple_token" in flags):
                 yield token
             if kind == "oneof":
-                yield from self._argument(self._rng.choice(argument["arguments"]))
+                yield from self._generate_argument(self._rng.choice(argument["arguments"]))
             elif kind == "block":
-                yield from self._sequence(argument["arguments"])
+                yield from self._generate_arguments(argument["arguments"])
             elif kind == "key":
-                yield self._key()
+                yield self._random_key()
             elif kind != "pure-token":
-                yield self._value(argument["name"].lower(), kind, token)
+                yield self._random_value(argument["name"].lower(), kind, token)
 
-    def _key(self) -> str:
+    def _random_key(self) -> str:
         rng = self._rng
         # Occasionally use a key of another type, or key 0, which the setup does not create.
         typed = self._group in TYPES and rng.random() < 0.97
         kind = self._group if typed else rng.choice(self._types)
         return key_name(kind, rng.randint(1, KEYS_PER_TYPE) if rng.random() < 0.93 else 0)
 
-    def _value(self, name: str, kind: str, token: str | None) -> str:
-        if name in _COUNTS:
+    def _random_value(self, name: str, kind: str, token: str | None) -> str:
+        if name in _COUNT_ARGUMENTS:
             return str(self._repeats)
         if name == "timeout" or token == "BLOCK":  # never 0, which blocks forever
             return "0.01" if kind == "double" else "10"
         if self._name == "XADD" and name == "id":
             self._last_id += 1
             return f"{self._last_id}-{self._rng.choice('0*')}"
-        return self._rng.choice(self._pool(name, kind, token))
+        return self._rng.choice(self._value_pool(name, kind, token))
 
-    def _pool(self, name: str, kind: str, token: str | None) -> Sequence[str]:
+    def _value_pool(self, name: str, kind: str, token: str | None) -> Sequence[str]:
         command, is_lower = self._name, name in ("min", "start")
         if name in self.pools:
             return self.pools[name]
@@ -203,13 +203,13 @@ class Commands:
         if command in ("SETBIT", "SELECT") and name != "offset":
             return ("0", "0", "1")
         if command.startswith("SORT") and token in ("BY", "GET"):
-            return _BY_NAME["by-pattern"]
+            return _VALUES_BY_ARGUMENT_NAME["by-pattern"]
         if name == "count" and ("RAND" in command or command == "LREM"):
             return _INDEXES
         if self._group == "array" and name in ("start", "end", "index"):
-            return _SMALL
-        if name in _BY_NAME:
-            return _BY_NAME[name]
+            return _SMALL_INTEGERS
+        if name in _VALUES_BY_ARGUMENT_NAME:
+            return _VALUES_BY_ARGUMENT_NAME[name]
         if name == "increment":
             return _SCORES if kind == "double" else _INDEXES
-        return {"integer": _SMALL, "double": _SCORES}.get(kind, VALUES)
+        return {"integer": _SMALL_INTEGERS, "double": _SCORES}.get(kind, VALUES)

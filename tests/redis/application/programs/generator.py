@@ -15,16 +15,16 @@ from tests.redis.application.programs.commands import (
     KEYS_PER_TYPE,
     TYPES,
     Command,
-    Commands,
+    CommandGenerator,
     Doc,
+    allowed_commands,
     key_name,
-    usable,
 )
 
 Pipeline = list[Command]
-STEPS: Final = 120  # across all connections
+PIPELINES_PER_PROGRAM: Final = 120  # across all connections
 # The commands that create a key of each type. `@` stands for the key.
-_INITIAL: Final = {
+_INITIAL_COMMANDS: Final = {
     "string": ("SET @ 10",),
     "bitmap": ("SET @ foobar",),
     "hyperloglog": ("PFADD @ a b",),
@@ -42,7 +42,7 @@ _INITIAL: Final = {
     "module": ("VADD @ VALUES 2 1 0 a", "VADD @ VALUES 2 0 1 b"),
 }
 # Bodies of stored scripts and functions, which take any keys and arguments.
-_STORED: Final = (
+_STORED_SCRIPTS: Final = (
     "return redis.call('TYPE', KEYS[1])",
     "return redis.call('EXISTS', unpack(KEYS))",
     "return redis.call('SET', KEYS[1], ARGV[1] or 'none')",
@@ -50,7 +50,7 @@ _STORED: Final = (
     "return redis.call('INCRBYFLOAT', '{p}undeclared', #KEYS / 3)",
 )
 # Ends of generated scripts; `r` holds the replies of the script's commands.
-_ENDINGS: Final = (
+_SCRIPT_ENDINGS: Final = (
     "return r",
     "return r[1]",
     "return r[#r]",
@@ -77,15 +77,15 @@ class Program(NamedTuple):
 
 def generate(docs: Mapping[str, Doc], seed: int) -> Program:
     """Return the program of a seed, given the reply to COMMAND DOCS."""
-    return _Generator(usable(docs), random.Random(seed)).program()
+    return _ProgramGenerator(allowed_commands(docs), random.Random(seed)).program()
 
 
-class _Generator:
+class _ProgramGenerator:
     def __init__(self, docs: Mapping[str, Doc], rng: random.Random) -> None:
         self._docs, self._rng = docs, rng
         groups = {doc["group"] for doc in docs.values()}
         self._types = rng.sample([kind for kind in TYPES if kind in groups], 3)
-        self._commands = Commands(docs, self._types, rng)
+        self._commands = CommandGenerator(docs, self._types, rng)
         self._typed = [name for name, doc in docs.items() if doc["group"] in self._types]
         self._generic = [name for name, doc in docs.items() if doc["group"] == "generic"]
         self._scripting = [name for name, doc in docs.items() if doc["group"] == "scripting"]
@@ -93,61 +93,68 @@ class _Generator:
         self._others = [name for name in self._others if docs[name]["group"] not in TYPES]
 
     def program(self) -> Program:
-        rng, setup = self._rng, list(self._setup())
+        rng, setup = self._rng, list(self._setup_commands())
         count = rng.choice((1, 2, 3, 4))
         return Program(
             setup,
             [
-                Connection(rng.choice((2, 3)), [self._pipeline() for _ in range(STEPS // count)])
+                Connection(
+                    rng.choice((2, 3)),
+                    [self._random_pipeline() for _ in range(PIPELINES_PER_PROGRAM // count)],
+                )
                 for _ in range(count)
             ],
         )
 
-    def _setup(self) -> Iterator[Command]:
+    def _setup_commands(self) -> Iterator[Command]:
         for kind in self._types:
             for number in range(1, KEYS_PER_TYPE + 1):
-                yield from self._initial(kind, number)
+                yield from self._initial_commands(kind, number)
         yield ["DUMP", key_name(self._types[0], 1)]
         functions = [
             f"redis.register_function{{function_name='f{number}', "
             f"callback=function(KEYS, ARGV) {body} end, "
             f"flags={{{repr('no-writes') if number < 2 else ''}}}}}"
-            for number, body in enumerate(_STORED)
+            for number, body in enumerate(_STORED_SCRIPTS)
         ]
         library = "\n".join(["#!lua name=generated", *functions])
         self._commands.pools = {
-            "script": _STORED,
-            "sha1": [hashlib.sha1(body.encode()).hexdigest() for body in _STORED],
-            "function": [f"f{number}" for number in range(len(_STORED))],
+            "script": _STORED_SCRIPTS,
+            "sha1": [hashlib.sha1(body.encode()).hexdigest() for body in _STORED_SCRIPTS],
+            "function": [f"f{number}" for number in range(len(_STORED_SCRIPTS))],
             "function-code": [library],
         }
-        yield from (["SCRIPT", "LOAD", body] for body in _STORED)
+        yield from (["SCRIPT", "LOAD", body] for body in _STORED_SCRIPTS)
         if "FUNCTION LOAD" in self._docs:
             yield ["FUNCTION", "LOAD", library]
 
-    def _initial(self, kind: str, number: int) -> Pipeline:
-        return [line.replace("@", key_name(kind, number)).split() for line in _INITIAL[kind]]
+    def _initial_commands(self, kind: str, number: int) -> Pipeline:
+        return [
+            line.replace("@", key_name(kind, number)).split() for line in _INITIAL_COMMANDS[kind]
+        ]
 
-    def _pipeline(self) -> Pipeline:
+    def _random_pipeline(self) -> Pipeline:
         rng = self._rng
         shape = rng.choices(("single", "pipeline", "transaction", "refill"), (55, 25, 15, 5))[0]
         if shape == "refill":  # recreate a key, because pops and deletions drain the data
             kind, number = rng.choice(self._types), rng.randint(1, KEYS_PER_TYPE)
-            return [["DEL", key_name(kind, number)], *self._initial(kind, number)]
-        commands = [self._command() for _ in range(1 if shape == "single" else rng.randint(2, 5))]
+            return [["DEL", key_name(kind, number)], *self._initial_commands(kind, number)]
+        commands = [
+            self._random_command() for _ in range(1 if shape == "single" else rng.randint(2, 5))
+        ]
         if shape != "transaction":
             return commands
         watched = key_name(rng.choice(self._types), rng.randint(1, KEYS_PER_TYPE))
         before = [["WATCH", watched], self._data_command()] if rng.random() < 0.4 else []
         return [*before, ["MULTI"], *commands, ["EXEC" if rng.random() < 0.9 else "DISCARD"]]
 
-    def _command(self) -> Command:
+    def _random_command(self) -> Command:
         rng = self._rng
         kind = rng.choices(("data", "script", "call", "scripting", "other"), (85, 7, 5, 1.5, 1.5))
         if kind == ["data"]:
             return self._data_command()
         if kind == ["script"]:
-            return self._script()
+            return self._random_script()
         calls = [name for name in self._scripting if " " not in name]
         names = {"call": calls, "scripting": self._scripting, "other": self._others}[kind[0]]
         command = self._commands.generate(rng.choice(names))
@@ -161,20 +168,22 @@ class _Generator:
         names = self._typed if self._rng.random() < 0.8 else self._generic
         return self._commands.generate(self._rng.choice(names))
 
-    def _script(self) -> Command:
+    def _random_script(self) -> Command:
         """Return an EVAL of a new script that executes generated commands."""
         rng = self._rng
         keys: list[str] = []
         arguments: list[str] = []
         calls = []
         for _ in range(rng.randint(1, 3)):
-            name, *words = self._data_command()
+            name, *command_arguments = self._data_command()
             expressions = [repr(name)]
-            for word in words:
-                table, values = ("KEYS", keys) if word.startswith("{p}") else ("ARGV", arguments)
-                values.append(word)
+            for argument in command_arguments:
+                table, values = (
+                    ("KEYS", keys) if argument.startswith("{p}") else ("ARGV", arguments)
+                )
+                values.append(argument)
                 expressions.append(f"{table}[{len(values)}]")
             calls.append(f"redis.{rng.choice(('call', 'pcall'))}({', '.join(expressions)})")
-        body = f"local r = {{{', '.join(calls)}}} {rng.choice(_ENDINGS)}"
+        body = f"local r = {{{', '.join(calls)}}} {rng.choice(_SCRIPT_ENDINGS)}"
         resp3 = "redis.setresp(3) " if rng.random() < 0.1 else ""
         return ["EVAL", resp3 + body, str(len(keys)), *keys, *arguments]

@@ -14,7 +14,7 @@ from harness.spec import Spec
 
 ROOT: Final = Path(__file__).parents[4]
 FAILOVER_AT_S: Final = 0.3
-WITH_FAILOVER_S: Final = 1.5  # a program with a failover is spread over this time
+FAILOVER_PROGRAM_DURATION_S: Final = 1.5  # a program with a failover is spread over this time
 
 
 def has_failover(seed: int) -> bool:
@@ -24,7 +24,7 @@ def has_failover(seed: int) -> bool:
 def check_program(target: str, binary: str | None, seed: int, folder: Path) -> Results:
     """Run and check the program of a seed. Every third seed has a lossless failover."""
     failover = has_failover(seed)
-    seconds = WITH_FAILOVER_S if failover else 0
+    seconds = FAILOVER_PROGRAM_DURATION_S if failover else 0
     command = [sys.executable, "-S", "-m", f"{__package__}.client", str(seed), str(seconds)]
     spec = Spec(
         target=target,

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from tests.redis.application.programs.client import Client
-from tests.redis.application.programs.commands import TYPES, Commands, usable
+from tests.redis.application.programs.commands import TYPES, CommandGenerator, allowed_commands
 from tests.redis.application.programs.generator import generate
 from tests.redis.application.programs.runner import check_program
 from tests.support.exploration import seeds, soak
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 pytestmark = pytest.mark.real
 
@@ -29,25 +29,25 @@ def described(tmp_path_factory: pytest.TempPathFactory) -> tuple[Any, Any]:
     return docs, administrative
 
 
-def tokens(doc: Any) -> Iterator[str]:
+def documented_tokens(doc: Any) -> Iterator[str]:
     for argument in doc.get("arguments", ()):
         yield from [argument["token"]] if "token" in argument else []
-        yield from tokens(argument)
+        yield from documented_tokens(argument)
 
 
 def test_no_command_is_administrative_or_names_a_host(described) -> None:
     docs, administrative = described
     forbidden = {"MIGRATE", *(name.upper().replace("|", " ") for name in administrative)}
     assert "CONFIG SET" in forbidden
-    assert forbidden.isdisjoint(usable(docs))
+    assert forbidden.isdisjoint(allowed_commands(docs))
 
 
 def test_every_documented_option_is_generated(described) -> None:
-    docs = usable(described[0])
-    commands = Commands(docs, TYPES, random.Random(0))
+    docs = allowed_commands(described[0])
+    commands = CommandGenerator(docs, TYPES, random.Random(0))
     for name, doc in docs.items():
         generated = {word for _ in range(200) for word in commands.generate(name)}
-        assert set(tokens(doc)) <= generated, name
+        assert set(documented_tokens(doc)) <= generated, name
 
 
 def test_a_seed_determines_the_program(described) -> None:

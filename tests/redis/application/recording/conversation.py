@@ -23,7 +23,7 @@ class Tape:
         self.path = path
         self.step = step
         self.time = 0
-        self._replies = {}
+        self._reply_counts = {}
 
     def add(self, kind, connection, data=b""):
         """Advance the time by one step and append a frame."""
@@ -36,18 +36,19 @@ class Tape:
 
     def ask(self, line, connection=1):
         """Record a request, given as a list of arguments or as a space-separated string."""
-        words = line if isinstance(line, list) else line.split(" ")
-        words = [w if isinstance(w, bytes) else w.encode() for w in words]
-        self.add(frames.REQUEST, connection, pack(words))
+        arguments = line if isinstance(line, list) else line.split(" ")
+        arguments = [w if isinstance(w, bytes) else w.encode() for w in arguments]
+        self.add(frames.REQUEST, connection, pack(arguments))
 
     def tell(self, reply, connection=1, *, heard=True):
         """Record a reply from the server and, if `heard`, its delivery to the application."""
         self.add(frames.REPLY, connection, reply)
-        self._replies[connection] = self._replies.get(connection, 0) + 1
+        self._reply_counts[connection] = self._reply_counts.get(connection, 0) + 1
         if heard:
             with self.path.open("ab") as file:
                 frames.write(
-                    file, frames.delivery_frame(connection, self.time, self._replies[connection])
+                    file,
+                    frames.delivery_frame(connection, self.time, self._reply_counts[connection]),
                 )
 
     def say(self, line, reply=b"+OK\r\n", connection=1):
@@ -58,10 +59,10 @@ class Tape:
     def close(self, connection=1, by=frames.BY_APPLICATION):
         self.add(frames.CLOSED, connection, by)
 
-    def recording(self, server=None, **given):
+    def recording(self, server=None, **options):
         """Convert the frames written so far to a `Recording` with history operations."""
         server = server or RecordedCommands()
-        return operations(self.path, since=lambda time: time, ahead_ms=0, server=server, **given)
+        return operations(self.path, since=lambda time: time, ahead_ms=0, server=server, **options)
 
     def pairs(self):
         """Return (type, f, key group, arguments, reply) per operation, in invocation order."""
@@ -71,8 +72,8 @@ class Tape:
         assert ops == sorted(ops, key=lambda op: op.time)
         found = []
         for p in History(ops).pairs():
-            group, (words, reply, *_) = p.done.value
-            found.append((p.type, p.invoke.f, group, words, reply))
+            group, (arguments, reply, *_) = p.done.value
+            found.append((p.type, p.invoke.f, group, arguments, reply))
         return found
 
 

@@ -26,17 +26,17 @@ class Relay:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
         self._sockets = []
-        self._threads = [threading.Thread(target=self._accept)]
+        self._threads = [threading.Thread(target=self._accept_connections)]
         self._threads[0].start()
 
     def __enter__(self):
         return self
 
-    def __exit__(self, kind, *_):
+    def __exit__(self, exception_type, *_):
         """Wait until all connections are closed. After an exception, close them first."""
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
-        for each in self._sockets if kind is not None else ():
+        for each in self._sockets if exception_type is not None else ():
             with contextlib.suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
         for thread in self._threads:
@@ -45,11 +45,11 @@ class Relay:
             each.close()
         self._file.close()
 
-    def _write(self, kind, connection, data):
+    def _write_frame(self, kind, connection, data):
         with self._lock:
             frames.write(self._file, Frame(kind, connection, time.monotonic_ns(), data))
 
-    def _accept(self):
+    def _accept_connections(self):
         number = 0
         while True:
             try:
@@ -59,45 +59,47 @@ class Relay:
             number += 1
             server = socket.create_connection(("127.0.0.1", self._server_port))
             self._sockets += client, server
-            self._write(frames.OPENED, number, b"n1")
-            for forward in (self._requests, self._replies):
+            self._write_frame(frames.OPENED, number, b"n1")
+            for forward in (self._forward_requests, self._forward_replies):
                 self._threads.append(
                     threading.Thread(target=forward, args=(number, client, server))
                 )
                 self._threads[-1].start()
 
-    def _requests(self, number, client, server):
+    def _forward_requests(self, number, client, server):
         parser = RequestParser()
-        while data := _received(client):
-            for words in parser.feed(data):
-                self._write(frames.REQUEST, number, pack(words))
+        while data := _receive_chunk(client):
+            for arguments in parser.feed(data):
+                self._write_frame(frames.REQUEST, number, pack(arguments))
             server.sendall(data)
-        self._write(frames.CLOSED, number, frames.BY_APPLICATION)
+        self._write_frame(frames.CLOSED, number, frames.BY_APPLICATION)
         with contextlib.suppress(OSError):
             server.shutdown(socket.SHUT_RDWR)
 
-    def _replies(self, number, client, server):
-        left, heard = b"", 0
-        while data := _received(server):
-            left += data
-            while (end := _end(left, 0)) is not None:
-                self._write(frames.REPLY, number, left[:end])
-                left, heard = left[end:], heard + 1
+    def _forward_replies(self, number, client, server):
+        buffer, reply_count = b"", 0
+        while data := _receive_chunk(server):
+            buffer += data
+            while (end := _find_reply_end(buffer, 0)) is not None:
+                self._write_frame(frames.REPLY, number, buffer[:end])
+                buffer, reply_count = buffer[end:], reply_count + 1
             client.sendall(data)
             with self._lock:
-                frames.write(self._file, frames.delivery_frame(number, time.monotonic_ns(), heard))
+                frames.write(
+                    self._file, frames.delivery_frame(number, time.monotonic_ns(), reply_count)
+                )
         with contextlib.suppress(OSError):
             client.shutdown(socket.SHUT_RDWR)
 
 
-def _received(connection):
+def _receive_chunk(connection):
     try:
         return connection.recv(1 << 16)
     except OSError:
         return b""
 
 
-def _end(data, at):
+def _find_reply_end(data, at):
     """Return the end offset of the RESP reply at offset `at`, or None if it is incomplete."""
     line = data.find(b"\r\n", at)
     if line < 0:
@@ -108,7 +110,7 @@ def _end(data, at):
         return end if end <= len(data) else None
     if kind in b"*~>%":
         for _ in range(int(head) * (2 if kind == b"%" else 1)):
-            at = _end(data, at)
+            at = _find_reply_end(data, at)
             if at is None:
                 return None
     return at

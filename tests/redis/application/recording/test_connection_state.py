@@ -11,9 +11,9 @@ from harness.redis.application.recording.sessions import Session, Watch
 from harness.redis.resp import decode, pack
 from harness.topology import slot_of
 from tests.redis.application.recording.conversation import bulk
-from tests.redis.application.recording.relay import _end
+from tests.redis.application.recording.relay import _find_reply_end
 from tests.support.exploration import amount, random_for
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 
 OK, QUEUED, ONE = b"+OK\r\n", b"+QUEUED\r\n", b":1\r\n"
 NO_DATABASE = b"-ERR DB index is out of range\r\n"
@@ -21,13 +21,13 @@ MESSAGE = pack([b"message", b"c", b"m"])
 MOVED = b"-MOVED %d 127.0.0.1:1\r\n" % slot_of("c")
 
 
-def confirmation(kind, channel=b"c", count=1, type=b"*"):
+def subscription_confirmation(kind, channel=b"c", count=1, type=b"*"):
     """Return the RESP message that confirms a subscription or an unsubscription."""
     name = b"$-1\r\n" if channel is None else bulk(channel)
     return type + b"3\r\n" + bulk(kind) + name + b":%d\r\n" % count
 
 
-class Followed:
+class MatchedPipeline:
     """The result of matching a pipeline ("GET a; GET b") to the replies of the server.
 
     Attributes:
@@ -38,13 +38,13 @@ class Followed:
     def __init__(self, pipeline, replies):
         self.commands = []
         self.session = Session(1, "n1", self)
-        conversation = ReplyMatcher(self.session.process_exchange)
+        matcher = ReplyMatcher(self.session.process_exchange)
         for line in pipeline.split("; "):
-            conversation.asked(tuple(line.encode().split()), 0, 0)
+            matcher.on_request(tuple(line.encode().split()), 0, 0)
         for reply in replies:
-            conversation.on_reply(reply, 1)
-        conversation.ended()
-        self.lost = conversation.lost
+            matcher.on_reply(reply, 1)
+        matcher.on_close()
+        self.lost = matcher.lost
 
     def command(self, session, exchange):
         self.commands.append((session.database, b" ".join(exchange.words).decode(), exchange.reply))
@@ -71,16 +71,22 @@ class Followed:
 )
 def test_select_in_a_transaction_counts_only_if_it_succeeded(result, databases):
     pipeline = "MULTI; SELECT 1; INCR a; SELECT 99; INCR a; EXEC; INCR a"
-    followed = Followed(pipeline, [OK, *[QUEUED] * 4, result, ONE])
-    assert [db for db, command, _ in followed.commands if command == "INCR a"] == databases
+    matched = MatchedPipeline(pipeline, [OK, *[QUEUED] * 4, result, ONE])
+    assert [db for db, command, _ in matched.commands if command == "INCR a"] == databases
 
 
 def test_readonly_takes_effect_in_a_transaction():
-    assert Followed("MULTI; READONLY; EXEC", [OK, QUEUED, b"*1\r\n" + OK]).session.readonly
+    assert MatchedPipeline("MULTI; READONLY; EXEC", [OK, QUEUED, b"*1\r\n" + OK]).session.readonly
 
 
-SUBSCRIBED, PUSHED = confirmation(b"subscribe"), confirmation(b"subscribe", type=b">")
-SHARDED, UNSHARDED = confirmation(b"ssubscribe"), confirmation(b"sunsubscribe", count=0)
+SUBSCRIBED, PUSHED = (
+    subscription_confirmation(b"subscribe"),
+    subscription_confirmation(b"subscribe", type=b">"),
+)
+SHARDED, UNSHARDED = (
+    subscription_confirmation(b"ssubscribe"),
+    subscription_confirmation(b"sunsubscribe", count=0),
+)
 HELLO_3, PONG = b"%0\r\n", pack([b"pong", b""])
 
 
@@ -110,17 +116,17 @@ HELLO_3, PONG = b"%0\r\n", pack([b"pong", b""])
         # The channel's slot migrates, so the server sends an unsolicited `sunsubscribe`.
         ("SSUBSCRIBE c; LAST", [SHARDED, UNSHARDED, ONE]),
         ("SSUBSCRIBE c; SSUBSCRIBE d; LAST",
-         [SHARDED, UNSHARDED, confirmation(b"ssubscribe", b"d"), PONG]),
+         [SHARDED, UNSHARDED, subscription_confirmation(b"ssubscribe", b"d"), PONG]),
         ("SSUBSCRIBE c; SUNSUBSCRIBE c; LAST", [SHARDED, UNSHARDED, MOVED, ONE]),
         ("SSUBSCRIBE c; SUNSUBSCRIBE c; GET c; LAST", [SHARDED, UNSHARDED, MOVED, MOVED, ONE]),
         ("SSUBSCRIBE c; SUNSUBSCRIBE c; GET c; LAST", [SHARDED, UNSHARDED, MOVED, ONE]),
         ("SSUBSCRIBE c; SUNSUBSCRIBE; LAST",
-         [SHARDED, UNSHARDED, confirmation(b"sunsubscribe", None, 0), ONE]),
+         [SHARDED, UNSHARDED, subscription_confirmation(b"sunsubscribe", None, 0), ONE]),
     ],
 )  # fmt: skip
 def test_the_last_command_gets_the_last_reply(pipeline, replies):
-    followed = Followed(pipeline, replies)
-    assert (followed.lost, followed.commands[-1]) == (None, (0, "LAST", replies[-1]))
+    matched = MatchedPipeline(pipeline, replies)
+    assert (matched.lost, matched.commands[-1]) == (None, (0, "LAST", replies[-1]))
 
 
 @pytest.mark.parametrize(
@@ -133,7 +139,7 @@ def test_the_last_command_gets_the_last_reply(pipeline, replies):
     ],
 )
 def test_an_ambiguous_state_is_reported_and_not_guessed(pipeline, replies):
-    assert Followed(pipeline, replies).lost is not None
+    assert MatchedPipeline(pipeline, replies).lost is not None
 
 
 STEPS = (
@@ -146,9 +152,9 @@ STEPS = (
 
 
 @pytest.mark.real
-def test_random_pipelines_are_followed_as_a_real_server_executes_them(tmp_path):
+def test_tracked_state_matches_a_real_server_on_random_pipelines(tmp_path):
     """ECHO shows which command a reply belongs to, and CLIENT INFO the selected database."""
-    rng, followed_to_the_end, rounds = random_for("connection state"), 0, amount(500)
+    rng, fully_matched, rounds = random_for("connection state"), 0, amount(500)
     with redis_server(tmp_path) as port:
         for _ in range(rounds):
             steps = rng.choices(STEPS, k=12)
@@ -159,20 +165,20 @@ def test_random_pipelines_are_followed_as_a_real_server_executes_them(tmp_path):
                 with client.makefile("rb") as file:
                     data = file.read()
             replies, at = [], 0
-            while (end := _end(data, at)) is not None:
+            while (end := _find_reply_end(data, at)) is not None:
                 replies.append(data[at:end])
                 at = end
-            followed = Followed("; ".join(lines), replies)
-            if followed.lost is not None:
-                assert "unsolicited" not in followed.lost or "MULTI" in lines, lines
+            matched = MatchedPipeline("; ".join(lines), replies)
+            if matched.lost is not None:
+                assert "unsolicited" not in matched.lost or "MULTI" in lines, lines
                 continue
-            followed_to_the_end += 1
-            assert followed.commands[-2] == (0, "ECHO end", bulk(b"end")), "; ".join(lines)
-            for database, command, reply in followed.commands:
+            fully_matched += 1
+            assert matched.commands[-2] == (0, "ECHO end", bulk(b"end")), "; ".join(lines)
+            for database, command, reply in matched.commands:
                 if reply is None or reply[:1] == b"-":
                     continue
                 if command.startswith("ECHO"):
                     assert decode(reply).decode() == command.split()[1], lines
                 elif command == "CLIENT INFO":
                     assert b" db=%d " % database in reply, lines
-    assert followed_to_the_end > rounds // 2
+    assert fully_matched > rounds // 2

@@ -29,22 +29,24 @@ from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.recording.conversation import Tape
 
-KINDS = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
-LONG = b"x" * 100_000
+KEY_TYPES = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
+LONG_VALUE = b"x" * 100_000
 
 
-def answer(words: tuple[bytes, ...]) -> bytes:
-    match words:
+def default_reply(arguments: tuple[bytes, ...]) -> bytes:
+    match arguments:
         case (b"TYPE", key):
-            return b"+%b\r\n" % KINDS[key]
+            return b"+%b\r\n" % KEY_TYPES[key]
         case (b"GET", b"a"):
-            return b"$%d\r\n%b\r\n" % (len(LONG), LONG)
+            return b"$%d\r\n%b\r\n" % (len(LONG_VALUE), LONG_VALUE)
         case (b"LRANGE", b"l", b"0", b"-1"):
             return b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n"
     return b"+OK\r\n"
 
 
-def serve(sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = answer) -> None:
+def serve(
+    sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = default_reply
+) -> None:
     """Act as a server: reply to each request with `answer(arguments)` until the socket closes."""
     with sock, sock.makefile("rb") as requests:
         while head := requests.peek(1):
@@ -56,55 +58,63 @@ def frames_of(batches: Any) -> list[Any]:
     return [frame for batch in batches for frame in batch.frames()]
 
 
-def test_keys_that_scripts_have_made_up_are_named_by_the_server() -> None:
-    def answered(words: tuple[bytes, ...]) -> bytes:
-        return b"*2\r\n$1\r\na\r\n$1\r\nl\r\n" if words[0] == b"KEYS" else answer(words)
+def test_keys_with_unknown_names_are_found_with_the_keys_command() -> None:
+    def reply_with_keys(arguments: tuple[bytes, ...]) -> bytes:
+        return (
+            b"*2\r\n$1\r\na\r\n$1\r\nl\r\n" if arguments[0] == b"KEYS" else default_reply(arguments)
+        )
 
-    ours, theirs = socket.socketpair()
-    server = Thread(target=serve, args=(theirs, answered))
+    client_socket, server_socket = socket.socketpair()
+    server = Thread(target=serve, args=(server_socket, reply_with_keys))
     server.start()
-    with ours:
-        made = frames_of(read_all(ours, "n1", {0: [b"gone", b"a", ANY]}, 1))
+    with client_socket:
+        frames = frames_of(read_all(client_socket, "n1", {0: [b"gone", b"a", ANY]}, 1))
     server.join()
-    asked = [unpack(frame.data) for frame in made if frame.kind == REQUEST]
-    assert (b"KEYS", b"*") in asked
-    assert [words[1] for words in asked if words[0] == b"TYPE"] == [b"gone", b"a", b"l"]
+    commands = [unpack(frame.data) for frame in frames if frame.kind == REQUEST]
+    assert (b"KEYS", b"*") in commands
+    assert [arguments[1] for arguments in commands if arguments[0] == b"TYPE"] == [
+        b"gone",
+        b"a",
+        b"l",
+    ]
 
 
-def test_each_key_is_read_as_what_it_is() -> None:
-    ours, theirs = socket.socketpair()
-    server = Thread(target=serve, args=(theirs,))
+def test_each_key_is_read_with_the_command_for_its_type() -> None:
+    client_socket, server_socket = socket.socketpair()
+    server = Thread(target=serve, args=(server_socket,))
     server.start()
-    with ours:
-        made = frames_of(read_all(ours, "n2", {0: [b"a", b"gone"], 3: [b"l", b"odd"]}, 7))
+    with client_socket:
+        frames = frames_of(
+            read_all(client_socket, "n2", {0: [b"a", b"gone"], 3: [b"l", b"odd"]}, 7)
+        )
     server.join()
-    assert {frame.connection for frame in made} == {7}
-    assert [made[0].kind, made[0].data, made[-1].kind] == [OPENED, b"n2", CLOSED]
-    asked = [unpack(frame.data) for frame in made if frame.kind == REQUEST]
-    assert asked == [
+    assert {frame.connection for frame in frames} == {7}
+    assert [frames[0].kind, frames[0].data, frames[-1].kind] == [OPENED, b"n2", CLOSED]
+    commands = [unpack(frame.data) for frame in frames if frame.kind == REQUEST]
+    assert commands == [
         (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"), (b"PTTL", b"a"),
         (b"SELECT", b"3"), (b"TYPE", b"l"), (b"TYPE", b"odd"), (b"LRANGE", b"l", b"0", b"-1"),
         (b"PTTL", b"l"),
     ]  # fmt: skip
-    replies = [decode(frame.data) for frame in made if frame.kind == REPLY]
-    assert (replies[3], replies[-2]) == (LONG, [b"\r\n", None, []])
-    heard = [frame.data for frame in made if frame.kind == DELIVERED]
-    assert int.from_bytes(heard[-1], "little") == len(asked) == len(replies)
+    replies = [decode(frame.data) for frame in frames if frame.kind == REPLY]
+    assert (replies[3], replies[-2]) == (LONG_VALUE, [b"\r\n", None, []])
+    deliveries = [frame.data for frame in frames if frame.kind == DELIVERED]
+    assert int.from_bytes(deliveries[-1], "little") == len(commands) == len(replies)
 
 
-def read_from(
+def run_final_read(
     answer: Callable[[tuple[bytes, ...]], bytes], keys: list[bytes]
 ) -> tuple[list[str], dict[Any, str]]:
     """Return the recorded commands of a final read after its SELECT, and the refused keys."""
-    ours, theirs = socket.socketpair()
-    server = Thread(target=serve, args=(theirs, answer))
+    client_socket, server_socket = socket.socketpair()
+    server = Thread(target=serve, args=(server_socket, answer))
     server.start()
     refused: dict[Any, str] = {}
 
     def batches() -> Any:
-        refused.update((yield from read_all(ours, "n1", {0: keys}, 1)))
+        refused.update((yield from read_all(client_socket, "n1", {0: keys}, 1)))
 
-    with ours:
+    with client_socket:
         requests = [frame.data for frame in frames_of(batches()) if frame.kind == REQUEST]
     server.join()
     return [b" ".join(unpack(each)).decode() for each in requests[1:]], refused
@@ -118,11 +128,11 @@ def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
         (b"HGETALL", b"h"): pack([word for field in fields for word in (field, b"v")]),
         (b"XINFO", b"GROUPS"): b"*1\r\n*4\r\n+name\r\n+g\r\n+pending\r\n:7\r\n",
     }
-    asked, refused = read_from(
+    commands, refused = run_final_read(
         lambda words: replies.get(words[:2], b"+OK\r\n"), [b"h", b"s", FUNCTIONS]
     )
     assert refused == {}
-    assert asked == [
+    assert commands == [
         "TYPE h", "TYPE s", "FUNCTION LIST WITHCODE", "HGETALL h", "PTTL h", "XRANGE s - +",
         "PTTL s", "XINFO STREAM s", "XINFO GROUPS s",
         f"HPTTL h FIELDS 1000 {b' '.join(fields[:1000]).decode()}", "HPTTL h FIELDS 1 f1000",
@@ -139,9 +149,11 @@ def test_arrays_and_vector_sets_are_read(listing: str) -> None:
         (b"VRANGE", b"v"): b"-ERR unknown command\r\n",
     }
     replies[listing.split()[0].encode(), b"v"] = pack([b"e"])
-    asked, refused = read_from(lambda words: replies.get(words[:2], b"+OK\r\n"), [b"a", b"v"])
+    commands, refused = run_final_read(
+        lambda words: replies.get(words[:2], b"+OK\r\n"), [b"a", b"v"]
+    )
     assert refused == {}
-    assert set(asked) == {
+    assert set(commands) == {
         "TYPE a", "ARSCAN a 0 18446744073709551614", "ARNEXT a", "PTTL a",
         "TYPE v", listing, "VCARD v", "VEMB v e", "VGETATTR v e", "PTTL v",
     }  # fmt: skip
@@ -150,38 +162,38 @@ def test_arrays_and_vector_sets_are_read(listing: str) -> None:
 def test_a_command_that_the_server_lacks_is_dropped_and_not_recorded() -> None:
     sent: list[bytes] = []
 
-    def old_server(words: tuple[bytes, ...]) -> bytes:
-        sent.append(words[0])
+    def old_server(arguments: tuple[bytes, ...]) -> bytes:
+        sent.append(arguments[0])
         replies = {b"SELECT": b"+OK\r\n", b"TYPE": b"+hash\r\n", b"HGETALL": pack([b"f", b"v"])}
-        return replies.get(words[0], b"-ERR unknown command\r\n")
+        return replies.get(arguments[0], b"-ERR unknown command\r\n")
 
-    asked, refused = read_from(old_server, [FUNCTIONS, *(b"%d" % n for n in range(1000))])
+    commands, refused = run_final_read(old_server, [FUNCTIONS, *(b"%d" % n for n in range(1000))])
     assert refused == {}
-    assert {each.split()[0] for each in asked} == {"TYPE", "HGETALL"}
-    assert len(asked) == 2000
+    assert {each.split()[0] for each in commands} == {"TYPE", "HGETALL"}
+    assert len(commands) == 2000
     assert sent.count(b"HPTTL") <= 200
 
 
 @pytest.mark.parametrize("wrong", [b":1\r\n", b"$-1\r\n", b"*1\r\n:1\r\n", b"*1\r\n*1\r\n*0\r\n"])
 def test_a_reply_of_the_wrong_shape_is_left_to_the_checker(wrong: bytes) -> None:
     replies = {(b"TYPE", b"h"): b"+hash\r\n", (b"TYPE", b"s"): b"+stream\r\n"}
-    asked, _ = read_from(lambda words: replies.get(words, wrong), [b"h", b"s", ANY])
-    assert asked[-1] == "XINFO GROUPS s"
+    commands, _ = run_final_read(lambda words: replies.get(words, wrong), [b"h", b"s", ANY])
+    assert commands[-1] == "XINFO GROUPS s"
 
 
-def refuse(words: tuple[bytes, ...]) -> bytes:
+def reply_with_refusals(arguments: tuple[bytes, ...]) -> bytes:
     """Reply NOPERM to `SELECT 3`, `TYPE gone` and `GET a`, and normally to other commands."""
-    if words in ((b"SELECT", b"3"), (b"TYPE", b"gone"), (b"GET", b"a")):
+    if arguments in ((b"SELECT", b"3"), (b"TYPE", b"gone"), (b"GET", b"a")):
         return b"-NOPERM no\r\n"
-    return answer(words)
+    return default_reply(arguments)
 
 
-def test_an_error_is_no_answer() -> None:
-    ours, theirs = socket.socketpair()
-    server = Thread(target=serve, args=(theirs, refuse))
+def test_keys_with_error_replies_are_returned_as_refused() -> None:
+    client_socket, server_socket = socket.socketpair()
+    server = Thread(target=serve, args=(server_socket, reply_with_refusals))
     server.start()
-    reading = read_all(ours, "n2", {0: [b"a", b"gone", b"l"], 3: [b"odd"]}, 7)
-    with ours:
+    reading = read_all(client_socket, "n2", {0: [b"a", b"gone", b"l"], 3: [b"odd"]}, 7)
+    with client_socket:
         while True:
             try:
                 next(reading)
@@ -192,33 +204,41 @@ def test_an_error_is_no_answer() -> None:
     assert refused == dict.fromkeys([(0, b"gone"), (0, b"a"), (3, b"odd")], "NOPERM no")
 
 
-def test_a_command_is_packed_as_it_is_read() -> None:
-    words = (b"SET", b"", b"\r\n\xff")
-    assert unpack(pack(words)) == words
+def test_pack_and_unpack_round_trip_binary_arguments() -> None:
+    arguments = (b"SET", b"", b"\r\n\xff")
+    assert unpack(pack(arguments)) == arguments
 
 
-def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Key `b` has no primary and `gone` is always refused, so both are unreadable.
 
     Key `l` is refused only once, and is read by the next attempt.
     """
     monkeypatch.setattr(final_read, "RETRY_DELAY_S", 0)
-    asked: list[bytes] = []
+    commands: list[bytes] = []
 
-    def load(words: tuple[bytes, ...]) -> bytes:
-        asked.append(words[1])
+    def reply_loading_once(arguments: tuple[bytes, ...]) -> bytes:
+        commands.append(arguments[1])
         return (
-            b"-LOADING wait\r\n" if words[1] == b"l" and asked.count(b"l") == 1 else refuse(words)
+            b"-LOADING wait\r\n"
+            if arguments[1] == b"l" and commands.count(b"l") == 1
+            else reply_with_refusals(arguments)
         )
 
     def accept(server: socket.socket) -> None:
         for _ in range(final_read.MAX_READ_ATTEMPTS):
-            serve(server.accept()[0], load)
+            serve(server.accept()[0], reply_loading_once)
 
-    others = slot_of("b")
+    orphaned_slot = slot_of("b")
     shards = [
-        Shard(nodes=["n1"], primary="n1", slots=((0, others - 1), (others + 1, SLOTS - 1))),
-        Shard(name="s2", nodes=["n2"], primary=None, slots=((others, others),)),
+        Shard(
+            nodes=["n1"],
+            primary="n1",
+            slots=((0, orphaned_slot - 1), (orphaned_slot + 1, SLOTS - 1)),
+        ),
+        Shard(name="s2", nodes=["n2"], primary=None, slots=((orphaned_slot, orphaned_slot),)),
     ]
     notes: list[Any] = []
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -229,10 +249,12 @@ def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> Non
             target=SimpleNamespace(topology=lambda: Topology(shards)),
             env=SimpleNamespace(control_address=lambda _: server.getsockname()),
         )
-        made = frames_of(final_read.read_final_state(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
+        frames = frames_of(
+            final_read.read_final_state(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5)
+        )
         thread.join()
-    assert {frame.connection for frame in made} == set(range(5, 5 + final_read.MAX_READ_ATTEMPTS))
-    assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in made]
+    assert {frame.connection for frame in frames} == set(range(5, 5 + final_read.MAX_READ_ATTEMPTS))
+    assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in frames]
     (doubt,) = [each.what for each in notes if isinstance(each, Doubt)]
     assert doubt.startswith("2 of the 3 keys that the application wrote could not be read")
 
@@ -260,10 +282,10 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
     )  # fmt: skip
     env = SimpleNamespace(end_recording=end_recording)
 
-    def last(written: Any, number: int) -> Any:
+    def fail_on_final_read(written: Any, number: int) -> Any:
         pytest.fail("the final read was performed")
 
-    asyncio.run(traffic.write(run, env, last, 0.0, RecordedCommands()))
+    asyncio.run(traffic.write(run, env, fail_on_final_read, 0.0, RecordedCommands()))
     assert [each.what for each in notes] == [
         "some of the application's traffic was not recorded: the disk is full"
     ]
@@ -271,7 +293,7 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("moved_s", [0, 3600, -3600])
-def test_a_clock_that_moved_makes_no_key_vanish_early(tmp_path: Path, moved_s: int) -> None:
+def test_a_clock_jump_is_not_reported_as_early_expiry(tmp_path: Path, moved_s: int) -> None:
     """A command's time interval is widened to cover the clock before and after the jump."""
     tape = Tape(tmp_path / TRAFFIC)
     tape.open()

@@ -41,20 +41,20 @@ def test_a_file_cut_anywhere_has_the_frames_before_the_cut(tmp_path_factory, eac
     assert list(frames.read(path)) == each[: whole[-1]]
 
 
-def test_a_frame_longer_than_what_is_read_at_once_is_whole(tmp_path):
+def test_a_frame_longer_than_the_read_chunk_is_read_completely(tmp_path):
     path, long = tmp_path / "traffic.bin", Frame(frames.REPLY, 1, 5, b"x" * 3_000_000)
     each = [Frame(frames.OPENED, 1, 4, b"n1"), long, frames.delivery_frame(1, 6, 1)]
     path.write_bytes(written(*each))
     assert list(frames.read(path)) == each
 
 
-def test_the_layout_is_that_of_the_recorder():
+def test_the_byte_layout_matches_the_recorder():
     assert written(frames.delivery_frame(2, 3, 258)) == (
         b"\x04" + b"\x02\0\0\0" + b"\x03\0\0\0\0\0\0\0" + b"\x04\0\0\0" + b"\x02\x01\0\0"
     )
 
 
-def test_another_file_is_refused_with_the_place(tmp_path):
+def test_a_malformed_file_is_rejected_with_the_byte_offset(tmp_path):
     path = tmp_path / "traffic.bin"
     path.write_bytes(written(Frame(frames.OPENED, 1, 4, b"n1")) + b'{"index":0,"time":12345}')
     with pytest.raises(HistoryError, match=re.escape("byte 19 (kind 123)")):
@@ -66,7 +66,7 @@ def test_another_file_is_refused_with_the_place(tmp_path):
 @pytest.mark.parametrize("seed", range(5))
 def test_batches_keep_every_frame_at_any_chunk_boundary(tmp_path, monkeypatch, seed) -> None:
     rng = random.Random(seed)
-    monkeypatch.setattr(frames, "_CHUNK", rng.choice([1, 17, 40, 300]))
+    monkeypatch.setattr(frames, "_READ_CHUNK_BYTES", rng.choice([1, 17, 40, 300]))
     written = [
         Frame(kind, connection, time, rng.randbytes(rng.choice([0, 1, 5, 100])))
         for kind, connection, time in (rng.choices([2, 3], k=3) for _ in range(100))

@@ -10,21 +10,21 @@ from harness.redis.application.recording.monitor import CLOSED, GAP, Monitor
 from harness.redis.application.recording.reply_matching import Exchange
 
 CALL = (b"EVALSHA", b"abc", b"1", b"k")
-SHOWN = '"EVALSHA" "abc" "1" "k"'
+CALL_IN_MONITOR = '"EVALSHA" "abc" "1" "k"'
 MS = 1_000_000
 
 
-def line(ms, origin, arguments):
+def monitor_line(ms, origin, arguments):
     """Return a line of MONITOR output. `origin` is the client's port, or "lua"."""
     origin = origin if origin == "lua" else f"127.0.0.1:{origin}"
     return f"+{ms // 1000}.{ms % 1000:03d}000 [0 {origin}] {arguments}\r\n".encode()
 
 
-def connection(*lines, port=b"7"):
+def monitored_connection(*lines, port=b"7"):
     return Monitor({"n1": io.BytesIO(b"".join(lines))}, 0).connection("n1", port, 0)
 
 
-def traces(monitored, called_ms, returned_ms, reply=b":1\r\n"):
+def traces_of_call(monitored, called_ms, returned_ms, reply=b":1\r\n"):
     """Return the traces that MONITOR shows for the script call `CALL` in a time interval."""
     exchange = Exchange(CALL[0], CALL, called_ms * MS, 0, returned_ms * MS, reply)
     monitored.executed_ns(exchange)
@@ -32,72 +32,90 @@ def traces(monitored, called_ms, returned_ms, reply=b":1\r\n"):
 
 
 def test_the_execution_time_lies_between_request_and_reply():
-    monitored = connection(
-        *(line(ms, port, '"GET" "k"') for ms, port in [(5, 7), (11, 8), (12, 7)])
+    monitored = monitored_connection(
+        *(monitor_line(ms, port, '"GET" "k"') for ms, port in [(5, 7), (11, 8), (12, 7)])
     )
     get = Exchange(b"GET", (b"GET", b"k"), 10 * MS, 0, 20 * MS, b"$-1\r\n")
     assert monitored.executed_ns(get) == pytest.approx(12 * MS, abs=1000)
     assert monitored.executed_ns(get) == 20 * MS, "without a MONITOR line, the reply time is used"
 
 
-def test_a_trace_has_the_commands_of_its_script_with_their_bytes():
-    monitored = connection(
-        line(11, 8, SHOWN), line(11, "lua", '"DEL" "other"'),
-        line(12, 7, SHOWN), line(12, "lua", r'"set" "k" "a \"b\"\r\n\xff" ""'),
-        line(13, 9, '"PING"'), line(14, "lua", '"GET" "k"'), line(30, 9, '"PING"'),
-    )  # fmt: skip
-    assert traces(monitored, 10, 20) == [[(b"set", b"k", b'a "b"\r\n\xff', b""), (b"GET", b"k")]]
+def test_a_trace_contains_the_script_commands_with_unescaped_arguments():
+    monitored = monitored_connection(
+        monitor_line(11, 8, CALL_IN_MONITOR),
+        monitor_line(11, "lua", '"DEL" "other"'),
+        monitor_line(12, 7, CALL_IN_MONITOR),
+        monitor_line(12, "lua", r'"set" "k" "a \"b\"\r\n\xff" ""'),
+        monitor_line(13, 9, '"PING"'),
+        monitor_line(14, "lua", '"GET" "k"'),
+        monitor_line(30, 9, '"PING"'),
+    )
+    assert traces_of_call(monitored, 10, 20) == [
+        [(b"set", b"k", b'a "b"\r\n\xff', b""), (b"GET", b"k")]
+    ]
 
 
 @pytest.mark.parametrize(
     "after",
-    [[], [line(12, "lua", '"DEL" "j"')[:-6]], [GAP, line(30, 9, '"PING"')]],
+    [[], [monitor_line(12, "lua", '"DEL" "j"')[:-6]], [GAP, monitor_line(30, 9, '"PING"')]],
     ids=["the output ends", "it ends within a line", "the observer reconnected"],
 )
-def test_a_trace_that_may_lack_its_end_is_not_used(after):
-    monitored = connection(line(12, 7, SHOWN), line(12, "lua", '"DEL" "k"'), *after)
-    assert traces(monitored, 10, 20) is None
+def test_a_possibly_truncated_trace_is_not_used(after):
+    monitored = monitored_connection(
+        monitor_line(12, 7, CALL_IN_MONITOR), monitor_line(12, "lua", '"DEL" "k"'), *after
+    )
+    assert traces_of_call(monitored, 10, 20) is None
 
 
 @pytest.mark.parametrize("reply", [b":1\r\n", None])
 @pytest.mark.parametrize(
     "after",
-    [[CLOSED, GAP], [line(13, 8, '"GET" "k"'), GAP], [line(30, 9, '"PING"')]],
+    [[CLOSED, GAP], [monitor_line(13, 8, '"GET" "k"'), GAP], [monitor_line(30, 9, '"PING"')]],
     ids=["the server closed the connection", "another command followed", "the output continues"],
 )
 def test_a_trace_is_used_once_its_script_has_ended(after, reply):
-    monitored = connection(line(12, 7, SHOWN), line(12, "lua", '"DEL" "k"'), *after)
-    assert traces(monitored, 10, 20, reply) == [[(b"DEL", b"k")]]
+    monitored = monitored_connection(
+        monitor_line(12, 7, CALL_IN_MONITOR), monitor_line(12, "lua", '"DEL" "k"'), *after
+    )
+    assert traces_of_call(monitored, 10, 20, reply) == [[(b"DEL", b"k")]]
 
 
 def test_a_script_may_outlast_its_connection(monkeypatch):
     monkeypatch.setattr("harness.redis.application.recording.monitor.CHUNK_BYTES", 8)
-    pings = [line(ms, 9, '"PING"') for ms in range(13, 40)]
-    monitored = connection(line(12, 7, SHOWN), *pings, line(41, "lua", '"DEL" "k"'), CLOSED)
-    assert traces(monitored, 10, 20, None) == [[(b"DEL", b"k")]]
+    pings = [monitor_line(ms, 9, '"PING"') for ms in range(13, 40)]
+    monitored = monitored_connection(
+        monitor_line(12, 7, CALL_IN_MONITOR), *pings, monitor_line(41, "lua", '"DEL" "k"'), CLOSED
+    )
+    assert traces_of_call(monitored, 10, 20, None) == [[(b"DEL", b"k")]]
 
 
 def test_commands_before_their_script_call_disable_traces():
-    monitored = connection(
-        line(5, 7, '"GET" "k"'), line(11, "lua", '"DEL" "k"'), line(12, 7, SHOWN),
-        line(30, 9, '"PING"'),
-    )  # fmt: skip
-    assert traces(monitored, 10, 20) is None
+    monitored = monitored_connection(
+        monitor_line(5, 7, '"GET" "k"'),
+        monitor_line(11, "lua", '"DEL" "k"'),
+        monitor_line(12, 7, CALL_IN_MONITOR),
+        monitor_line(30, 9, '"PING"'),
+    )
+    assert traces_of_call(monitored, 10, 20) is None
 
 
 @pytest.mark.parametrize("shift_ms", [-20, -10, 0, 10, 20])
-def test_a_wrong_clock_never_gives_a_call_the_trace_of_another(shift_ms):
+def test_clock_skew_never_assigns_a_trace_to_the_wrong_call(shift_ms):
     lines = []
     for n in range(10):
         at = 105 + 10 * n + shift_ms
-        lines += [line(at, 7, SHOWN), line(at, "lua", f'"SET" "k" "{n}"')]
-    monitored = connection(*lines, line(999, 9, '"PING"'))
+        lines += [monitor_line(at, 7, CALL_IN_MONITOR), monitor_line(at, "lua", f'"SET" "k" "{n}"')]
+    monitored = monitored_connection(*lines, monitor_line(999, 9, '"PING"'))
     for n in range(10):
         expected = None if shift_ms else [[(b"SET", b"k", b"%d" % n)]]
-        assert traces(monitored, 101 + 10 * n, 109 + 10 * n) == expected
+        assert traces_of_call(monitored, 101 + 10 * n, 109 + 10 * n) == expected
 
 
-def test_a_refused_call_does_not_take_the_line_of_its_retry():
-    monitored = connection(line(25, 7, SHOWN), line(25, "lua", '"DEL" "k"'), line(40, 9, '"PING"'))
-    assert traces(monitored, 10, 20, b"-NOSCRIPT No matching script\r\n") is None
-    assert traces(monitored, 21, 30) == [[(b"DEL", b"k")]]
+def test_a_refused_call_is_not_matched_to_the_monitor_line_of_its_retry():
+    monitored = monitored_connection(
+        monitor_line(25, 7, CALL_IN_MONITOR),
+        monitor_line(25, "lua", '"DEL" "k"'),
+        monitor_line(40, 9, '"PING"'),
+    )
+    assert traces_of_call(monitored, 10, 20, b"-NOSCRIPT No matching script\r\n") is None
+    assert traces_of_call(monitored, 21, 30) == [[(b"DEL", b"k")]]

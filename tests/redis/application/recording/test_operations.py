@@ -15,9 +15,9 @@ from tests.redis.application.recording.conversation import MS, Tape, bulk
 
 @pytest.fixture
 def tape(tmp_path):
-    made = Tape(tmp_path / "traffic.bin")
-    made.open()
-    return made
+    result = Tape(tmp_path / "traffic.bin")
+    result.open()
+    return result
 
 
 def test_plain_commands_are_reads_and_writes_of_their_keys(tape):
@@ -39,8 +39,10 @@ def test_an_operation_has_the_times_of_the_request_and_of_the_reply(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(node="n2")
     tape.say("SET a 1")
-    made = operations(tape.path, since=lambda t: t - MS, ahead_ms=1000, server=RecordedCommands())
-    invoke, done = made.operations
+    recording = operations(
+        tape.path, since=lambda t: t - MS, ahead_ms=1000, server=RecordedCommands()
+    )
+    invoke, done = recording.operations
     assert (invoke.time, done.time, done.node, done.how) == (MS, 2 * MS, "n2", None)
     assert invoke.value == ["a", [("SET", "a", "1"), None, 1002, None]]
     assert done.value == ["a", [("SET", "a", "1"), "OK", 1002, 1004]]
@@ -62,42 +64,45 @@ def test_commands_of_a_pipeline_overlap(tape):
     tape.say("INCR k0", b":9\r\n")
     ops = list(tape.recording().operations)
     # Concurrent commands of connection 1 each get their own process number.
-    lanes = 1, 1_000_001, 2_000_001
+    processes = 1, 1_000_001, 2_000_001
     assert [(op.type, op.process) for op in ops] == [
-        *(("invoke", n) for n in lanes), *(("ok", n) for n in lanes), ("invoke", 1), ("ok", 1)
-    ]  # fmt: skip
+        *(("invoke", n) for n in processes),
+        *(("ok", n) for n in processes),
+        ("invoke", 1),
+        ("ok", 1),
+    ]
     assert [op.value[1][1] for op in ops[3:6]] == [0, 1, 2]
 
 
-def test_commands_that_came_at_one_time_keep_their_order(tmp_path):
+def test_commands_with_equal_timestamps_keep_their_order(tmp_path):
     tape = Tape(tmp_path / "traffic.bin", 0)
     tape.open()
     for command in ("SET a 1", "FLUSHALL", "SET a 2", "GET a"):
         tape.ask(command)
     for reply in (b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", bulk(b"2")):
         tape.tell(reply)
-    asked = [op.value[1][0][0] for op in tape.recording().operations if op.type == "invoke"]
-    assert asked == ["SET", "FLUSHALL", "SET", "GET"]
+    invoked = [op.value[1][0][0] for op in tape.recording().operations if op.type == "invoke"]
+    assert invoked == ["SET", "FLUSHALL", "SET", "GET"]
 
 
-def test_what_is_outstanding_when_the_connection_ends_may_have_happened(tape):
+def test_writes_in_flight_when_the_connection_closes_are_indeterminate(tape):
     tape.ask("SET a 1")
     tape.ask("GET a")
     tape.ask("BLPOP q 0")
     tape.close(by=frames.BY_SERVER)
     tape.open(2)
     tape.say("GET a", b"$-1\r\n", 2)
-    assert [(type, words[0]) for type, _, _, words, _ in tape.pairs()] == [
+    assert [(type, arguments[0]) for type, _, _, arguments, _ in tape.pairs()] == [
         ("info", "SET"), ("fail", "GET"), ("info", "BLPOP"), ("ok", "GET")
     ]  # fmt: skip
 
 
-def test_what_is_outstanding_at_the_end_of_the_file_may_have_happened(tape):
+def test_a_write_in_flight_at_the_end_of_the_recording_is_indeterminate(tape):
     tape.ask("SET a 1")
     assert [type for type, *_ in tape.pairs()] == ["info"]
 
 
-def test_an_answer_that_was_not_handed_on_was_executed_but_unheard(tape):
+def test_a_command_with_an_undelivered_reply_is_ok_and_marked_unheard(tape):
     tape.say("SET a 1")
     tape.ask("SET a 2")
     tape.tell(b"+OK\r\n", heard=False)
@@ -106,7 +111,7 @@ def test_an_answer_that_was_not_handed_on_was_executed_but_unheard(tape):
     assert [(op.type, op.how) for op in done] == [("ok", None), ("ok", "unheard")]
 
 
-def test_a_key_of_another_database_is_another_key(tape):
+def test_keys_with_the_same_name_in_different_databases_are_distinct(tape):
     tape.say("SET a 1")
     tape.say("SELECT 1")
     tape.say("SET a 2")
@@ -132,14 +137,14 @@ def test_a_key_of_another_database_is_another_key(tape):
         (b"-STRANGE it is\r\n", "info"),
     ],
 )
-def test_errors_are_refusals_or_results(tape, reply, type):
+def test_an_error_reply_determines_the_operation_type(tape, reply, type):
     tape.say("INCR a", reply)
     ((found, _, _, _, seen),) = tape.pairs()
     assert found == type
     assert (seen is None) == (type != "ok")
 
 
-WRAPPED = b"-ERR Error running script (call to f_fd758d15): @user_script:1: %s\r\n"
+SCRIPT_ERROR_TEMPLATE = b"-ERR Error running script (call to f_fd758d15): @user_script:1: %s\r\n"
 
 
 @pytest.mark.parametrize(
@@ -147,17 +152,21 @@ WRAPPED = b"-ERR Error running script (call to f_fd758d15): @user_script:1: %s\r
     [
         (b"-out of stock\r\n", "ok", "out"),
         (b"!12\r\nout of stock\r\n", "ok", "out"),
-        (WRAPPED % b"WRONGTYPE Operation against a key", "ok", "WRONGTYPE"),
-        (WRAPPED % b"@user_script: 1: -WRONGTYPE Operation", "ok", "WRONGTYPE"),
-        (WRAPPED % b"attempt to index a nil value", "ok", "ERR"),
-        (WRAPPED % b"-READONLY You can't write against a read only replica.", "info", None),
+        (SCRIPT_ERROR_TEMPLATE % b"WRONGTYPE Operation against a key", "ok", "WRONGTYPE"),
+        (SCRIPT_ERROR_TEMPLATE % b"@user_script: 1: -WRONGTYPE Operation", "ok", "WRONGTYPE"),
+        (SCRIPT_ERROR_TEMPLATE % b"attempt to index a nil value", "ok", "ERR"),
+        (
+            SCRIPT_ERROR_TEMPLATE % b"-READONLY You can't write against a read only replica.",
+            "info",
+            None,
+        ),
         (b"-LOADING the cart is being filled\r\n", "info", None),
     ],
 )
-def test_errors_of_scripts_have_the_code_that_the_script_gave(tape, reply, type, code):
+def test_script_errors_keep_the_error_code_of_the_script(tape, reply, type, code):
     tape.say("EVAL x 1 a", reply)
-    ((found, _, _, _, made),) = tape.pairs()
-    assert (found, made) == (type, code and (("error", code),))
+    ((found, _, _, _, recorded_reply),) = tape.pairs()
+    assert (found, recorded_reply) == (type, code and (("error", code),))
 
 
 def test_a_transaction_is_one_operation_bound_to_its_watches(tape):
@@ -175,7 +184,7 @@ def test_a_transaction_is_one_operation_bound_to_its_watches(tape):
     ]
 
 
-def test_transactions_that_did_not_happen(tape):
+def test_aborted_discarded_and_unanswered_transactions_get_the_right_type(tape):
     tape.say("WATCH a")
     tape.say("UNWATCH")
     tape.say("WATCH a")
@@ -192,8 +201,11 @@ def test_transactions_that_did_not_happen(tape):
     tape.say("MULTI")
     tape.say("SET a 4", b"+QUEUED\r\n")
     tape.ask("EXEC")
-    found = [(type, words[1], words[2], reply) for type, f, _, words, reply in tape.pairs()
-             if f == "exec"]  # fmt: skip
+    found = [
+        (type, arguments[1], arguments[2], reply)
+        for type, f, _, arguments, reply in tape.pairs()
+        if f == "exec"
+    ]
     assert found == [
         ("ok", ("2",), (("SET", "a", "1"),), None),
         ("fail", (), (("GET", "a"),), None),
@@ -218,7 +230,7 @@ def test_a_transaction_may_change_databases(tape):
     ]  # fmt: skip
 
 
-def test_replies_of_a_transaction_that_are_too_few_are_given_to_no_command(tape):
+def test_an_exec_reply_with_too_few_results_is_not_matched_to_commands(tape):
     tape.say("MULTI")
     tape.say("SET a 1", b"+QUEUED\r\n")
     tape.say("GET a", b"+QUEUED\r\n")
@@ -226,7 +238,7 @@ def test_replies_of_a_transaction_that_are_too_few_are_given_to_no_command(tape)
     assert [(f, reply) for _, f, _, _, reply in tape.pairs()] == [("other", ("a",))]
 
 
-def test_scripts_have_their_text_wherever_it_was_seen(tape):
+def test_script_source_is_resolved_from_anywhere_in_the_recording(tape):
     text = "return redis.call('GET', KEYS[1])"
     sha = hashlib.sha1(text.encode()).hexdigest()
     tape.say(["EVALSHA", sha.upper(), "1", "a"], b"$-1\r\n")
@@ -258,7 +270,7 @@ def test_unknown_commands_change_the_keys_that_they_name(tape):
     assert others == [("ok", ("new", "a")), ("ok", ("b",)), ("fail", ("b",))]
 
 
-def test_what_concerns_a_whole_database_concerns_each_group_once_between_its_operations(tape):
+def test_consecutive_flushes_appear_once_in_each_key_group(tape):
     tape.say("SET a 1")
     tape.say("SELECT 1")
     tape.say("SET c 1")
@@ -268,14 +280,18 @@ def test_what_concerns_a_whole_database_concerns_each_group_once_between_its_ope
     tape.say("SET b 1")
     tape.say("FLUSHALL")
     tape.say("GET a", b"$-1\r\n")
-    found = [(words[0], group) for _, _, group, words, _ in tape.pairs() if "FLUSH" in words[0]]
+    found = [
+        (arguments[0], group)
+        for _, _, group, arguments, _ in tape.pairs()
+        if "FLUSH" in arguments[0]
+    ]
     assert found == [("FLUSHDB", (1, "c")), ("FLUSHALL", "a"), ("FLUSHALL", "b")]
 
 
 @pytest.mark.parametrize(
     "reply", [b"*-1\r\n", b"_\r\n", b"-EXECABORT\r\n", b"*2\r\n+OK\r\n-ERR syntax error\r\n"]
 )
-def test_a_flush_that_the_server_did_not_execute_is_no_operation(tape, reply):
+def test_a_flush_that_the_server_did_not_execute_is_omitted(tape, reply):
     tape.say("SET a 1")
     tape.say("FLUSHDB now", b"-ERR syntax error\r\n")
     tape.say("MULTI")
@@ -283,20 +299,20 @@ def test_a_flush_that_the_server_did_not_execute_is_no_operation(tape, reply):
     tape.say("FLUSHDB", b"+QUEUED\r\n")
     tape.say("EXEC", reply)
     tape.say("GET a", bulk(b"1"))
-    assert [words[0] for *_, words, _ in tape.pairs()] == ["SET", "EXEC", "GET"]
+    assert [arguments[0] for *_, arguments, _ in tape.pairs()] == ["SET", "EXEC", "GET"]
 
 
-def test_a_flush_between_commands_of_a_transaction_divides_it(tape):
+def test_a_flush_in_the_middle_of_a_transaction_splits_the_transaction(tape):
     for lines in (["SET a 1", "FLUSHDB", "SET b 1"], ["FLUSHDB", "SET a 1", "SET b 1"]):
         tape.say("MULTI")
         for line in lines:
             tape.say(line, b"+QUEUED\r\n")
         tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
-    found = [f for _, f, _, words, _ in tape.pairs() if words[0] == "EXEC"]
+    found = [f for _, f, _, arguments, _ in tape.pairs() if arguments[0] == "EXEC"]
     assert found == ["exec", "exec", "exec"]
 
 
-def test_sets_of_databases_may_be_exchanged(tape):
+def test_swapdb_is_an_unmodeled_write_to_the_keys_of_its_databases(tape):
     tape.say("SET a 1")
     tape.say("SWAPDB 0 1")
     tape.say("GET a", b"$-1\r\n")
@@ -305,7 +321,7 @@ def test_sets_of_databases_may_be_exchanged(tape):
     ]  # fmt: skip
 
 
-def test_replies_of_resp3_are_as_in_resp2(tape):
+def test_resp3_replies_are_normalized_to_resp2(tape):
     tape.say("HELLO 3", b"%1\r\n$5\r\nproto\r\n:3\r\n")
     tape.say("HGETALL h", b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n")
     tape.tell(b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nh\r\n")
@@ -319,7 +335,7 @@ def test_replies_of_resp3_are_as_in_resp2(tape):
     ]  # fmt: skip
 
 
-def test_messages_and_silence_do_not_shift_replies(tape):
+def test_push_messages_and_suppressed_replies_do_not_shift_replies(tape):
     tape.say("SUBSCRIBE c d", b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n")
     tape.tell(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nd\r\n:2\r\n")
     tape.tell(b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
@@ -340,24 +356,24 @@ def test_messages_and_silence_do_not_shift_replies(tape):
     ]  # fmt: skip
 
 
-def test_a_request_may_be_a_line(tape):
+def test_inline_commands_are_parsed(tape):
     tape.add(frames.REQUEST, 1, b'set a "x\\x41\\n" \r\n')
     tape.tell(b"+OK\r\n")
     tape.add(frames.REQUEST, 1, b"\r\n")
     tape.add(frames.REQUEST, 1, b"GET 'a'\r\n")
     tape.tell(b"$3\r\nxA\n\r\n")
-    assert [(words, reply) for _, _, _, words, reply in tape.pairs()] == [
+    assert [(arguments, reply) for _, _, _, arguments, reply in tape.pairs()] == [
         (("set", "a", "xA\n"), "OK"), (("GET", "a"), "xA\n")
     ]  # fmt: skip
 
 
-def test_words_may_be_any_bytes(tape):
+def test_arguments_may_contain_arbitrary_bytes(tape):
     tape.say([b"SET", b"\xff", "ü"])
-    assert [words for _, _, _, words, _ in tape.pairs()] == [("SET", ("ÿ",), "ü")]
+    assert [arguments for _, _, _, arguments, _ in tape.pairs()] == [("SET", ("ÿ",), "ü")]
     assert History(tape.recording().operations)[0].value[0] == "\\xff"
 
 
-def test_what_was_said_as_a_whole(tape):
+def test_the_traffic_summary_counts_connections_commands_and_losses(tape):
     tape.say("SET a 1")
     tape.say("JSON.SET b x")
     tape.say("PING", b"+PONG\r\n")
@@ -375,7 +391,7 @@ def test_what_was_said_as_a_whole(tape):
     )  # fmt: skip
 
 
-def roles(tape, *primaries, said=()):
+def read_roles(tape, *primaries, said=()):
     """Return the (node, role) of each read operation.
 
     Args:
@@ -388,7 +404,7 @@ def roles(tape, *primaries, said=()):
     return [(p.done.node, p.done.role) for p in pairs]
 
 
-def test_reads_of_replicas_are_told_apart_where_the_application_asked_for_them(tape):
+def test_reads_are_marked_as_replica_reads_if_the_application_chose_a_replica(tape):
     """An application chooses a replica by sending READONLY or by connecting to a non-primary."""
     tape.say("SET a 1")
     for connection, node in ((2, "n1"), (3, "n2"), (4, "n2")):
@@ -396,16 +412,16 @@ def test_reads_of_replicas_are_told_apart_where_the_application_asked_for_them(t
         if connection < 4:
             tape.say("READONLY", connection=connection)
         tape.say("GET a", bulk(b"1"), connection)
-    assert roles(tape) == [("n1", "replica"), ("n2", "replica"), ("n2", None)]
+    assert read_roles(tape) == [("n1", "replica"), ("n2", "replica"), ("n2", None)]
     changes = (0, "s1", "n1"), (0, "s2", "n3"), (5000 * MS, "s1", "n2")
-    assert roles(tape, *changes) == [("n1", None), ("n2", "replica"), ("n2", "replica")]
+    assert read_roles(tape, *changes) == [("n1", None), ("n2", "replica"), ("n2", "replica")]
     tape.time = 4900 * MS  # the new primary may not be known yet
     tape.say("GET a", bulk(b"1"), 2)
     tape.time = 7000 * MS
     tape.open(5, "n2")
     tape.say("GET a", bulk(b"1"), 5)
     tape.say("GET a", bulk(b"1"))
-    assert roles(tape, *changes)[3:] == [("n1", "replica"), ("n2", None), ("n1", None)]
+    assert read_roles(tape, *changes)[3:] == [("n1", "replica"), ("n2", None), ("n1", None)]
 
 
 @pytest.mark.parametrize("readonly", [True, False])
@@ -420,7 +436,7 @@ def test_reads_of_replicas_are_told_apart_where_the_application_asked_for_them(t
         ["EVAL x 1 b", "GET a"],
     ],
 )
-def test_whatever_replicas_execute_may_be_a_read_of_a_replica(tape, lines, readonly):
+def test_transactions_scripts_and_pfcount_may_be_replica_reads(tape, lines, readonly):
     tape.say("SET a 1")
     tape.open(2, "n2")
     if readonly:
@@ -452,21 +468,23 @@ def test_a_connection_opened_during_a_failover_reads_from_the_primary_afterwards
     [(1500, "primary", None), (1500, "replica", "replica"), (1500, None, "replica"),
      (2100, "primary", "replica")],
 )  # fmt: skip
-def test_who_comes_to_a_primary_just_before_it_is_replaced_reads_from_a_primary(
+def test_a_connection_opened_just_before_a_primary_is_replaced_makes_primary_reads(
     tape, opened_ms, then, role
 ):
     """A partitioned primary keeps serving. Once replaced, Sentinels list it as a replica."""
-    said = [
+    reported_roles = [
         NodeRole(since=0, node="n2", role="primary"),
         NodeRole(since=1700 * MS, node="n2", role=then),
     ]
     tape.time = opened_ms * MS
     tape.open(2, "n2")
     tape.say("GET a", bulk(b"1"), 2)
-    assert roles(tape, (0, "s1", "n2"), (2000 * MS, "s1", "n1"), said=said) == [("n2", role)]
+    assert read_roles(tape, (0, "s1", "n2"), (2000 * MS, "s1", "n1"), said=reported_roles) == [
+        ("n2", role)
+    ]
 
 
-def test_nothing_is_told_after_a_connection_was_lost_as_it_may_have_written(tape):
+def test_the_history_ends_at_an_unparsable_connection_because_it_may_have_written(tape):
     tape.open(2)
     tape.open(3)
     tape.say("PSYNC ? -1", b"+FULLRESYNC\r\n", 3)
@@ -478,13 +496,13 @@ def test_nothing_is_told_after_a_connection_was_lost_as_it_may_have_written(tape
     tape.tell(bulk(b"5"))
     tape.tell(b":5\r\n")
     tape.say("GET a", bulk(b"6"))
-    assert [(type, words[0]) for type, _, _, words, _ in tape.pairs()] == [
+    assert [(type, arguments[0]) for type, _, _, arguments, _ in tape.pairs()] == [
         ("ok", "SET"), ("fail", "GET"), ("info", "INCR")
     ]  # fmt: skip
     assert tape.recording().seen.lost == {"what is said is encrypted": 1}
 
 
-def test_a_connection_that_is_refused_is_not_lost(tape):
+def test_a_refused_connection_does_not_count_as_unparsable(tape):
     tape.open(2)
     tape.tell(b"-ERR max number of clients reached\r\n", 2)
     tape.close(2, frames.BY_SERVER)

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.redis.application.recording.conversation import Tape, bulk
-from tests.redis.application.recording.test_judged import QUEUED, checked
+from tests.redis.application.recording.test_verdicts import QUEUED, check_recording
 
 LONG = "é" * 200
 ONE = b":1\r\n"
@@ -13,7 +13,7 @@ def array(*values):
     return b"*%d\r\n" % len(values) + b"".join(bulk(value.encode()) for value in values)
 
 
-def begun(path):
+def tape_with_replica_connection(path):
     """Return a tape with connection 1 to n1, and READONLY connection 2 to n2."""
     tape = Tape(path / "traffic.bin")
     tape.open()
@@ -22,8 +22,8 @@ def begun(path):
     return tape
 
 
-def judged(tape, **named):
-    return checked(tape, **named)["replica-values"]
+def check_replica_values(tape, **options):
+    return check_recording(tape, **options)["replica-values"]
 
 
 @pytest.mark.parametrize(
@@ -41,33 +41,33 @@ def judged(tape, **named):
     ids=lambda given: given[:10] if isinstance(given, str) else "",
 )
 def test_an_old_value_is_right_and_another_is_not(tmp_path, write, answer, read, right, wrong):
-    tape = begun(tmp_path)
+    tape = tape_with_replica_connection(tmp_path)
     tape.say(write, answer)
     tape.say("DEL a", ONE)
     tape.say(read, right, 2)
-    verdict = judged(tape)
+    verdict = check_replica_values(tape)
     assert (verdict.valid, verdict.judged) == (True, True)
     tape.say(read, wrong, 2)
-    verdict = judged(tape)
+    verdict = check_replica_values(tape)
     assert verdict.valid is False
     assert "at n2" in verdict.why
     assert "no recorded command had written that value" in verdict.why
 
 
-def test_a_value_that_was_written_later_or_refused_is_wrong(tmp_path):
-    tape = begun(tmp_path)
+def test_a_value_whose_write_came_later_or_was_refused_is_invalid(tmp_path):
+    tape = tape_with_replica_connection(tmp_path)
     tape.say("SET a 1", b"-OOM command not allowed\r\n")
     tape.say("GET a", bulk(b"1"), 2)
     tape.say("SET a 1")
-    assert judged(tape).valid is False
+    assert check_replica_values(tape).valid is False
 
 
-def test_a_write_without_an_answer_may_be_seen(tmp_path):
-    tape = begun(tmp_path)
+def test_a_write_without_a_reply_may_be_visible(tmp_path):
+    tape = tape_with_replica_connection(tmp_path)
     tape.ask("SET a 1")
     tape.close()
     tape.say("GET a", bulk(b"1"), 2)
-    assert judged(tape).valid is True
+    assert check_replica_values(tape).valid is True
 
 
 @pytest.mark.parametrize("together", [False, True])
@@ -83,8 +83,8 @@ def test_a_write_without_an_answer_may_be_seen(tmp_path):
         "JSON.SET a",
     ],
 )
-def test_what_a_server_may_have_made_is_not_judged(tmp_path, write, together):
-    tape = begun(tmp_path)
+def test_values_that_the_server_may_have_computed_are_not_checked(tmp_path, write, together):
+    tape = tape_with_replica_connection(tmp_path)
     if together:
         tape.say("MULTI")
         tape.say(write, QUEUED)
@@ -92,12 +92,12 @@ def test_what_a_server_may_have_made_is_not_judged(tmp_path, write, together):
     else:
         tape.say(write, ONE)
     tape.say("GET a", bulk(b"7 and more"), 2)
-    verdict = judged(tape)
+    verdict = check_replica_values(tape)
     assert (verdict.valid, verdict.judged) == (True, False)
 
 
-def test_servers_that_were_not_empty_may_show_anything(tmp_path):
-    tape = begun(tmp_path)
+def test_replica_values_are_not_checked_if_the_servers_were_not_empty(tmp_path):
+    tape = tape_with_replica_connection(tmp_path)
     tape.say("GET a", bulk(b"old"), 2)
-    assert judged(tape).valid is False
-    assert judged(tape, empty=False).judged is False
+    assert check_replica_values(tape).valid is False
+    assert check_replica_values(tape, empty=False).judged is False

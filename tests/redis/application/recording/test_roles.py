@@ -26,7 +26,10 @@ def test_a_script_on_a_primary_that_the_topology_missed_may_have_written(tmp_pat
     tape.time = 5000 * MS
     tape.open(1, "n2")
     tape.say("EVAL x 1 a", b":1\r\n")
-    said = [NodeRole(since=int(s * 1000 * MS), node="n2", role=its) for s, its in reports]
-    recording = tape.recording(primaries=[(0, "s1", "n1")], said=said)
+    reported_roles = [
+        NodeRole(since=int(s * 1000 * MS), node="n2", role=reported_role)
+        for s, reported_role in reports
+    ]
+    recording = tape.recording(primaries=[(0, "s1", "n1")], said=reported_roles)
     (script,) = History(list(recording.operations)).pairs()
     assert (script.invoke.f, script.done.role) == ("script" if role else "other", role)

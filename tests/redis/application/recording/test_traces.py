@@ -30,7 +30,7 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import merged
 from tests.redis.application.recording.conversation import MS, Tape
-from tests.redis.application.recording.test_judged import checked
+from tests.redis.application.recording.test_verdicts import check_recording
 from tests.support.exploration import amount
 
 LIBRARY = """#!lua name=shop
@@ -38,17 +38,19 @@ local step = %d
 redis.register_function('order', function(keys)
   return redis.call('INCRBY', keys[1] .. ':count', step)
 end)"""
-COUNTING = """#!lua name=counting
+STATEFUL_LIBRARY = """#!lua name=counting
 local calls = 0
 redis.register_function('next', function(keys)
   calls = calls + redis.call('EXISTS', keys[1]) + 1
   return redis.call('SET', keys[1], calls)
 end)"""
-STAMP = "redis.call('SET', 'at:' .. redis.call('TIME')[2], ARGV[1]) return redis.call('INCR', 'n')"
-DOUBLE = "redis.call('SET', KEYS[1], 2 * (redis.call('GET', KEYS[1]) or 1))"
+TIME_KEY_SCRIPT = (
+    "redis.call('SET', 'at:' .. redis.call('TIME')[2], ARGV[1]) return redis.call('INCR', 'n')"
+)
+DOUBLING_SCRIPT = "redis.call('SET', KEYS[1], 2 * (redis.call('GET', KEYS[1]) or 1))"
 
 
-class Traced(Call):
+class TracingCall(Call):
     """Executes a command and appends the commands that its script calls to `trace`."""
 
     def run(self, command):
@@ -75,23 +77,23 @@ class Server:
         self("SET", "plain", "1")
         self("GET", "plain")
 
-    def unrecorded(self, *words):
+    def execute_unrecorded(self, *arguments):
         """Execute a command without recording it, and return its reply and trace."""
         context = Context(self.tape.time // MS, random.Random(self.tape.time))
-        call = Traced(self.state, merged([COMMANDS, functions.COMMANDS]), context)
+        call = TracingCall(self.state, merged([COMMANDS, functions.COMMANDS]), context)
         call.trace, call.denied = [], self.denied
-        return call.run(_bytes(words)), call.trace
+        return call.run(_encode_arguments(arguments)), call.trace
 
-    def __call__(self, *words):
-        self.tape.ask(list(_bytes(words)))
-        reply, trace = self.unrecorded(*words)
-        self._show("127.0.0.1:7", _bytes(words))
+    def __call__(self, *arguments):
+        self.tape.ask(list(_encode_arguments(arguments)))
+        reply, trace = self.execute_unrecorded(*arguments)
+        self._add_monitor_line("127.0.0.1:7", _encode_arguments(arguments))
         for command in trace:
-            self._show("lua", command)
+            self._add_monitor_line("lua", command)
         self.tape.tell(encode(reply, 2))
         return reply
 
-    def unanswered(self, *commands, durable):
+    def execute_without_reply(self, *commands, durable):
         """Execute commands on a second connection, which closes before any reply.
 
         Args:
@@ -99,18 +101,18 @@ class Server:
         """
         self.tape.open(2)
         self.tape.add(frames.PORT, 2, b"8")
-        for words in commands:
-            self.tape.ask(list(_bytes(words)), 2)
+        for arguments in commands:
+            self.tape.ask(list(_encode_arguments(arguments)), 2)
         state, self.state = self.state, self.state if durable else State()
-        for words in commands:
-            self._show("127.0.0.1:8", _bytes(words))
-            for command in self.unrecorded(*words)[1] if len(words) > 1 else ():
-                self._show("lua", command)
+        for arguments in commands:
+            self._add_monitor_line("127.0.0.1:8", _encode_arguments(arguments))
+            for command in self.execute_unrecorded(*arguments)[1] if len(arguments) > 1 else ():
+                self._add_monitor_line("lua", command)
         self.state = state
         self.tape.add(frames.CLOSED, 2, frames.BY_SERVER)
 
-    def _show(self, origin, command, later_ns=MS // 2):
-        quoted = " ".join(json.dumps(word.decode()) for word in command)
+    def _add_monitor_line(self, origin, command, later_ns=MS // 2):
+        quoted = " ".join(json.dumps(argument.decode()) for argument in command)
         time = (self.tape.time + later_ns) / 1e9
         self._lines.append(f"+{time:.6f} [0 {origin}] {quoted}\r\n".encode())
 
@@ -124,22 +126,25 @@ class Server:
             )
 
     def monitor(self):
-        self._show("127.0.0.1:9", [b"PING"], MS)
+        self._add_monitor_line("127.0.0.1:9", [b"PING"], MS)
         return Monitor({"n1": io.BytesIO(b"".join(self._lines))}, 0) if self.observed else None
 
     def verdicts(self):
-        found = checked(self.tape, monitor=self.monitor)
+        found = check_recording(self.tape, monitor=self.monitor)
         return {found[name].valid for name in ("kept-writes", "linearizable", "judged-keys")}
 
 
-def _bytes(words):
-    return tuple(word if isinstance(word, bytes) else str(word).encode() for word in words)
+def _encode_arguments(arguments):
+    return tuple(
+        argument if isinstance(argument, bytes) else str(argument).encode()
+        for argument in arguments
+    )
 
 
 @pytest.mark.parametrize("lost", [None, b"n", b"at:"])
-def test_a_trace_makes_writes_after_the_time_exact(tmp_path, lost):
+def test_a_trace_allows_checking_writes_that_depend_on_the_time_command(tmp_path, lost):
     server = Server(tmp_path)
-    server("EVAL", STAMP, 0, "v")
+    server("EVAL", TIME_KEY_SCRIPT, 0, "v")
     keys = list(server.state)
     for key in keys if lost else ():
         if key.startswith(lost):
@@ -154,9 +159,11 @@ def test_a_trace_makes_writes_after_the_time_exact(tmp_path, lost):
 def test_an_unanswered_script_affects_only_the_keys_of_its_trace(
     tmp_path, in_transaction, durable, lost
 ):
-    server, call = Server(tmp_path), ("EVAL", STAMP, 0, "v")
-    server("EVAL", STAMP, 0, "first")
-    server.unanswered(*[("MULTI",), call, ("EXEC",)] if in_transaction else [call], durable=durable)
+    server, call = Server(tmp_path), ("EVAL", TIME_KEY_SCRIPT, 0, "v")
+    server("EVAL", TIME_KEY_SCRIPT, 0, "first")
+    server.execute_without_reply(
+        *[("MULTI",), call, ("EXEC",)] if in_transaction else [call], durable=durable
+    )
     keys = list(server.state)
     if lost:
         server.state.drop(b"plain")
@@ -190,37 +197,39 @@ def test_the_server_may_refuse_a_command_of_a_script(tmp_path, denied, observed)
 
 
 @pytest.mark.parametrize("lost", [False, True])
-def test_an_unanswered_script_without_a_trace_matters_only_if_a_reply_needs_it(tmp_path, lost):
+def test_an_unanswered_untraced_script_matters_only_if_needed_to_explain_a_reply(tmp_path, lost):
     server = Server(tmp_path, observed=False)
-    server.unanswered(("EVAL", STAMP, 0, "v"), durable=False)
+    server.execute_without_reply(("EVAL", TIME_KEY_SCRIPT, 0, "v"), durable=False)
     server("SET", "later", "1")
     if lost:
         server.state.drop(b"later")
     server.read_all([b"plain", b"later"])
-    found = checked(server.tape)
+    found = check_recording(server.tape)
     assert bool(found["judged-keys"].evidence["unchecked"]) is lost
     assert False not in {verdict.valid for verdict in found.values()}
 
 
-def test_the_final_read_gets_the_keys_of_traces(tmp_path):
-    server, asked = Server(tmp_path), []
-    server("EVAL", STAMP, 1, "unused", "v")
-    server.tape.recording(monitor=server.monitor, last=lambda keys, _: asked.extend(keys) or ())
-    assert {key for _, key in asked} == set(server.state)
+def test_the_final_read_includes_keys_written_in_traces(tmp_path):
+    server, final_read_keys = Server(tmp_path), []
+    server("EVAL", TIME_KEY_SCRIPT, 1, "unused", "v")
+    server.tape.recording(
+        monitor=server.monitor, last=lambda keys, _: final_read_keys.extend(keys) or ()
+    )
+    assert {key for _, key in final_read_keys} == set(server.state)
 
 
 @pytest.mark.parametrize("observed", [False, True])
 def test_a_loss_is_noticed_although_a_script_overwrites_the_key(tmp_path, observed):
     server = Server(tmp_path, observed=observed)
-    server("EVAL", DOUBLE, 1, "k")
+    server("EVAL", DOUBLING_SCRIPT, 1, "k")
     server.state.drop(b"k")
-    server("EVAL", DOUBLE, 1, "k")
+    server("EVAL", DOUBLING_SCRIPT, 1, "k")
     server("GET", "k")
     assert False in server.verdicts()
 
 
 @pytest.mark.parametrize("cached", [False, True])
-def test_a_traced_count_may_cache_its_result_in_the_hyperloglog(tmp_path, cached):
+def test_a_traced_pfcount_may_cache_its_result_in_the_hyperloglog(tmp_path, cached):
     server = Server(tmp_path)
     server("PFADD", "visitors", "a", "b")
     before = server.state.values[b"visitors"]
@@ -235,7 +244,7 @@ def test_a_traced_count_may_cache_its_result_in_the_hyperloglog(tmp_path, cached
 def test_a_trace_shows_which_listed_keys_a_script_deleted(tmp_path):
     server = Server(tmp_path)
     server("EVAL", "for _, k in ipairs(redis.call('KEYS', 'p*')) do redis.call('DEL', k) end", 0)
-    server.unrecorded("SET", "plain", "1")
+    server.execute_unrecorded("SET", "plain", "1")
     server("GET", "plain")
     assert False in server.verdicts()
 
@@ -248,7 +257,7 @@ def test_a_function_runs_the_code_that_was_loaded_last(tmp_path, observed, lost)
         server("FUNCTION", "LOAD", "REPLACE", LIBRARY % step)
         server("FCALL", "order", 1, "orders")
     if lost:
-        server.unrecorded("SET", "orders:count", 1)
+        server.execute_unrecorded("SET", "orders:count", 1)
     server("GET", "orders:count")
     server("FUNCTION", "LIST", "WITHCODE")
     assert (False in server.verdicts()) if lost else server.verdicts() == {True}
@@ -258,8 +267,8 @@ def test_a_function_runs_the_code_that_was_loaded_last(tmp_path, observed, lost)
 @pytest.mark.parametrize("recorded", [False, True])
 def test_unseen_and_stateful_functions_cause_no_false_positive(tmp_path, observed, recorded):
     server = Server(tmp_path, observed=observed)
-    (server if recorded else server.unrecorded)("FUNCTION", "LOAD", COUNTING)
-    server.unrecorded("FUNCTION", "LOAD", LIBRARY % 1)
+    (server if recorded else server.execute_unrecorded)("FUNCTION", "LOAD", STATEFUL_LIBRARY)
+    server.execute_unrecorded("FUNCTION", "LOAD", LIBRARY % 1)
     for _ in range(3):
         server("FCALL", "next", 1, "k")
         server("GET", "k")
@@ -279,32 +288,32 @@ def test_a_lost_change_of_the_libraries_is_reported(tmp_path, change, lost):
     server("FUNCTION", *change)
     server("FLUSHALL")
     if lost:
-        server.unrecorded("FUNCTION", "LOAD", "REPLACE", LIBRARY % 1)
+        server.execute_unrecorded("FUNCTION", "LOAD", "REPLACE", LIBRARY % 1)
     server("FUNCTION", "LIST", "WITHCODE")
-    assert checked(server.tape)["kept-writes"].valid is not lost
+    assert check_recording(server.tape)["kept-writes"].valid is not lost
 
 
-def test_long_values_leave_traces_and_their_keys_are_still_known_to_have_changed(tmp_path):
+def test_removing_long_values_from_traces_keeps_the_changed_keys(tmp_path):
     server, path = Server(tmp_path), tmp_path / "history.jsonl"
-    server("EVAL", STAMP, 0, "secret" * 50)
+    server("EVAL", TIME_KEY_SCRIPT, 0, "secret" * 50)
     recording = server.tape.recording(monitor=server.monitor)
     ops = [*recording.operations, *events.operations(recording.seen, None, 0, server.tape.time)]
     path.write_bytes(b"".join(encode_op(op) + b"\n" for op in ops))
     remove_long_values(path, RecordedCommands())
     assert "secret" * 10 not in path.read_text()
     *_, script, _, seen = map(json.loads, path.read_text().splitlines())
-    words, changed = script["value"][1][:2]
+    arguments, changed = script["value"][1][:2]
     assert {key.encode() for key in changed} == set(server.state) - {b"plain"}
     assert decoded_call(seen["value"]["scripts"]["#0"]).shortened == [1]
-    assert strip_call_numbers(words)[1] + "#0" == words[1]
+    assert strip_call_numbers(arguments)[1] + "#0" == arguments[1]
 
 
-VALUES = [
+LUA_EXPRESSIONS = [
     "redis.call('SMEMBERS', 's')[1]", "redis.call('TIME')[2]", "math.random(3)", "ARGV[1]",
     "redis.call('GET', KEYS[1])", "redis.call('SPOP', 's')", "redis.call('LPOP', 'l')",
     "redis.call('LLEN', 'l') / 3", "#redis.call('KEYS', '*')", "next({a = 1, b = 2})",
 ]  # fmt: skip
-WRITES = [
+LUA_WRITES = [
     "redis.call('SET', KEYS[1], v)", "redis.call('SET', 'k' .. v, 1)", "redis.call('SADD', 's', v)",
     "redis.call('RPUSH', 'l', v)", "if v == '1' then redis.call('DEL', KEYS[1], 'l') end",
 ]  # fmt: skip
@@ -315,7 +324,10 @@ WRITES = [
 def test_random_scripts_never_contradict_the_model(tmp_path, seed, observed):
     rng, server = random.Random(seed), Server(tmp_path, observed=observed)
     for _ in range(8):
-        steps = (f"v = tostring({rng.choice(VALUES)}) {rng.choice(WRITES)}" for _ in range(2))
+        steps = (
+            f"v = tostring({rng.choice(LUA_EXPRESSIONS)}) {rng.choice(LUA_WRITES)}"
+            for _ in range(2)
+        )
         server("EVAL", f"local v {' '.join(steps)} return v", 1, rng.choice("ab"), rng.randrange(3))
         server.read_all(rng.sample(["a", "b", "l", "s", *server.state], 3))
     recording, model = server.tape.recording(monitor=server.monitor), RecordedCommands()

@@ -21,25 +21,30 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.audit import auditor
 from targets.memorydb_py.audit.auditor import AuditedLog
-from targets.memorydb_py.audit.differences import Differences, Held, NodeData, engine_contents
+from targets.memorydb_py.audit.differences import (
+    KeyContents,
+    KeyDiffer,
+    NodeDataReader,
+    engine_contents,
+)
 from targets.memorydb_py.audit.reconstruction import replay
-from targets.memorydb_py.entries import check
+from targets.memorydb_py.entries import check_applied
 from targets.memorydb_py.log.interface import Batch, Id
-from targets.memorydb_py.snapshots.snapshot import assemble, name_of
+from targets.memorydb_py.snapshots.snapshot import build_snapshot, snapshot_name
 from targets.memorydb_py.target import MemoryDB
 from tests.extensions.memory_log import LogStorage
 from tests.extensions.own_command import TripleDB
 from tests.targets.memorydb_py.memory_store import MemoryStore
 
 
-class Shard:
+class FakeShard:
     """An in-memory log, snapshot store and two nodes, with the interface that an audit uses."""
 
     def __init__(self, *commands: str) -> None:
         self.log = LogStorage()
         self.nodes = {"n1": PythonEngine(), "n2": PythonEngine()}
         self.store = MemoryStore()
-        self.asked: list[str] = []  # nodes whose keys were read
+        self.listed_nodes: list[str] = []  # nodes whose keys were read
         for command in commands:
             self.write(command)
 
@@ -48,25 +53,25 @@ class Shard:
         n, effect = self.log.tail.n + 1, command.encode().split()
         self.log.batches.append(Batch(1, n, n, entries.encode([[effect]])))
         for name in nodes or self.nodes:
-            self.only(name, command)
+            self.apply_without_logging(name, command)
 
-    def only(self, name: str, command: str) -> None:
+    def apply_without_logging(self, name: str, command: str) -> None:
         """Apply a command on one node only, without appending it to the log."""
-        check(self.nodes[name].apply([command.encode().split()]))
+        check_applied(self.nodes[name].apply([command.encode().split()]))
 
     def snapshot(self, n: int, data: PythonEngine) -> str:
         """Store `data` as the snapshot at log position n, and return the snapshot's name."""
-        made = assemble(data.rdb(), Id(1, n), 0, None, 1, b"")
-        self.store.objects[f"s1-{name_of(made.id)}"] = made.file
-        return f"s1-{name_of(made.id)}"
+        snapshot = build_snapshot(data.rdb(), Id(1, n), 0, None, 1, b"")
+        self.store.objects[f"s1-{snapshot_name(snapshot.id)}"] = snapshot.file
+        return f"s1-{snapshot_name(snapshot.id)}"
 
     async def digests(self, shard: str) -> Mapping[str, str]:
         return {name: engine.digest().decode() for name, engine in self.nodes.items()}
 
-    async def keys(self, node: str, among: Collection[bytes] | None = None) -> Held:
-        self.asked.append(node)
+    async def keys(self, node: str, among: Collection[bytes] | None = None) -> KeyContents:
+        self.listed_nodes.append(node)
         held = engine_contents(self.nodes[node])
-        return {key: its for key, its in held.items() if among is None or key in among}
+        return {key: value for key, value in held.items() if among is None or key in among}
 
     def audit(self) -> Digests:
         log = AuditedLog("s1", self.log, PythonEngine)
@@ -79,22 +84,22 @@ class Shard:
 @pytest.fixture
 def two_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for nodes to agree, which takes real time outside a simulation."""
-    monkeypatch.setattr(auditor, "TRIES", 2)
+    monkeypatch.setattr(auditor, "MAX_CONVERGENCE_POLLS", 2)
 
 
 def reported_differences(found: Digests) -> list[tuple[str, ...]]:
     return [(each.holder, each.key, each.held, each.logged) for each in found.keys]
 
 
-def test_nodes_that_agree_are_asked_for_digests_alone() -> None:
-    shard = Shard("SET a 1", "SET b 2")
+def test_keys_are_not_listed_if_the_digests_match() -> None:
+    shard = FakeShard("SET a 1", "SET b 2")
     shard.snapshot(1, replay_up_to(shard, 1))
     found = shard.audit()
     assert {*found.nodes.values()} == {found.replay}
-    assert (found.unlike, found.keys, shard.asked) == ({}, [], [])
+    assert (found.unlike, found.keys, shard.listed_nodes) == ({}, [], [])
 
 
-def replay_up_to(shard: Shard, upto: int) -> PythonEngine:
+def replay_up_to(shard: FakeShard, upto: int) -> PythonEngine:
     engine = PythonEngine()
     replay([each for each in shard.log.batches if each.last <= upto], engine)
     return engine
@@ -102,18 +107,18 @@ def replay_up_to(shard: Shard, upto: int) -> PythonEngine:
 
 @pytest.mark.usefixtures("two_polls")
 def test_the_keys_of_a_node_that_differ_are_named_and_counted() -> None:
-    shard = Shard(*(f"SET k{i} {i}" for i in range(9)))
-    shard.only("n2", "SET k3 x")
-    shard.only("n2", "DEL k4")
+    shard = FakeShard(*(f"SET k{i} {i}" for i in range(9)))
+    shard.apply_without_logging("n2", "SET k3 x")
+    shard.apply_without_logging("n2", "DEL k4")
     found = shard.audit()
     assert found.unlike == {"n2": 2}
     assert reported_differences(found) == [("n2", "k3", "string x", "string 3"),
                            ("n2", "k4", "nothing", "string 4")]  # fmt: skip
-    assert {*shard.asked} == {"n2"}
+    assert {*shard.listed_nodes} == {"n2"}
 
 
 def test_the_keys_of_a_snapshot_are_compared_with_the_log_up_to_its_position() -> None:
-    shard = Shard("SET a 1", "SET b 1", "SET a 2")
+    shard = FakeShard("SET a 1", "SET b 1", "SET a 2")
     name = shard.snapshot(2, replay_up_to(shard, 3))
     found = shard.audit()
     assert found.unlike == {name: 1}
@@ -122,9 +127,9 @@ def test_the_keys_of_a_snapshot_are_compared_with_the_log_up_to_its_position() -
 
 @pytest.mark.usefixtures("two_polls")
 def test_difference_report_fits_on_one_line() -> None:
-    shard = Shard(*(f"SET {'k' * 99}{i} {'v' * 500}{i}" for i in range(40)))
+    shard = FakeShard(*(f"SET {'k' * 99}{i} {'v' * 500}{i}" for i in range(40)))
     for i in range(40):
-        shard.only("n1", f"SET {'k' * 99}{i} {'v' * 500}x")
+        shard.apply_without_logging("n1", f"SET {'k' * 99}{i} {'v' * 500}x")
         shard.snapshot(i + 1, replay_up_to(shard, i))
     found = shard.audit()
     assert found.unlike["n1"] == 40
@@ -134,15 +139,17 @@ def test_difference_report_fits_on_one_line() -> None:
 @pytest.mark.usefixtures("two_polls")
 def test_node_that_converges_late_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """The node applies a logged deletion only after the audit has compared the digests."""
-    shard = Shard("SET a 1", "SET b 1")
+    shard = FakeShard("SET a 1", "SET b 1")
     shard.write("DEL a", "n1")
     keys = shard.keys
 
-    async def late(node: str, among: Collection[bytes] | None = None) -> Held:
-        shard.only(node, "DEL a")
+    async def catch_up_and_list_keys(
+        node: str, among: Collection[bytes] | None = None
+    ) -> KeyContents:
+        shard.apply_without_logging(node, "DEL a")
         return await keys(node, among)
 
-    monkeypatch.setattr(shard, "keys", late)
+    monkeypatch.setattr(shard, "keys", catch_up_and_list_keys)
     found = shard.audit()
     assert {*found.nodes.values()} == {found.replay}
     assert found.keys == []
@@ -152,11 +159,11 @@ def test_node_that_converges_late_is_not_reported(monkeypatch: pytest.MonkeyPatc
 def test_node_that_refuses_key_listing_is_reported_by_digest(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def refuse(node: str, among: Collection[bytes] | None = None) -> Held:
+    async def refuse(node: str, among: Collection[bytes] | None = None) -> KeyContents:
         raise EnvironmentFailed("does not show its keys: LOADING")
 
-    shard = Shard("SET a 1")
-    shard.only("n2", "SET a 2")
+    shard = FakeShard("SET a 1")
+    shard.apply_without_logging("n2", "SET a 2")
     monkeypatch.setattr(shard, "keys", refuse)
     found = shard.audit()
     assert found.nodes["n1"] == found.replay != found.nodes["n2"]
@@ -164,7 +171,7 @@ def test_node_that_refuses_key_listing_is_reported_by_digest(
     assert found.hidden == {"n2": "does not show its keys: LOADING"}
 
 
-def test_primary_and_replicas_show_all_their_keys(tmp_path: Path) -> None:
+def test_audit_can_list_all_keys_of_primary_and_replicas(tmp_path: Path) -> None:
     """The keys cover every type, TTLs and binary names."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     target = MemoryDB(env, TargetOptions(timeout_s=5.0))
@@ -184,11 +191,11 @@ def test_primary_and_replicas_show_all_their_keys(tmp_path: Path) -> None:
         assert {*found.nodes.values()} == {found.replay}
         logged = PythonEngine()
         replay(target.auditor.logs["s1"].collector.copies.log, logged)
-        data = NodeData(env, target.control, target.options.credentials, target.shards)
+        data = NodeDataReader(env, target.control, target.options.credentials, target.shards)
         for node in shard.nodes:
             held = await data.keys(node)
             assert len(held) == 505
-            assert Differences(logged, PythonEngine).keys(held) == []
+            assert KeyDiffer(logged, PythonEngine).differing_keys(held) == []
             assert await data.keys(node, [b"l", b"nothing"]) == {b"l": held[b"l"]}
         await target.close()
         await env.close()

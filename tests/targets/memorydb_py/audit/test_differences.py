@@ -10,27 +10,30 @@ from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.audit.differences import (
     MAX_EXCERPT_CHARS,
-    Differences,
+    KeyDiffer,
     engine_contents,
     excerpts_at_difference,
 )
-from targets.memorydb_py.entries import check
+from targets.memorydb_py.entries import check_applied
 from tests.support.command_shapes import RandomCommands
 from tests.support.exploration import seeds
 
 
-def engine(*commands: str | tuple[bytes, ...]) -> PythonEngine:
-    made = PythonEngine()
+def engine_with(*commands: str | tuple[bytes, ...]) -> PythonEngine:
+    populated = PythonEngine()
     for command in commands:
-        words = command.encode().split() if isinstance(command, str) else command
-        check(made.apply([words]))
-    return made
+        arguments = command.encode().split() if isinstance(command, str) else command
+        check_applied(populated.apply([arguments]))
+    return populated
 
 
 def describe_differences(held: PythonEngine, logged: PythonEngine) -> list[tuple[str, str, str]]:
     """Return (key, value in `held`, value in `logged`) for each key that differs."""
-    differences, its = Differences(logged, PythonEngine), engine_contents(held)
-    found = [differences.describe_difference("n1", key, its) for key in differences.keys(its)]
+    differences, contents = KeyDiffer(logged, PythonEngine), engine_contents(held)
+    found = [
+        differences.describe_difference("n1", key, contents)
+        for key in differences.differing_keys(contents)
+    ]
     return [(each.key, each.held, each.logged) for each in found]
 
 
@@ -56,11 +59,13 @@ def test_differing_key_is_reported_with_both_values(
     held: list[str], logged: list[str], here: str, there: str
 ) -> None:
     same = "SET other 1"
-    assert describe_differences(engine(same, *held), engine(*logged, same)) == [("k", here, there)]
+    assert describe_differences(engine_with(same, *held), engine_with(*logged, same)) == [
+        ("k", here, there)
+    ]
 
 
 def test_difference_invisible_to_reads_is_reported_by_digest() -> None:
-    one, other = (engine("XADD k 1-0 a b", f"XGROUP CREATE k g {at}") for at in ("0", "1-0"))
+    one, other = (engine_with("XADD k 1-0 a b", f"XGROUP CREATE k g {at}") for at in ("0", "1-0"))
     ((key, here, there),) = describe_differences(one, other)
     assert key == "k"
     assert here != there
@@ -80,24 +85,24 @@ def test_long_values_are_shown_from_where_they_differ() -> None:
 @pytest.mark.parametrize(
     ("one", "other"), [("SADD k a b", "SADD k b a"), ("HSET k a 1 b 2", "HSET k b 2 a 1")]
 )
-def test_the_order_in_which_members_came_is_no_difference(one: str, other: str) -> None:
-    assert engine(one).recreated(b"k") != engine(other).recreated(b"k")
-    assert describe_differences(engine(one), engine(other)) == []
+def test_insertion_order_of_members_is_not_a_difference(one: str, other: str) -> None:
+    assert engine_with(one).recreated(b"k") != engine_with(other).recreated(b"k")
+    assert describe_differences(engine_with(one), engine_with(other)) == []
 
 
 @pytest.mark.parametrize("seed", seeds(2))
-def test_data_with_equal_digests_have_no_key_that_differs(seed: int) -> None:
+def test_datasets_with_equal_digests_have_no_differing_keys(seed: int) -> None:
     """One dataset comes from random commands; the other recreates its keys in reverse order."""
     rng, now = random.Random(seed), 10**12
     shapes, context = RandomCommands(rng, lambda: now), Context(now, rng)
-    made = PythonEngine()
+    original = PythonEngine()
     for _ in range(3000):
         command = tuple(word.encode() for word in shapes.draw())
         if command[0].upper() not in (b"FLUSHALL", b"FLUSHDB"):
-            made.execute(command, context)
-    again = PythonEngine()
-    for key in sorted(made.keys, reverse=True):
-        check(again.apply([made.recreated(key)]))
-    assert len(made.keys) > 5
-    assert again.digest() == made.digest()
-    assert describe_differences(made, again) == []
+            original.execute(command, context)
+    recreated = PythonEngine()
+    for key in sorted(original.keys, reverse=True):
+        check_applied(recreated.apply([original.recreated(key)]))
+    assert len(original.keys) > 5
+    assert recreated.digest() == original.digest()
+    assert describe_differences(original, recreated) == []

@@ -7,8 +7,8 @@ from collections.abc import Collection
 from typing import Any
 
 CRASH = 0  # pass this instead of an errno to crash the process at the failing call
-CHANGES = ("append", "truncate", "rename", "remove", "fsync", "fsync_dir")
-EVERY = (*CHANGES, "names", "size", "read")
+WRITE_OPERATIONS = ("append", "truncate", "rename", "remove", "fsync", "fsync_dir")
+ALL_OPERATIONS = (*WRITE_OPERATIONS, "names", "size", "read")
 
 
 class FailingDisk:
@@ -17,7 +17,7 @@ class FailingDisk:
     """
 
     def __init__(
-        self, disk: Any, first: int, count: int, error: int, kinds: Collection[str] = EVERY
+        self, disk: Any, first: int, count: int, error: int, kinds: Collection[str] = ALL_OPERATIONS
     ) -> None:
         self._disk = disk
         self._failing = range(first, first + count)
@@ -29,7 +29,7 @@ class FailingDisk:
     def has_failed(self) -> bool:
         return self._calls >= self._failing.start
 
-    def _fails(self, kind: str) -> bool:
+    def _count_call(self, kind: str) -> bool:
         """Count a call, and return whether it must fail. With `CRASH`, exit the process instead."""
         self._calls += kind in self._kinds
         fails = kind in self._kinds and self._calls in self._failing
@@ -37,47 +37,47 @@ class FailingDisk:
             raise SystemExit("a crash")
         return fails
 
-    def _step(self, kind: str, name: str) -> None:
-        if self._fails(kind):
+    def _raise_if_failing(self, kind: str, name: str) -> None:
+        if self._count_call(kind):
             raise OSError(self._error, os.strerror(self._error), name)
 
     def names(self) -> list[str]:
-        self._step("names", ".")
+        self._raise_if_failing("names", ".")
         return self._disk.names()
 
     def size(self, name: str) -> int:
-        self._step("size", name)
+        self._raise_if_failing("size", name)
         return self._disk.size(name)
 
     def read(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        self._step("read", name)
+        self._raise_if_failing("read", name)
         return self._disk.read(name, offset, length)
 
     def append(self, name: str, data: bytes) -> None:
         """Append data. A failing append writes only a prefix of the data."""
         try:
-            self._step("append", name)
+            self._raise_if_failing("append", name)
         except OSError:
             self._disk.append(name, data[: self._calls * len(data) // 7 % len(data)])
             raise
         self._disk.append(name, data)
 
     def truncate(self, name: str, size: int) -> None:
-        self._step("truncate", name)
+        self._raise_if_failing("truncate", name)
         self._disk.truncate(name, size)
 
     def rename(self, old: str, new: str) -> None:
-        self._step("rename", old)
+        self._raise_if_failing("rename", old)
         self._disk.rename(old, new)
 
     def remove(self, name: str) -> None:
-        self._step("remove", name)
+        self._raise_if_failing("remove", name)
         self._disk.remove(name)
 
     async def fsync(self, name: str) -> None:
-        self._disk.failing_fsyncs += self._fails("fsync")
+        self._disk.failing_fsyncs += self._count_call("fsync")
         await self._disk.fsync(name)
 
     async def fsync_dir(self) -> None:
-        self._disk.failing_fsyncs += self._fails("fsync_dir")
+        self._disk.failing_fsyncs += self._count_call("fsync_dir")
         await self._disk.fsync_dir()

@@ -13,11 +13,11 @@ from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import Batch, Id
 from targets.memorydb_py.log.messages import (
     Append,
-    Beat,
     Challenge,
-    Hello,
+    Heartbeat,
     Message,
-    Peer,
+    NodeHello,
+    PeerHello,
     Proof,
     Propose,
     Status,
@@ -72,7 +72,7 @@ class AuthenticatedLogs(Logs):
 
         self.azs[az] = self.world.start(az, self.world.machines[f"m{az[2:]}"], main)
 
-    async def member(self, name: str, secret: bytes) -> LogClient:
+    async def start_client(self, name: str, secret: bytes) -> LogClient:
         """Start a log client that authenticates with `secret`, and return it."""
 
         async def main(host: Any) -> None:
@@ -86,24 +86,24 @@ class AuthenticatedLogs(Logs):
 
 
 async def connect_raw(az: str) -> RawLogConnection:
-    _, made = await asyncio.get_running_loop().create_connection(
+    _, connection = await asyncio.get_running_loop().create_connection(
         RawLogConnection, f"{az}@operator", 6379
     )
-    return made
+    return connection
 
 
 async def connect_with_proof(az: str, name: str) -> RawLogConnection:
     """Connect to the AZ `az`, and answer its challenge with a proof meant for the AZ `name`."""
-    talk = await connect_raw(az)
-    while not talk.got:
+    connection = await connect_raw(az)
+    while not connection.got:
         await asyncio.sleep(0.001)
-    talk.send(wire.client_proof(SECRET, name, talk.got[0].nonce, b"once"))
-    return talk
+    connection.send(wire.client_proof(SECRET, name, connection.got[0].nonce, b"once"))
+    return connection
 
 
 def test_client_with_secret_can_use_log() -> None:
     async def scenario(logs: AuthenticatedLogs) -> None:
-        member = await logs.member("member", SECRET)
+        member = await logs.start_client("member", SECRET)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
         assert (await member.tail()).n == 1
         assert await inspect.is_member("az1", ("az1@operator", 6379), SECRET)
@@ -113,8 +113,8 @@ def test_client_with_secret_can_use_log() -> None:
 
 def test_client_with_wrong_secret_is_rejected() -> None:
     async def scenario(logs: AuthenticatedLogs) -> None:
-        member = await logs.member("member", SECRET)
-        other = await logs.member("other", b"a guess")
+        member = await logs.start_client("member", SECRET)
+        other = await logs.start_client("other", b"a guess")
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(5):
                 await other.append(Id(0, 0), Batch(1, 1, 1, b"one"))
@@ -125,26 +125,32 @@ def test_client_with_wrong_secret_is_rejected() -> None:
     AuthenticatedLogs(2, users=0).run(scenario)
 
 
-UNASKED: list[Message] = [
-    Hello("n1"), Peer("az2"), StatusRequest(), Beat(True), Proof(b"?"), Challenge(b"?"),
-    Propose(1, 1, 0, 1, 1, 1, b"garbage"), Vote(False, 2**62, "az2", 1, 0, 0),
+UNAUTHENTICATED_MESSAGES: list[Message] = [
+    NodeHello("n1"),
+    PeerHello("az2"),
+    StatusRequest(),
+    Heartbeat(True),
+    Proof(b"?"),
+    Challenge(b"?"),
+    Propose(1, 1, 0, 1, 1, 1, b"garbage"),
+    Vote(False, 2**62, "az2", 1, 0, 0),
     Append(2**62, "az2", 0, 0, [], 0, 0, 0),
-]  # fmt: skip
+]
 
 
-@pytest.mark.parametrize("message", UNASKED, ids=lambda m: type(m).__name__)
+@pytest.mark.parametrize("message", UNAUTHENTICATED_MESSAGES, ids=lambda m: type(m).__name__)
 def test_unauthenticated_peer_is_disconnected_at_first_message(message: Message) -> None:
     async def scenario(logs: AuthenticatedLogs) -> None:
-        member = await logs.member("member", SECRET)
+        member = await logs.start_client("member", SECRET)
         await member.append(Id(0, 0), Batch(1, 1, 1, b"one"))
         lines = len(logs.lines)
         for az in AZS:
-            talk = await connect_raw(az)
+            connection = await connect_raw(az)
             await asyncio.sleep(0.1)
-            talk.send(message)
+            connection.send(message)
             async with asyncio.timeout(0.5):
-                await talk.closed.wait()
-            assert [type(m) for m in talk.got] == [Challenge]
+                await connection.closed.wait()
+            assert [type(m) for m in connection.got] == [Challenge]
         assert (await member.tail()).n == 1
         assert logs.lines[lines:] == [], "the message must not trigger an election"
 
@@ -153,30 +159,30 @@ def test_unauthenticated_peer_is_disconnected_at_first_message(message: Message)
 
 def test_silent_or_flooding_unauthenticated_peer_is_disconnected() -> None:
     async def scenario(logs: AuthenticatedLogs) -> None:
-        await logs.member("member", SECRET)
+        await logs.start_client("member", SECRET)
         await asyncio.sleep(0.1)
-        silent, loud = await connect_raw("az1"), await connect_raw("az1")
-        loud.transport.write((300 << 20).to_bytes(4, "big") + b"x" * 100)
+        silent, flooding = await connect_raw("az1"), await connect_raw("az1")
+        flooding.transport.write((300 << 20).to_bytes(4, "big") + b"x" * 100)
         async with asyncio.timeout(0.5):
-            await loud.closed.wait()
+            await flooding.closed.wait()
         async with asyncio.timeout(wire.AUTH_TIMEOUT_S + 0.5):
             await silent.closed.wait()
 
     AuthenticatedLogs(4, users=0).run(scenario)
 
 
-def test_a_proof_for_one_az_is_of_no_use_at_another() -> None:
+def test_proof_for_one_az_is_rejected_by_another() -> None:
     """An impostor at a dead AZ's address must not be able to relay another AZ's challenge."""
 
     async def scenario(logs: AuthenticatedLogs) -> None:
-        await logs.member("member", SECRET)
+        await logs.start_client("member", SECRET)
         await asyncio.sleep(0.1)
-        for name, right in (("az3", False), ("az1", True)):
-            talk = await connect_with_proof("az1", name)
-            talk.send(StatusRequest())
+        for name, accepted in (("az3", False), ("az1", True)):
+            connection = await connect_with_proof("az1", name)
+            connection.send(StatusRequest())
             await asyncio.sleep(0.2)
-            assert talk.closed.is_set() is not right
-            assert any(isinstance(m, Status) for m in talk.got) is right
+            assert connection.closed.is_set() is not accepted
+            assert any(isinstance(m, Status) for m in connection.got) is accepted
 
     AuthenticatedLogs(6, users=0).run(scenario)
 
@@ -199,7 +205,7 @@ class ImpostorAz(RawLogConnection):
 
 def test_impostor_az_receives_no_log_data() -> None:
     async def scenario(logs: AuthenticatedLogs) -> None:
-        member = await logs.member("member", SECRET)
+        member = await logs.start_client("member", SECRET)
         await asyncio.sleep(0.1)
         logs.world.kill(logs.azs["az3"])
 
@@ -215,9 +221,9 @@ def test_impostor_az_receives_no_log_data() -> None:
         # of the two AZs and one from the client.
         tried = ImpostorAz.all[:-3]
         assert len(tried) > 3
-        for talk in tried:
-            assert [type(m) for m in talk.got] == [Proof]
-            assert talk.closed.is_set()
+        for connection in tried:
+            assert [type(m) for m in connection.got] == [Proof]
+            assert connection.closed.is_set()
 
     AuthenticatedLogs(7, users=0).run(scenario)
 
@@ -226,14 +232,14 @@ def test_az_cannot_impersonate_another_az() -> None:
     """An AZ accepts peer messages only from a known AZ, and only in that AZ's own name."""
 
     async def scenario(logs: AuthenticatedLogs) -> None:
-        await logs.member("member", SECRET)
+        await logs.start_client("member", SECRET)
         await asyncio.sleep(0.1)
-        vote, append = UNASKED[-2:]  # both name az2 as their sender
+        vote, append = UNAUTHENTICATED_MESSAGES[-2:]  # both name az2 as their sender
         for peer, message in (("n9", vote), ("az3", vote), ("az3", append)):
-            talk = await connect_with_proof("az1", "az1")
-            talk.send(Peer(peer))
-            talk.send(message)
+            connection = await connect_with_proof("az1", "az1")
+            connection.send(PeerHello(peer))
+            connection.send(message)
             async with asyncio.timeout(0.5):
-                await talk.closed.wait()
+                await connection.closed.wait()
 
     AuthenticatedLogs(5, users=0).run(scenario)

@@ -15,13 +15,13 @@ pytestmark = pytest.mark.real
 
 SCRIPT = """
 import asyncio, sys
-from targets.memorydb_py.log.messages import Beat
+from targets.memorydb_py.log.messages import Heartbeat
 from targets.memorydb_py.log.wire import Connection
 
 class Ends:
-    def received(self, connection, message):
+    def on_message(self, connection, message):
         raise SystemExit(4)
-    def lost(self, connection):
+    def on_connection_lost(self, connection):
         pass
 
 async def main():
@@ -32,7 +32,7 @@ async def main():
     port = server.sockets[0].getsockname()[1]
     _, mine = await loop.create_connection(
         lambda: Connection(
-            Ends(), lambda c: c.send(Beat(True)), name="a", accepts=False, nonce=b"2"),
+            Ends(), lambda c: c.send(Heartbeat(True)), name="a", accepts=False, nonce=b"2"),
         "127.0.0.1", port)
     await asyncio.sleep(5)
 
@@ -45,7 +45,7 @@ else:
 
 
 @pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
-def test_a_handler_can_end_the_process(loop: str) -> None:
+def test_system_exit_in_a_message_handler_exits_the_process(loop: str) -> None:
     if loop == "uvloop":
         pytest.importorskip("uvloop")
     done = subprocess.run([sys.executable, "-c", SCRIPT, loop], timeout=30)
@@ -53,7 +53,7 @@ def test_a_handler_can_end_the_process(loop: str) -> None:
 
 
 @pytest.mark.parametrize("create", [[], ["--create"]])
-def test_an_az_that_cannot_write_its_folder_ends_with_a_line(
+def test_az_with_an_unwritable_folder_exits_with_one_line_error(
     create: list[str], tmp_path: Path
 ) -> None:
     """A directory occupies the name of a file that the AZ writes, so even root gets an error."""

@@ -20,18 +20,23 @@ import pytest
 from targets.memorydb_py.log import inspect
 from targets.memorydb_py.log import store as stores
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.log.messages import Base
+from targets.memorydb_py.log.messages import LogBase
 from targets.memorydb_py.log.service import AzSettings, serve_az
 from targets.memorydb_py.log.storage.segments import Segments
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds, soak
-from tests.targets.memorydb_py.log.failing_disk import CHANGES, CRASH, EVERY, FailingDisk
-from tests.targets.memorydb_py.log.test_earlier import OLD, STORE
-from tests.targets.memorydb_py.log.test_interface import lead
+from tests.targets.memorydb_py.log.failing_disk import (
+    ALL_OPERATIONS,
+    CRASH,
+    WRITE_OPERATIONS,
+    FailingDisk,
+)
+from tests.targets.memorydb_py.log.test_existing_stores import FORMAT_1_FILES, FORMAT_2_FILES
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
 from tests.targets.memorydb_py.log.test_store import record
 from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 
-ENDS = ("a crash", "fsync of", "can't be read", "can't open")
+ALLOWED_EXIT_MESSAGES = ("a crash", "fsync of", "can't be read", "can't open")
 
 
 class DurableState:
@@ -51,16 +56,16 @@ class DurableState:
         assert meta.term > self.vote[0] or (meta.term, meta.vote) == self.vote
         for index, term in self.records.items():
             if index > store.base.index:
-                assert store.record(index).term == term
+                assert store.read_record(index).term == term
                 assert store.index.term_at(index) == term
 
 
 class StoreWorkload:
     """Performs every kind of change to a store, and retries each change after a disk error."""
 
-    def __init__(self, store: Store, promises: DurableState) -> None:
+    def __init__(self, store: Store, durable_state: DurableState) -> None:
         self._store = store
-        self._promises = promises
+        self._durable_state = durable_state
 
     async def _retry_on_disk_error(self, change: Any) -> None:
         while True:
@@ -81,19 +86,19 @@ class StoreWorkload:
             await self._retry_on_disk_error(append)
             while store.durable < store.last and (term + store.last) % 2:
                 await asyncio.sleep(0.0005)
-            self._note_durable()
+            self._record_durable_entries()
         while store.durable < store.last:
             await asyncio.sleep(0.0005)
-        self._note_durable()
+        self._record_durable_entries()
 
-    def _note_durable(self) -> None:
+    def _record_durable_entries(self) -> None:
         durable = range(self._store.base.index + 1, self._store.durable + 1)
-        self._promises.records.update({i: self._store.index.term_at(i) for i in durable})
+        self._durable_state.records.update({i: self._store.index.term_at(i) for i in durable})
 
     async def truncate(self, count: int) -> None:
         last = self._store.last - count
-        for index in [i for i in self._promises.records if i > last]:
-            del self._promises.records[index]
+        for index in [i for i in self._durable_state.records if i > last]:
+            del self._durable_state.records[index]
 
         async def truncate() -> None:
             if self._store.last > last:
@@ -103,9 +108,9 @@ class StoreWorkload:
 
     async def vote(self, term: int, name: str) -> None:
         await self._store.file.save(term=term, vote=name)
-        self._promises.vote = (term, name)
+        self._durable_state.vote = (term, name)
 
-    async def live(self) -> None:
+    async def run_all_changes(self) -> None:
         store = self._store
         for term in range(1, 6):
             await self.grow(5, term)
@@ -114,15 +119,15 @@ class StoreWorkload:
             await self.grow(1, term)
             if term == 3:
                 await store.trim(store.last - 2, store.last)
-        self._promises.records.clear()
-        await store.install(Base(30, 5, 1, 30, 1, dict.fromkeys(AZS, 0)))
+        self._durable_state.records.clear()
+        await store.install_base(LogBase(30, 5, 1, 30, 1, dict.fromkeys(AZS, 0)))
         await self.grow(6, 6)
         await store.trim(34, 36)
         await self.truncate(1)
         await self.grow(3, 7)
 
 
-async def ended(logs: Logs, main: Any) -> None:
+async def run_az_process(logs: Logs, main: Any) -> None:
     """Run `main` as the process az1 until it exits, or until `main` returns and is killed."""
     done = asyncio.Event()
 
@@ -140,7 +145,9 @@ async def ended(logs: Logs, main: Any) -> None:
         logs.world.kill(process)
 
 
-def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
+def check_recovery_after_disk_failure(
+    first: int, count: int, error: int, power: tuple[bool, bool]
+) -> bool:
     """Run the workload on a failing disk, then reopen and check the store twice.
 
     Return whether the workload reached the failing call.
@@ -148,49 +155,51 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
     Args:
         power: For each of the two restarts, whether the machine loses power before it.
     """
-    logs, promises = Logs(first, users=0), DurableState()
+    logs, durable_state = Logs(first, users=0), DurableState()
     disk: list[FailingDisk] = []
-    last: list[str] = []
+    last_log_line: list[str] = []
 
     async def scenario(_: Logs) -> None:
-        async def begin(host: Any) -> None:
+        async def create_store(host: Any) -> None:
             await Store(host, AZS, lambda: None).open(create=True)
 
-        async def live(host: Any) -> None:
+        async def run_workload(host: Any) -> None:
             disk.append(FailingDisk(host.disk, first, count, error))
             host.disk = disk[0]
             store = Store(host, AZS, lambda: None)
-            syncing = asyncio.ensure_future(store.keep_synced())
+            syncing = asyncio.ensure_future(store.fsync_forever())
             try:
                 await store.open(create=False)
             except OSError as e:
                 raise SystemExit("log: can't open it") from e
-            await StoreWorkload(store, promises).live()
-            promises.check(store)
+            await StoreWorkload(store, durable_state).run_all_changes()
+            durable_state.check(store)
             syncing.cancel()
 
-        async def again(host: Any) -> None:
+        async def reopen_and_check(host: Any) -> None:
             store = Store(host, AZS, lambda: None)
             await store.open(create=False)
             assert store.meta.incarnation == 0, "the store must not be set aside"
-            promises.check(store)
-            syncing = asyncio.ensure_future(store.keep_synced())
-            await StoreWorkload(store, promises).grow(3, 9)
+            durable_state.check(store)
+            syncing = asyncio.ensure_future(store.fsync_forever())
+            await StoreWorkload(store, durable_state).grow(3, 9)
             syncing.cancel()
 
-        await ended(logs, begin)
-        await ended(logs, live)
-        last.extend(logs.lines[-1:])
+        await run_az_process(logs, create_store)
+        await run_az_process(logs, run_workload)
+        last_log_line.extend(logs.lines[-1:])
         lines, exits = len(logs.lines), len(logs.exits)
-        for cut in power:
-            if cut:
+        for power_loss in power:
+            if power_loss:
                 logs.world.power_off(logs.world.machines["m1"])
-            await ended(logs, again)
+            await run_az_process(logs, reopen_and_check)
         assert len(logs.exits) == exits, logs.lines[lines:]
 
     logs.run(scenario, begin=False)
     assert len(logs.exits) <= 1
-    assert not logs.exits or any(why in last[0] for why in ENDS), last
+    assert not logs.exits or any(why in last_log_line[0] for why in ALLOWED_EXIT_MESSAGES), (
+        last_log_line
+    )
     return disk[0].has_failed
 
 
@@ -208,12 +217,14 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
         soak(errno.EIO, 5, (True, False)),
     ],
 )
-def test_a_disk_that_fails_at_any_step_and_works_again(
+def test_transient_disk_failure_at_any_step_loses_no_durable_state(
     monkeypatch: pytest.MonkeyPatch, error: int, count: int, power: tuple[bool, bool]
 ) -> None:
     """For every n, `count` consecutive disk calls fail, starting with the n-th."""
     monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
-    steps = itertools.takewhile(lambda n: fail(n, count, error, power), itertools.count(1))
+    steps = itertools.takewhile(
+        lambda n: check_recovery_after_disk_failure(n, count, error, power), itertools.count(1)
+    )
     assert sum(1 for _ in steps) > 100
 
 
@@ -222,23 +233,25 @@ def test_a_partial_write_is_removed_before_the_next_segment_begins() -> None:
     logs = Logs(0, users=0)
 
     async def main(host: Any) -> None:
-        host.disk = FailingDisk(host.disk, 2, 2, errno.EROFS, CHANGES)
+        host.disk = FailingDisk(host.disk, 2, 2, errno.EROFS, WRITE_OPERATIONS)
         segments = Segments(host)
-        segments.begin(0, 1)
+        segments.start_segment(0, 1)
         segments.append([record(1, 1)])
         (name,) = host.disk.names()
         intact = host.disk.read(name)
         with pytest.raises(OSError, match="Read-only"):
             segments.append([record(2, 1)])
         assert host.disk.size(name) > len(intact)
-        segments.begin(0, 2)
+        segments.start_segment(0, 2)
         assert host.disk.read(name) == intact
 
-    logs.run(lambda _: ended(logs, main), begin=False)
+    logs.run(lambda _: run_az_process(logs, main), begin=False)
     assert not logs.exits, logs.lines
 
 
-def start(files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequence[str]) -> bool:
+def try_start_on_failing_disk(
+    files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequence[str]
+) -> bool:
     """Start an AZ whose disk fails from call number `first` on. Return whether the AZ started."""
     logs = Logs(first, users=0)
 
@@ -261,13 +274,19 @@ def start(files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequen
     return False
 
 
-@pytest.mark.parametrize("kinds", [CHANGES, EVERY], ids=["changes", "all"])
+@pytest.mark.parametrize("kinds", [WRITE_OPERATIONS, ALL_OPERATIONS], ids=["changes", "all"])
 @pytest.mark.parametrize("create", [False, True])
-@pytest.mark.parametrize("files", [{}, STORE, OLD], ids=["empty", "a log", "format 1"])
+@pytest.mark.parametrize(
+    "files", [{}, FORMAT_2_FILES, FORMAT_1_FILES], ids=["empty", "a log", "format 1"]
+)
 def test_disk_failure_at_startup_exits_with_one_line_error(
     files: Mapping[str, bytes], create: bool, kinds: Sequence[str]
 ) -> None:
-    steps = next(n for n in itertools.count(1) if start(files, n, create=create, kinds=kinds))
+    steps = next(
+        n
+        for n in itertools.count(1)
+        if try_start_on_failing_disk(files, n, create=create, kinds=kinds)
+    )
     assert steps > 2
 
 
@@ -280,14 +299,14 @@ class LogsWithFailingDisks(Logs):
     def __init__(self, seed: int, kinds: Sequence[str], most: int) -> None:
         super().__init__(seed)
         self._kinds = kinds
-        self._most = most
+        self._max_first_failure = most
         self.disks: list[FailingDisk] = []
 
     def start(self, az: str, *, create: bool = False) -> None:
         async def main(host: Any) -> None:
             if create:
-                first = host.rng.randint(min(50, self._most), self._most)
-                count = host.rng.randint(1, 5 + self._most // 10)
+                first = host.rng.randint(min(50, self._max_first_failure), self._max_first_failure)
+                count = host.rng.randint(1, 5 + self._max_first_failure // 10)
                 host.disk = FailingDisk(host.disk, first, count, errno.EROFS, self._kinds)
                 self.disks.append(host.disk)
             await serve_az(host, AzSettings(azs=AZS, create=create))
@@ -297,7 +316,11 @@ class LogsWithFailingDisks(Logs):
 
 @pytest.mark.parametrize(
     ("kinds", "most"),
-    [(CHANGES, 1500), (["truncate"], 1), (["rename"], 2)],  # the first rename creates the store
+    [
+        (WRITE_OPERATIONS, 1500),
+        (["truncate"], 1),
+        (["rename"], 2),
+    ],  # the first rename creates the store
     ids=["changes", "truncate", "rename"],
 )
 @pytest.mark.parametrize("seed", seeds(1))
@@ -311,7 +334,7 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
             for az in [az for az in AZS if logs.azs[az].state == "dead"]:
                 logs.start(az)
 
-    async def split() -> None:
+    async def isolate_leaders() -> None:
         """Repeatedly partition the leader from the other AZs, so that its records get replaced."""
         for _ in range(6):
             await asyncio.sleep(0.3)
@@ -322,11 +345,11 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
 
     async def scenario(_: Logs) -> None:
         writer, reader = logs.clients.values()
-        got: list[Batch] = []
-        reader.follow(0, got.append, fail_if_trimmed)
+        received: list[Batch] = []
+        reader.follow(0, received.append, fail_if_trimmed)
         restarting = asyncio.ensure_future(restart())
-        last = await lead(writer)
-        splitting = asyncio.ensure_future(split())
+        last = await become_log_writer(writer)
+        splitting = asyncio.ensure_future(isolate_leaders())
         for i in range(0, 1200, 3):
             appended = []
             for n in range(i, i + 3):
@@ -336,9 +359,9 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
             await asyncio.gather(*appended)
             await asyncio.sleep(0.005)
         await splitting
-        while not got or got[-1].last < last.n:
+        while not received or received[-1].last < last.n:
             await asyncio.sleep(0.01)
-        assert [batch.payload for batch in got[1:]] == [b"%d" % n for n in range(1200)]
+        assert [batch.payload for batch in received[1:]] == [b"%d" % n for n in range(1200)]
         restarting.cancel()
 
     logs.run(scenario)
@@ -346,20 +369,20 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
     assert len(logs.exits) == sum("log: fsync of" in line for line in logs.lines)
 
 
-def test_a_log_that_cannot_be_created_disturbs_no_other() -> None:
+def test_failure_to_create_a_log_does_not_affect_other_logs() -> None:
     """Creating a new shard's log fails on a full disk, and succeeds on retry once there is
     space."""
 
     async def scenario(logs: Logs) -> None:
         at = ("az1@operator", 6379)
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         disk = logs.world.disk("az1")
         disk.capacity = 0
         with pytest.raises((OSError, asyncio.IncompleteReadError)):
-            await inspect.create("az1", at, b"", "s2")
+            await inspect.create_log("az1", at, b"", "s2")
         assert "can't create s2 in the disk: No space left on device" in logs.lines[-1]
         disk.capacity = None
-        await inspect.create("az1", at, b"", "s2")
+        await inspect.create_log("az1", at, b"", "s2")
         assert await inspect.is_member("az1", at, log="s2")
         await logs.clients["u1"].append(last, entries(last, 1))
         assert not logs.exits

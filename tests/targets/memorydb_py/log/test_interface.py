@@ -19,59 +19,59 @@ from tests.targets.memorydb_py.logs import (
 )
 
 
-async def lead(log, payload: bytes = b"me") -> Id:
+async def become_log_writer(log, payload: bytes = b"me") -> Id:
     """Append a leadership entry, retrying until one is accepted; return its id."""
     while True:
         tail = await log.tail()
-        made = leadership_entry(tail, payload)
+        batch = leadership_entry(tail, payload)
         try:
-            await log.append(tail, made)
+            await log.append(tail, batch)
         except Refused:
             continue
-        return made.id
+        return batch.id
 
 
-def test_of_fifty_appenders_with_one_precondition_one_succeeds() -> None:
+def test_exactly_one_of_fifty_conditional_appends_succeeds() -> None:
     """An append is conditional on the last entry's id: exactly one succeeds, and the others are
     refused with the id of the tail."""
 
     async def scenario(logs: Logs) -> None:
         users = list(logs.clients.values())
-        last = await lead(users[0])
+        last = await become_log_writer(users[0])
         for round in range(100):
-            made = [
+            attempts = [
                 (user, entries(last, 1, b"%d by %d/%d" % (round, u, i)))
                 for u, user in enumerate(users)
                 for i in range(10)
             ]
-            done = await asyncio.gather(
-                *(user.append(last, batch) for user, batch in made), return_exceptions=True
+            results = await asyncio.gather(
+                *(user.append(last, batch) for user, batch in attempts), return_exceptions=True
             )
-            won = [made[i][1] for i, d in enumerate(done) if d is None]
+            won = [attempts[i][1] for i, d in enumerate(results) if d is None]
             assert len(won) == 1
-            assert all(isinstance(d, Refused) and d.tail == won[0].id for d in done if d)
+            assert all(isinstance(d, Refused) and d.tail == won[0].id for d in results if d)
             last = won[0].id
 
     Logs(1, users=5).run(scenario)
 
 
 @pytest.mark.parametrize("seed", seeds(4))
-def test_fifty_contenders_make_one_leader(seed: int) -> None:
+def test_exactly_one_of_fifty_leadership_entries_succeeds(seed: int) -> None:
     """All entries have the same precondition. In one round, the log's leader is also killed."""
 
     async def scenario(logs: Logs) -> None:
         users = list(logs.clients.values())
         tail = await users[0].tail()
         for round in range(5):
-            wanted = [
+            attempts = [
                 users[i % len(users)].append(tail, leadership_entry(tail, b"%d/%d" % (round, i)))
                 for i in range(50)
             ]
             if round == 2:
                 await asyncio.sleep(logs.world.loop.time() % 0.003)
                 logs.world.kill(logs.azs[logs.leader()])
-            done = await asyncio.gather(*wanted, return_exceptions=True)
-            assert sum(d is None for d in done) == 1
+            results = await asyncio.gather(*attempts, return_exceptions=True)
+            assert sum(d is None for d in results) == 1
             tail = Id(tail.n + 1, tail.n + 1)
             assert await users[0].tail() == tail
 
@@ -85,7 +85,7 @@ def test_entries_are_followed_in_order_without_gaps() -> None:
         writer, reader = logs.clients.values()
         got: list[Batch] = []
         reader.follow(0, got.append, fail_if_trimmed)
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         futures = []
         for i in range(300):
             batch = entries(last, 1 + i % 3, b"%d" % i)
@@ -106,12 +106,12 @@ def test_entries_are_followed_in_order_without_gaps() -> None:
     Logs(3).run(scenario)
 
 
-def test_a_big_log_is_followed_to_its_end_though_nothing_is_appended() -> None:
+def test_reader_catches_up_with_a_large_log_without_new_appends() -> None:
     """The reader reads from a follower AZ, over a link so slow that the socket buffer fills up."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         if logs.leader() == "az1":
             logs.cut("az1")
             await asyncio.sleep(0.5)
@@ -132,14 +132,14 @@ def test_a_big_log_is_followed_to_its_end_though_nothing_is_appended() -> None:
     Logs(12).run(scenario)
 
 
-def test_what_is_not_committed_is_not_seen() -> None:
+def test_readers_do_not_receive_uncommitted_entries() -> None:
     """An entry that only the log's leader has is not sent to readers."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
         got: list[Batch] = []
         reader.follow(0, got.append, fail_if_trimmed)
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         await asyncio.sleep(0.1)
         leader = logs.leader()
         others = [az for az in AZS if az != leader]
@@ -162,7 +162,7 @@ def test_a_lost_acknowledgement_is_resolved_by_the_log() -> None:
         writer, reader = logs.clients.values()
         got: list[Batch] = []
         reader.follow(0, got.append, fail_if_trimmed)
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         for i in range(20):
             batch = entries(last, 1, b"%d" % i)
             leader = logs.leader()
@@ -180,13 +180,13 @@ def test_a_lost_acknowledgement_is_resolved_by_the_log() -> None:
     Logs(5).run(scenario)
 
 
-def test_an_old_writer_is_refused_also_on_a_fresh_connection() -> None:
+def test_append_of_a_superseded_writer_is_refused() -> None:
     """An append with a superseded epoch is refused whichever entry it names as its predecessor."""
 
     async def scenario(logs: Logs) -> None:
         old, new = logs.clients.values()
-        first = await lead(old, b"old")
-        second = await lead(new, b"new")
+        first = await become_log_writer(old, b"old")
+        second = await become_log_writer(new, b"new")
         stray = Batch(first.epoch, second.n + 1, second.n + 1, b"stray")
         with pytest.raises(Refused) as refused:
             await old.append(Id(first.epoch, second.n), stray)
@@ -204,7 +204,7 @@ def test_appends_are_pipelined() -> None:
 
     async def scenario(logs: Logs) -> None:
         (writer,) = logs.clients.values()
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         began = logs.now_ms()
         batch = entries(last, 1)
         await writer.append(last, batch)
@@ -227,7 +227,7 @@ def test_the_tail_is_never_stale() -> None:
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         for i in range(10):
             leader = logs.leader()
             # The reader reaches only the old leader, the writer only the others.
@@ -237,16 +237,16 @@ def test_the_tail_is_never_stale() -> None:
             batch = entries(last, 1, b"%d" % i)
             await writer.append(last, batch)
             last = batch.id
-            asked = asyncio.ensure_future(reader.tail())
+            tail_request = asyncio.ensure_future(reader.tail())
             await asyncio.sleep(0.3)
-            assert not asked.done() or asked.result() == last
+            assert not tail_request.done() or tail_request.result() == last
             logs.world.cut(())
-            assert await asked == last
+            assert await tail_request == last
 
     Logs(8).run(scenario)
 
 
-def test_nodes_know_how_far_others_are() -> None:
+def test_log_reports_the_applied_position_of_each_connected_node() -> None:
     async def scenario(logs: Logs) -> None:
         one, two = logs.clients.values()
         seen = {}
@@ -271,7 +271,7 @@ def test_unfollow_stops_the_delivery_of_entries() -> None:
         links = [logs.world.network.link(az, "u1") for az in AZS]
         got: list[Batch] = []
         reader.follow(0, got.append, fail_if_trimmed)
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         await asyncio.sleep(0.3)
         for count in (1, 1, 0):
             before, had = sum(link.passed for link in links), len(got)

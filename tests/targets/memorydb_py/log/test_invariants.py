@@ -18,14 +18,14 @@ from typing import Any, NamedTuple
 import pytest
 
 from harness.points import collect_marks
-from targets.memorydb_py.invariants import BROKEN, Broken
+from targets.memorydb_py.invariants import VIOLATION_PREFIX, InvariantViolation
 from targets.memorydb_py.log.interface import Refused
-from targets.memorydb_py.log.raft.terms import ElectionState
+from targets.memorydb_py.log.raft.election import ElectionState
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.broken import ROOT, broken
-from tests.targets.memorydb_py.log.test_interface import lead
-from tests.targets.memorydb_py.log.test_store import append_up_to, with_a_store
+from tests.targets.memorydb_py.broken import ROOT, apply_mutant
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
+from tests.targets.memorydb_py.log.test_store import append_up_to, run_with_store
 from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 from tests.targets.memorydb_py.mutants import Mutant
 
@@ -44,7 +44,7 @@ class Case(NamedTuple):
 
 CASES = {
     "the commit index falls": Case(
-        [("Acceptor.append", "min(append.commit, match) > self._commit.index", "True")],
+        [("RaftFollower.append", "min(append.commit, match) > self._commit.index", "True")],
         "the commit index decreased from",
     ),
     "a committed record is replaced": Case(
@@ -74,13 +74,19 @@ CASES = {
         "record ",
     ),
     "a gap": Case(
-        [("Feeds._send", "feed.next += 1", "feed.next += 1 + (feed.next % 50 == 0)")],
+        [
+            (
+                "EntryFeeds._send_committed",
+                "feed.next += 1",
+                "feed.next += 1 + (feed.next % 50 == 0)",
+            )
+        ],
         "log entries ",
     ),
     "a repetition": Case(
         [
             ("EntryStream._deliver_records", "last <= received", "False"),
-            ("Feeds._send", "record.last > feed.after", "True"),
+            ("EntryFeeds._send_committed", "record.last > feed.after", "True"),
             (
                 "EntryStream.choose_az",
                 "Follow(self._number, self._received)",
@@ -92,7 +98,7 @@ CASES = {
     "a second answer": Case(
         [
             (
-                "Requests._committed",
+                "PendingRequests._complete_appends",
                 "self._proposals.pop(number, None)",
                 "self._proposals.get(number)",
             )
@@ -102,9 +108,9 @@ CASES = {
 }
 
 
-def change(monkeypatch: pytest.MonkeyPatch, place: str, old: str, new: str) -> None:
+def mutate_method(monkeypatch: pytest.MonkeyPatch, place: str, old: str, new: str) -> None:
     """Replace an expression or a statement in the method `place`, for the current test only."""
-    path, tree = broken(Mutant(place, old, new, ""))
+    path, tree = apply_mutant(Mutant(place, old, new, ""))
     module = importlib.import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
     changed: dict[str, Any] = {"__name__": module.__name__}
     exec(compile(tree, str(path), "exec"), changed)
@@ -112,12 +118,12 @@ def change(monkeypatch: pytest.MonkeyPatch, place: str, old: str, new: str) -> N
     monkeypatch.setattr(getattr(module, owner), method, vars(changed[owner])[method])
 
 
-async def write(logs: Logs) -> None:
+async def append_forever(logs: Logs) -> None:
     """Append entries, several at once, as a primary does."""
     log = logs.clients["u1"]
     while True:
         with contextlib.suppress(Refused):
-            last = await lead(log)
+            last = await become_log_writer(log)
             while True:
                 appended = []
                 for _ in range(5):
@@ -128,12 +134,14 @@ async def write(logs: Logs) -> None:
                 await asyncio.sleep(0.01)
 
 
-def broken_rules(seed: int, faults: Callable[[Logs], Coroutine[Any, Any, None]]) -> list[str]:
+def find_invariant_violations(
+    seed: int, faults: Callable[[Logs], Coroutine[Any, Any, None]]
+) -> list[str]:
     """Run a log under faults. Return the logged invariant violations, or else any other exits."""
 
     async def scenario(logs: Logs) -> None:
         logs.clients["u2"].follow(0, lambda batch: None, fail_if_trimmed)
-        writing = asyncio.ensure_future(write(logs))
+        writing = asyncio.ensure_future(append_forever(logs))
         injecting = asyncio.ensure_future(faults(logs))
         while not logs.exits and not injecting.done():
             await asyncio.sleep(0.01)
@@ -144,15 +152,19 @@ def broken_rules(seed: int, faults: Callable[[Logs], Coroutine[Any, Any, None]])
 
     logs = Logs(seed)
     logs.run(scenario)
-    return [line for line in logs.lines if BROKEN in line] or [str(each) for each in logs.exits]
+    return [line for line in logs.lines if VIOLATION_PREFIX in line] or [
+        str(each) for each in logs.exits
+    ]
 
 
 async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
     """Create the situation that each case needs, by deciding which AZs may campaign."""
     candidates: list[str] = []
-    campaign = ElectionState.campaign
+    campaign = ElectionState.campaign_if_timed_out
     monkeypatch.setattr(
-        ElectionState, "campaign", lambda self: self._host.name in candidates and campaign(self)
+        ElectionState,
+        "campaign_if_timed_out",
+        lambda self: self._host.name in candidates and campaign(self),
     )
 
     def delay(delay_s: float) -> None:
@@ -193,12 +205,12 @@ async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", CASES)
-def test_a_process_that_breaks_an_invariant_says_so(
+def test_invariant_violation_is_reported(
     name: str, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for each in CASES[name].changes:
-        change(monkeypatch, *each)
-    found = broken_rules(seed, partial(scripted_faults, monkeypatch))
+        mutate_method(monkeypatch, *each)
+    found = find_invariant_violations(seed, partial(scripted_faults, monkeypatch))
     assert found
     assert all(CASES[name].sentence in line for line in found), found
 
@@ -206,24 +218,26 @@ def test_a_process_that_breaks_an_invariant_says_so(
 @pytest.mark.parametrize("seed", seeds(1))
 def test_the_scripted_faults_break_no_invariant(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     with collect_marks() as reached:
-        assert broken_rules(seed, partial(scripted_faults, monkeypatch)) == []
+        assert find_invariant_violations(seed, partial(scripted_faults, monkeypatch)) == []
     assert "an AZ refused its vote" in reached
 
 
 def test_trim_beyond_commit_index_violates_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
-    change(monkeypatch, "Store._advance_base",
-           "min(index.index_of(n + 1) - 1, self.durable, commit)",
-           "min(index.index_of(n + 1) - 1, self.durable)")  # fmt: skip
+    mutate_method(monkeypatch, "Store._advance_base",
+           "min(index.index_of_entry(n + 1) - 1, self.durable, commit)",
+           "min(index.index_of_entry(n + 1) - 1, self.durable)")  # fmt: skip
 
     async def scenario(logs: Logs, store: Store) -> None:
         await append_up_to(store, 21)
-        with pytest.raises(Broken, match="from the log; the last committed record is 5"):
+        with pytest.raises(
+            InvariantViolation, match="from the log; the last committed record is 5"
+        ):
             await store.trim(12, 5)
 
-    with_a_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario, monkeypatch)
 
 
 @pytest.mark.parametrize("seed", seeds(1, 10))
 def test_no_invariant_is_broken_by_faults(seed: int) -> None:
     rng, ways = random.Random(seed), ["kill", "cut", "half", "power"]
-    assert broken_rules(seed, lambda logs: logs.lose_azs(rng, 4, ways)) == []
+    assert find_invariant_violations(seed, lambda logs: logs.lose_azs(rng, 4, ways)) == []

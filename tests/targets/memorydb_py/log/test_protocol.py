@@ -12,10 +12,10 @@ import pytest
 
 from harness.simulation.link import Delays
 from targets.memorydb_py.log.interface import Batch, Id, Refused
-from targets.memorydb_py.log.raft.replication import BUSY_BYTES
+from targets.memorydb_py.log.raft.replication import HEAVY_LOAD_RECORD_BYTES
 from targets.memorydb_py.log.storage.records import TRAILER_BYTES
 from tests.support.exploration import amount, seeds
-from tests.targets.memorydb_py.log.test_interface import lead
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
 RESUME_MS = 300
@@ -29,9 +29,9 @@ async def append_one_entry(logs: Logs, last: Id, payload: bytes = b"x") -> Id:
 
 def follow_from_start(logs: Logs) -> list[Batch]:
     """Start following the log from its beginning; return a list that collects the batches."""
-    got: list[Batch] = []
-    logs.clients["u2"].follow(0, got.append, fail_if_trimmed)
-    return got
+    batches: list[Batch] = []
+    logs.clients["u2"].follow(0, batches.append, fail_if_trimmed)
+    return batches
 
 
 @pytest.mark.parametrize("seed", seeds(3, 24))
@@ -40,7 +40,7 @@ def test_appends_resume_after_any_az_is_lost(seed: int, how: str) -> None:
     """Appends resume within 300 ms. In every other round the lost AZ is the log's leader."""
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         for i in range(4):
             az = logs.leader() if i % 2 == 0 else AZS[i % 3]
             if how == "kill":
@@ -75,7 +75,7 @@ def test_a_leader_is_elected_on_slow_disks(seed: int) -> None:
             logs.world.disk(az).fsync_ns = (60 * MS, 120 * MS)
         await logs.user("u1", "w1")
         began = logs.now_ms()
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         assert logs.now_ms() - began < 5000
         for _ in range(3):
             logs.cut(logs.leader())
@@ -97,7 +97,7 @@ def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
     far = Delays(low_ns=19_000_000, high_ns=20_000_000, slow_per_1024=0)
 
     async def scenario(logs: Logs) -> None:
-        last = await asyncio.wait_for(lead(logs.clients["u1"]), 5)
+        last = await asyncio.wait_for(become_log_writer(logs.clients["u1"]), 5)
         terms = sum("leads the log" in line for line in logs.lines)
         for _ in range(20):
             began = logs.now_ms()
@@ -110,7 +110,7 @@ def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
 
 
 @pytest.mark.parametrize("size", [50_000, 200_000, 900_000])
-def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term(size: int) -> None:
+def test_large_record_on_slow_links_causes_no_election(size: int) -> None:
     """Sending the record takes longer than a heartbeat interval.
 
     If that caused an election, every new leader would start to send the record and be deposed
@@ -118,7 +118,7 @@ def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term
     """
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         terms = sum("leads the log" in line for line in logs.lines)
         for source, sink in itertools.permutations(AZS, 2):
             logs.world.network.link(source, sink).shape(0, 0, 1_000_000)
@@ -129,7 +129,7 @@ def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term
     Logs(1).run(scenario)
 
 
-def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
+def test_a_wiped_az_forms_no_quorum_with_a_lagging_az() -> None:
     """A quorum of a wiped AZ and a lagging AZ would lose a committed entry.
 
     Two AZs store the entry `e`. One is wiped and restarts empty, and the other is partitioned. The
@@ -137,7 +137,7 @@ def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
     """
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         leader = logs.leader()
         wiped, lagging = [az for az in AZS if az != leader]
         logs.cut(lagging)
@@ -149,18 +149,18 @@ def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
         await asyncio.sleep(3)
         assert logs.leader() == leader  # no other AZ was elected
         logs.cut()
-        got = follow_from_start(logs)
+        batches = follow_from_start(logs)
         last = await append_one_entry(logs, last, b"f")
         await asyncio.sleep(0.5)
-        assert [b.payload for b in got] == [b"me", b"e", b"f"]
+        assert [b.payload for b in batches] == [b"me", b"e", b"f"]
 
     Logs(1).run(scenario)
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_a_wiped_az_is_readmitted_and_counts_again(seed: int) -> None:
+def test_a_wiped_az_is_readmitted_and_counts_towards_the_quorum(seed: int) -> None:
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         for round in range(4):
             wiped = AZS[(round + seed) % 3]
             for i in range(20):
@@ -181,14 +181,14 @@ def test_a_wiped_az_is_readmitted_and_counts_again(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(10))
-def test_a_second_loss_while_one_is_wiped_blocks(seed: int) -> None:
+def test_appends_block_while_one_az_is_wiped_and_another_is_down(seed: int) -> None:
     """Readmitting the wiped AZ needs a membership record, which cannot commit without a quorum.
 
     Until the second AZ returns, the wiped AZ neither votes nor leads.
     """
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         leader = logs.leader()
         wiped, other = [az for az in AZS if az != leader]
         logs.world.kill(logs.azs[wiped])
@@ -206,7 +206,7 @@ def test_a_second_loss_while_one_is_wiped_blocks(seed: int) -> None:
 
 def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         acknowledged: list[bytes] = []
         for round in range(30):
             futures = []
@@ -223,17 +223,19 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
             for _, future in futures:
                 await future
             acknowledged += [p for p, _ in futures if p not in acknowledged]
-        got = follow_from_start(logs)
-        while not got or got[-1].last < last.n:
+        batches = follow_from_start(logs)
+        while not batches or batches[-1].last < last.n:
             await asyncio.sleep(0.01)
-        assert [b.payload for b in got[1:]] == acknowledged
+        assert [b.payload for b in batches[1:]] == acknowledged
 
     Logs(3).run(scenario)
 
 
 @pytest.mark.parametrize("seed", seeds(1, 6))
-@pytest.mark.parametrize("size", [0, BUSY_BYTES])
-def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
+@pytest.mark.parametrize("size", [0, HEAVY_LOAD_RECORD_BYTES])
+def test_acknowledged_entries_survive_random_faults_of_one_az_at_a_time(
+    seed: int, size: int
+) -> None:
     """Two writers contend while AZs are killed, partitioned, wiped or powered off.
 
     Every acknowledged entry must be in the log exactly once, and no refused entry may be in it.
@@ -246,7 +248,7 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
         log = logs.clients[name]
         count = 0
         while True:
-            last = await lead(log, name.encode())
+            last = await become_log_writer(log, name.encode())
             outstanding = []
             try:
                 for _ in range(rng.randint(1, 60)):
@@ -275,14 +277,14 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
             writer.cancel()
         await asyncio.gather(*writers, return_exceptions=True)
         tail = await logs.clients["u2"].tail()
-        got = follow_from_start(logs)
-        while not got or got[-1].last < tail.n:
+        batches = follow_from_start(logs)
+        while not batches or batches[-1].last < tail.n:
             await asyncio.sleep(0.01)
-        check(got)
+        check(batches)
         assert not logs.exits, logs.exits
 
-    def check(got: Iterable[Batch]) -> None:
-        payloads = [b.payload for b in got if b.epoch != b.first]
+    def check(batches: Iterable[Batch]) -> None:
+        payloads = [b.payload for b in batches if b.epoch != b.first]
         assert len(payloads) == len(set(payloads))
         assert not set(acknowledged) - set(payloads)
         assert not set(refused) & set(payloads)
@@ -292,11 +294,11 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
     Logs(seed, users=3, delays=delays).run(scenario)
 
 
-def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
+def test_leader_resends_the_damaged_last_record_of_a_follower() -> None:
     """The follower has already acknowledged the record, so the leader must rewind for it."""
 
     async def scenario(logs: Logs) -> None:
-        last = await append_one_entry(logs, await lead(logs.clients["u1"]))
+        last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]))
         await asyncio.sleep(0.1)
         damaged, other = [az for az in AZS if az != logs.leader()]
         logs.world.kill(logs.azs[damaged])
@@ -317,7 +319,7 @@ def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
     """A bit flip on an AZ's disk is detected and logged when the AZ starts; no entry is lost."""
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         for i in range(50):
             last = await append_one_entry(logs, last, b"%d" % i)
         for az in AZS:
@@ -326,9 +328,9 @@ def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
             logs.start(az)
             await asyncio.sleep(1.5)
             last = await append_one_entry(logs, last)
-        got = follow_from_start(logs)
+        batches = follow_from_start(logs)
         await asyncio.sleep(0.5)
-        assert [b.payload for b in got[1:51]] == [b"%d" % i for i in range(50)]
+        assert [b.payload for b in batches[1:51]] == [b"%d" % i for i in range(50)]
         reports = [line for line in logs.lines if "is damaged" in line]
         assert len(reports) == 3, logs.lines
 
@@ -340,7 +342,7 @@ def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> 
     """Includes the case where the free space suffices for a vote, but not for a record."""
 
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         full = logs.leader()
         disk = logs.world.disk(full)
         disk.capacity = sum(disk.size(n) for n in disk.names()) + free
@@ -353,16 +355,16 @@ def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> 
         other = next(az for az in AZS if az not in (full, logs.leader()))
         logs.world.kill(logs.azs[other])
         last = await append_one_entry(logs, last, b"30")
-        got = follow_from_start(logs)
+        batches = follow_from_start(logs)
         await asyncio.sleep(0.5)
-        assert [b.payload for b in got[1:]] == [b"%d" % i for i in range(31)]
+        assert [b.payload for b in batches[1:]] == [b"%d" % i for i in range(31)]
 
     Logs(6).run(scenario)
 
 
-def test_a_failed_fsync_ends_the_process() -> None:
+def test_a_failed_fsync_terminates_the_process() -> None:
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         az = logs.leader()
         logs.world.disk(az).failing_fsyncs = 1
         last = await append_one_entry(logs, last)
@@ -380,14 +382,14 @@ def test_a_resumed_leader_reports_no_stale_tail() -> None:
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients["u1"], logs.clients["u2"]
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         for i in range(10):
             old = logs.leader()
             logs.world.pause(logs.azs[old])
-            asked = asyncio.ensure_future(reader.tail())
+            tail_request = asyncio.ensure_future(reader.tail())
             last = await append_one_entry(logs, last, b"%d" % i)
             logs.world.resume(logs.azs[old])
-            assert (await asked).n >= last.n - 1  # the tail when the request was sent
+            assert (await tail_request).n >= last.n - 1  # the tail when the request was sent
             assert await reader.tail() == last
             await asyncio.sleep(0.5)
 
@@ -396,7 +398,7 @@ def test_a_resumed_leader_reports_no_stale_tail() -> None:
 
 def test_garbage_closes_only_its_own_connection() -> None:
     async def scenario(logs: Logs) -> None:
-        last = await lead(logs.clients["u1"])
+        last = await become_log_writer(logs.clients["u1"])
         rng = random.Random(9)
         for garbage in (b"GET / HTTP/1.0\r\n\r\n", b"\0\0\0\1\xc1", b"\xff" * 64,
                         b"\0\0\0\2\x91\x08", *(rng.randbytes(200) for _ in range(50))):  # fmt: skip
@@ -423,22 +425,22 @@ def test_client_recovers_quickly_after_one_way_packet_loss(seed: int) -> None:
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients["u1"], logs.clients["u2"]
-        last = await lead(writer)
+        last = await become_log_writer(writer)
         await asyncio.sleep(0.5)
         links = [logs.world.network.link("u2", az) for az in AZS]
         for link in links:
             link.loss_per_1024 = 1015
-        asked = asyncio.ensure_future(reader.tail())
-        got: list[Batch] = []
-        reader.follow(0, got.append, fail_if_trimmed)
+        tail_request = asyncio.ensure_future(reader.tail())
+        batches: list[Batch] = []
+        reader.follow(0, batches.append, fail_if_trimmed)
         for _ in range(4):
             last = await append_one_entry(logs, last)
             await asyncio.sleep(0.5)
         for link in links:
             link.loss_per_1024 = 0
         began = logs.now_ms()
-        await asked
-        while not got or got[-1].last < last.n:
+        await tail_request
+        while not batches or batches[-1].last < last.n:
             await asyncio.sleep(0.01)
         assert logs.now_ms() - began < 1000
 

@@ -19,12 +19,17 @@ from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import ENTRIES, Record
 from targets.memorydb_py.log.storage.records import HEADER_BYTES, OVERHEAD_BYTES, TRAILER_BYTES
 from targets.memorydb_py.log.store import Store, encode
-from tests.stored.test_reference import Crash, CrashingDisk, write
-from tests.targets.memorydb_py.log.test_earlier import FIRST_SEGMENT, encode_format_2, meta, segment
-from tests.targets.memorydb_py.log.test_interface import lead
+from tests.stored.test_reference import Crash, CrashingDisk, write_files_durably
+from tests.targets.memorydb_py.log.test_existing_stores import (
+    FIRST_SEGMENT,
+    encode_format_2,
+    meta_file,
+    segment_file,
+)
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
 from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
-from tests.targets.memorydb_py.snapshots.test_trimming import copy_of
+from tests.targets.memorydb_py.snapshots.test_trimming import read_az_log
 
 Files = Mapping[str, bytes]
 
@@ -44,8 +49,8 @@ def with_flipped_bit(data: bytes, bit: int) -> bytes:
     return bytes(changed)
 
 
-def on_a_host(scenario: Callable[[Any], Awaitable[None]]) -> None:
-    async def whole(logs: Logs) -> None:
+def run_on_simulated_host(scenario: Callable[[Any], Awaitable[None]]) -> None:
+    async def start_and_wait(logs: Logs) -> None:
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def main(host: Any) -> None:
@@ -57,35 +62,35 @@ def on_a_host(scenario: Callable[[Any], Awaitable[None]]) -> None:
         logs.world.start("az1", logs.world.machines["m1"], main)
         await done
 
-    Logs(0, users=0).run(whole, begin=False)
+    Logs(0, users=0).run(start_and_wait, begin=False)
 
 
 async def open_test_store(host: Any, files: Files | None = None) -> Store:
     """Open a store, after replacing the contents of the disk if `files` are given."""
     if files is not None:
         host.disk.wipe()
-        await write(host.disk, files)
+        await write_files_durably(host.disk, files)
     store = Store(host, AZS, lambda: None)
     await store.open(create=False)
     return store
 
 
-async def seven_records(host: Any) -> Callable[[bytes], Files]:
+async def seven_record_files_factory(host: Any) -> Callable[[bytes], Files]:
     """Return a function that builds the files of a store: 7 records, then the given bytes."""
-    await open_test_store(host, {"meta": meta(), FIRST_SEGMENT: segment(7)})
+    await open_test_store(host, {"meta": meta_file(), FIRST_SEGMENT: segment_file(7)})
     saved, records = host.disk.read("meta"), host.disk.read(FIRST_SEGMENT)
     return lambda more: {"meta": saved, FIRST_SEGMENT: records + more}
 
 
 @pytest.mark.parametrize("payload", PAYLOADS, ids=["empty", "zeros", "embedded"])
-def test_any_flipped_bit_of_the_last_record_is_damage(payload: bytes) -> None:
+def test_any_flipped_bit_of_the_last_record_is_detected_as_damage(payload: bytes) -> None:
     """The damage must be detected even if a torn record follows.
 
     Only a damaged trailer can be repaired without a copy from another AZ.
     """
 
     async def scenario(host: Any) -> None:
-        files, last = await seven_records(host), encode(record_with_index(8, payload))
+        files, last = await seven_record_files_factory(host), encode(record_with_index(8, payload))
         for bit in range(8 * len(last)):
             torn = encode(record_with_index(9))[: bit % 70] + bytes(bit % 5) if bit % 2 else b""
             store = await open_test_store(host, files(with_flipped_bit(last, bit) + torn))
@@ -93,54 +98,54 @@ def test_any_flipped_bit_of_the_last_record_is_damage(payload: bytes) -> None:
             in_trailer = bit // 8 >= len(last) - TRAILER_BYTES and not any(torn)
             assert (store.last, store.needs_repair) == ((8, False) if in_trailer else (7, True))
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
 @pytest.mark.parametrize("payload", PAYLOADS, ids=["empty", "zeros", "embedded"])
-def test_a_torn_write_is_never_damage(payload: bytes) -> None:
+def test_a_torn_write_is_never_treated_as_damage(payload: bytes) -> None:
     """The write may stop at any byte, with or without zero padding, in an old or new segment."""
 
     async def scenario(host: Any) -> None:
-        files, last = await seven_records(host), encode(record_with_index(8, payload))
-        for kept, zeros in itertools.product(range(len(last)), (0, 1, 500)):
-            torn = last[:kept] + bytes((len(last) - kept) * zeros)
-            for found in (files(torn), {**files(b""), f"segment-000000-{8:020}": torn}):
-                store = await open_test_store(host, found)
-                assert (store.meta.incarnation, store.meta.lost) == (0, (0, 0)), kept
-                assert store.last == 7 or store.record(8).payload == payload
+        files, last = await seven_record_files_factory(host), encode(record_with_index(8, payload))
+        for written_bytes, zeros in itertools.product(range(len(last)), (0, 1, 500)):
+            torn = last[:written_bytes] + bytes((len(last) - written_bytes) * zeros)
+            for disk_files in (files(torn), {**files(b""), f"segment-000000-{8:020}": torn}):
+                store = await open_test_store(host, disk_files)
+                assert (store.meta.incarnation, store.meta.lost) == (0, (0, 0)), written_bytes
+                assert store.last == 7 or store.read_record(8).payload == payload
                 assert (await open_test_store(host)).last == store.last
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
-def test_stale_bytes_after_the_records_are_a_torn_write() -> None:
+def test_stale_bytes_after_the_records_are_treated_as_a_torn_write() -> None:
     async def scenario(host: Any) -> None:
-        files, rng = await seven_records(host), random.Random(0)
+        files, rng = await seven_record_files_factory(host), random.Random(0)
         for size in range(1, 300, 7):
             store = await open_test_store(host, files(rng.randbytes(size)))
             assert (store.last, store.meta.incarnation, store.meta.lost) == (7, 0, (0, 0))
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
 def test_a_record_without_an_intact_header_or_trailer_sets_the_store_aside() -> None:
     async def scenario(host: Any) -> None:
-        files, last = await seven_records(host), encode(record_with_index(8))
+        files, last = await seven_record_files_factory(host), encode(record_with_index(8))
         store = await open_test_store(
             host, files(with_flipped_bit(with_flipped_bit(last, 100), 8 * len(last) - 60))
         )
         assert store.meta.incarnation != 0
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
-def test_flipped_bits_in_several_records_and_segments() -> None:
+def test_flipped_bits_in_several_records_and_segments_are_detected() -> None:
     """The last segment may be empty or torn; the last record is then in the previous segment."""
 
     async def scenario(host: Any) -> None:
-        files, rng = await seven_records(host), random.Random(1)
+        files, rng = await seven_record_files_factory(host), random.Random(1)
         for _ in range(300):
-            found, name, last = dict(files(b"")), FIRST_SEGMENT, rng.randint(8, 13)
+            disk_files, name, last = dict(files(b"")), FIRST_SEGMENT, rng.randint(8, 13)
             damaged = rng.sample(range(8, last + 1), rng.randint(1, last - 7))
             for index in range(8, last + 2):
                 data = encode(record_with_index(index, rng.choice(PAYLOADS)))
@@ -150,19 +155,19 @@ def test_flipped_bits_in_several_records_and_segments() -> None:
                     data = data[: rng.randrange(HEADER_BYTES)]
                 if rng.random() < 0.4:
                     name = f"segment-000000-{index:020}"
-                found[name] = found.get(name, b"") + data
-            for store in (await open_test_store(host, found), await open_test_store(host)):
+                disk_files[name] = disk_files.get(name, b"") + data
+            for store in (await open_test_store(host, disk_files), await open_test_store(host)):
                 assert (store.meta.incarnation, store.meta.lost) == (0, (5, last))
                 assert store.last >= min(damaged) - 1
                 assert store.needs_repair == (store.last < last)
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("byte", [3, HEADER_BYTES, OVERHEAD_BYTES - 3])
-def test_a_crash_during_recovery_forgets_no_damage(byte: int, power: bool) -> None:
-    async def crashes(host: Any, steps: int) -> bool:
+def test_a_crash_during_recovery_does_not_hide_damage(byte: int, power: bool) -> None:
+    async def crashes_while_opening(host: Any, steps: int) -> bool:
         disk, host.disk = host.disk, CrashingDisk(host.disk, steps)
         try:
             await open_test_store(host)
@@ -175,21 +180,21 @@ def test_a_crash_during_recovery_forgets_no_damage(byte: int, power: bool) -> No
         return False
 
     async def scenario(host: Any) -> None:
-        files = (await seven_records(host))(
+        files = (await seven_record_files_factory(host))(
             with_flipped_bit(encode(record_with_index(8)), 8 * byte)
         )
         later = {f"segment-000000-{i:020}": encode(record_with_index(i)) for i in (9, 10)}
-        for found, last in ((files, 8), ({**files, **later}, 10)):
+        for disk_files, last in ((files, 8), ({**files, **later}, 10)):
             for first, second in itertools.product(range(1, 17), repeat=2):
                 host.disk.wipe()
-                await write(host.disk, found)
-                assert await crashes(host, first) or first > 5
-                await crashes(host, second)
+                await write_files_durably(host.disk, disk_files)
+                assert await crashes_while_opening(host, first) or first > 5
+                await crashes_while_opening(host, second)
                 store = await open_test_store(host)
                 assert (store.meta.incarnation, store.meta.lost) == (0, (5, last)), (first, second)
                 assert store.last >= 7
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
 @pytest.mark.parametrize("payload", PAYLOADS[:2], ids=["empty", "zeros"])
@@ -198,27 +203,31 @@ def test_the_migration_distinguishes_a_flipped_bit_from_a_torn_write(payload: by
         last = encode_format_2(record_with_index(8, payload))
 
         async def migrated(tail: bytes) -> Store:
-            return await open_test_store(host, {"meta": meta(), FIRST_SEGMENT: segment(7) + tail})
+            return await open_test_store(
+                host, {"meta": meta_file(), FIRST_SEGMENT: segment_file(7) + tail}
+            )
 
         for bit, torn in itertools.product(range(8 * len(last)), (b"", last[:20])):
             assert (await migrated(with_flipped_bit(last, bit) + torn)).meta.incarnation != 0, bit
-            assert host.disk.read(f"damaged-{FIRST_SEGMENT}").startswith(segment(7))
-        for kept, zeros in itertools.product(range(len(last.rstrip(b"\0"))), (0, 1)):
-            store = await migrated(last[:kept] + bytes((len(last) - kept) * zeros))
-            assert (store.last, store.meta.incarnation) == (7, 0), kept
+            assert host.disk.read(f"damaged-{FIRST_SEGMENT}").startswith(segment_file(7))
+        for written_bytes, zeros in itertools.product(range(len(last.rstrip(b"\0"))), (0, 1)):
+            store = await migrated(
+                last[:written_bytes] + bytes((len(last) - written_bytes) * zeros)
+            )
+            assert (store.last, store.meta.incarnation) == (7, 0), written_bytes
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
 def test_a_migration_on_a_full_disk_changes_nothing() -> None:
     async def scenario(host: Any) -> None:
-        files = {"meta": meta(), FIRST_SEGMENT: segment(7)}
+        files = {"meta": meta_file(), FIRST_SEGMENT: segment_file(7)}
         host.disk.capacity = sum(map(len, files.values())) + 200
         with pytest.raises(OSError, match="No space"):
             await open_test_store(host, files)
         assert {name: host.disk.read(name) for name in host.disk.names()} == files
 
-    on_a_host(scenario)
+    run_on_simulated_host(scenario)
 
 
 # --- Recovery of a log of three AZs
@@ -236,9 +245,9 @@ def kill(logs: Logs, *azs: str) -> None:
         logs.world.kill(logs.azs[az])
 
 
-async def acknowledged_without(logs: Logs, behind: str) -> Id:
+async def commit_without_az_and_power_off(logs: Logs, behind: str) -> Id:
     """Commit the entry `paid` while the AZ `behind` is down, then power off all AZs."""
-    last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"before")
+    last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"before")
     await asyncio.sleep(0.1)
     kill(logs, behind)
     last = await append_one_entry(logs, await append_one_entry(logs, last, b"before"), b"paid")
@@ -253,7 +262,7 @@ async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
     await asyncio.sleep(0.5)
     for az in AZS:
         assert await inspect.is_member(az, (f"{az}@operator", 6379))
-        _, copy = await copy_of(az)
+        _, copy = await read_az_log(az)
         assert [batch.payload for batch in copy[-len(payloads) - 1 :]] == [*payloads, b"after"]
     assert not logs.exits
     assert not any("wiped" in line for line in logs.lines)
@@ -272,7 +281,7 @@ def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
     (behind,) = (az for az in AZS if az not in (damaged, intact))
 
     async def scenario(logs: Logs) -> None:
-        last = await acknowledged_without(logs, behind)
+        last = await commit_without_az_and_power_off(logs, behind)
         flip_last_record(logs, damaged)
         lines = len(logs.lines)
         logs.start(behind)
@@ -294,7 +303,7 @@ def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None
     """The first record is a special case, because it lists the members of the log."""
 
     async def scenario(logs: Logs) -> None:
-        last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
+        last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"paid")
         await asyncio.sleep(0.1)
         kill(logs, *AZS)
         for az in AZS:
@@ -310,7 +319,7 @@ def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None
 
 def test_the_log_waits_if_every_copy_of_a_record_is_damaged() -> None:
     async def scenario(logs: Logs) -> None:
-        await acknowledged_without(logs, "az3")
+        await commit_without_az_and_power_off(logs, "az3")
         lines = len(logs.lines)
         for az in AZS:
             if az != "az3":
@@ -322,7 +331,7 @@ def test_the_log_waits_if_every_copy_of_a_record_is_damaged() -> None:
     Logs(2).run(scenario)
 
 
-async def add_unreplicated_record(logs: Logs, az: str, kept: int | None = None) -> None:
+async def add_unreplicated_record(logs: Logs, az: str, written_bytes: int | None = None) -> None:
     """Append a record that no other AZ has to the segment file of a stopped AZ.
 
     Args:
@@ -334,7 +343,7 @@ async def add_unreplicated_record(logs: Logs, az: str, kept: int | None = None) 
         r = stores.decode(data, offset)
         offset += len(encode(r))
     data = encode(Record(r.index + 1, r.term, ENTRIES, r.epoch, r.last + 1, r.last + 1, b"new"))
-    await write(disk, {name: data[:kept].ljust(len(data), b"\0")})
+    await write_files_durably(disk, {name: data[:written_bytes].ljust(len(data), b"\0")})
 
 
 @pytest.mark.parametrize("damaged", AZS)
@@ -343,7 +352,7 @@ def test_a_damaged_record_that_both_others_lack_is_discarded(damaged: str) -> No
     behind, other = (az for az in AZS if az != damaged)
 
     async def scenario(logs: Logs) -> None:
-        last = await acknowledged_without(logs, behind)
+        last = await commit_without_az_and_power_off(logs, behind)
         await add_unreplicated_record(logs, damaged)
         flip_last_record(logs, damaged)
         flip_last_record(logs, other)
@@ -360,11 +369,11 @@ def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
     """One AZ stays down at first, to show that any two AZs can resume the log."""
 
     async def scenario(logs: Logs) -> None:
-        last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
+        last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"paid")
         await asyncio.sleep(0.1)
         kill(logs, *AZS)
-        for az, kept in zip(AZS, (9, HEADER_BYTES, HEADER_BYTES + 2), strict=True):
-            await add_unreplicated_record(logs, az, kept)
+        for az, written_bytes in zip(AZS, (9, HEADER_BYTES, HEADER_BYTES + 2), strict=True):
+            await add_unreplicated_record(logs, az, written_bytes)
             if az != away:
                 logs.start(az)
         last = await asyncio.wait_for(append_one_entry(logs, last, b"more"), 1)
@@ -376,7 +385,7 @@ def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
 
 def test_a_new_leader_replaces_a_damaged_tail_that_is_longer_than_its_log() -> None:
     async def scenario(logs: Logs) -> None:
-        last = await append_one_entry(logs, await lead(logs.clients["u1"]), b"paid")
+        last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"paid")
         await asyncio.sleep(0.1)
         old = logs.leader()
         kill(logs, old)

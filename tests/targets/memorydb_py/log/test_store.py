@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from targets.memorydb_py.log import store as stores
-from targets.memorydb_py.log.messages import ENTRIES, Base, Record
+from targets.memorydb_py.log.messages import ENTRIES, LogBase, Record
 from targets.memorydb_py.log.storage.index import RecordCache
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds
@@ -21,19 +21,19 @@ def record(index: int, term: int) -> Record:
     return Record(index, term, ENTRIES, 1, index, index, b"%d of term %d" % (index, term))
 
 
-def with_a_store(
+def run_with_store(
     seed: int, scenario: Callable[[Logs, Store], Awaitable[None]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Run a scenario in a process that has only a store, with many small segments."""
     monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
 
-    async def whole(logs: Logs) -> None:
+    async def start_and_wait(logs: Logs) -> None:
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def main(host: Any) -> None:
             store = Store(host, AZS, lambda: None)
             await store.open(create=True)
-            syncing = asyncio.ensure_future(store.keep_synced())
+            syncing = asyncio.ensure_future(store.fsync_forever())
             try:
                 await scenario(logs, store)
                 assert not syncing.done() or syncing.result()
@@ -48,7 +48,7 @@ def with_a_store(
             await done
         assert not logs.exits
 
-    Logs(seed).run(whole, begin=False)
+    Logs(seed).run(start_and_wait, begin=False)
 
 
 async def append_up_to(store: Store, last: int, term: int = 1) -> None:
@@ -59,7 +59,7 @@ async def append_up_to(store: Store, last: int, term: int = 1) -> None:
             await asyncio.sleep(0.001)
 
 
-async def check(store: Store, terms: dict[int, int]) -> None:
+async def check_stored_records(store: Store, terms: dict[int, int]) -> None:
     """Check that the store has exactly the expected records: in memory, on disk and reopened.
 
     Args:
@@ -68,20 +68,20 @@ async def check(store: Store, terms: dict[int, int]) -> None:
     while store.durable < store.last:
         await asyncio.sleep(0.001)
     assert store.last == max(terms)
-    again = Store(store._host, AZS, lambda: None)
-    await again.open(create=False)
-    assert (again.base, again.last) == (store.base, store.last)
-    assert again.index.members == store.index.members
-    store.index._latest = RecordCache()  # empty the cache to force reads from disk
-    for each in (store, again):
+    reopened = Store(store._host, AZS, lambda: None)
+    await reopened.open(create=False)
+    assert (reopened.base, reopened.last) == (store.base, store.last)
+    assert reopened.index.members == store.index.members
+    store.index._cache = RecordCache()  # empty the cache to force reads from disk
+    for each in (store, reopened):
         for index in range(each.base.index + 1, each.last + 1):
-            found = each.record(index)
+            found = each.read_record(index)
             assert (found.index, found.term) == (index, terms[index])
             assert each.index.term_at(index) == terms[index]
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_a_tail_is_cut_off_while_the_log_is_trimmed(
+def test_truncation_concurrent_with_trims_leaves_the_store_consistent(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     async def scenario(logs: Logs, store: Store) -> None:
@@ -100,26 +100,30 @@ def test_a_tail_is_cut_off_while_the_log_is_trimmed(
         )
         assert 0 < store.base.index <= n
         await append_up_to(store, 24, term=2)
-        await check(store, {i: 1 if i <= last else 2 for i in range(1, 25)})
+        await check_stored_records(store, {i: 1 if i <= last else 2 for i in range(1, 25)})
 
-    with_a_store(seed, scenario, monkeypatch)
+    run_with_store(seed, scenario, monkeypatch)
 
 
-def test_a_base_that_is_installed_right_after_an_append(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_installing_a_base_right_after_an_append_leaves_the_store_consistent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def scenario(logs: Logs, store: Store) -> None:
         await append_up_to(store, 5)
         store.append([record(6, 1)])
-        await store.install(Base(30, 2, 1, 30, 1, dict.fromkeys(AZS, 0)))
+        await store.install_base(LogBase(30, 2, 1, 30, 1, dict.fromkeys(AZS, 0)))
         assert (store.last, store.durable, store.index.term_at(30)) == (30, 30, 2)
         await asyncio.sleep(0.01)
         await append_up_to(store, 33, term=3)
-        await check(store, {30: 2, 31: 3, 32: 3, 33: 3})
+        await check_stored_records(store, {30: 2, 31: 3, 32: 3, 33: 3})
 
-    with_a_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario, monkeypatch)
 
 
 @pytest.mark.parametrize("which", range(5))
-def test_a_segment_that_is_gone_is_damage(monkeypatch: pytest.MonkeyPatch, which: int) -> None:
+def test_a_missing_segment_is_detected_as_damage(
+    monkeypatch: pytest.MonkeyPatch, which: int
+) -> None:
     """A missing second-to-last segment must not be mistaken for a torn write.
 
     That mistake is possible if the last segment has a single record.
@@ -131,15 +135,15 @@ def test_a_segment_that_is_gone_is_damage(monkeypatch: pytest.MonkeyPatch, which
         assert len(segments) >= 6
         missing = [0, 1, len(segments) // 2, -3, -2][which]
         store._disk.remove(segments[missing])
-        again = Store(store._host, AZS, lambda: None)
-        await again.open(create=False)
-        assert again.meta.incarnation != 0, "the store must count as wiped"
+        reopened = Store(store._host, AZS, lambda: None)
+        await reopened.open(create=False)
+        assert reopened.meta.incarnation != 0, "the store must count as wiped"
         assert any("missing" in line and "set aside" in line for line in logs.lines)
 
-    with_a_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario, monkeypatch)
 
 
-def test_a_segment_that_the_disk_did_not_accept_is_begun_once(
+def test_segment_is_listed_once_after_its_creation_fails_on_a_full_disk(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Regression test: the segment was listed twice.
@@ -162,7 +166,7 @@ def test_a_segment_that_the_disk_did_not_accept_is_begun_once(
         for last in range(12, 25):
             await append_up_to(store, last)
             await store.trim(last - 1, last)
-        await check(store, dict.fromkeys(range(store.base.index + 1, 25), 1))
+        await check_stored_records(store, dict.fromkeys(range(store.base.index + 1, 25), 1))
         assert store.base.index > 20
 
-    with_a_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario, monkeypatch)

@@ -15,5 +15,7 @@ def _no_error_is_dropped(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     as a crash.
     """
     yield
-    left = [r.getMessage() for r in caplog.get_records("call") if "never retrieved" in r.message]
-    assert not left, left[0]
+    unretrieved = [
+        r.getMessage() for r in caplog.get_records("call") if "never retrieved" in r.message
+    ]
+    assert not unretrieved, unretrieved[0]

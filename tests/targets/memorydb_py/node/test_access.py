@@ -9,98 +9,104 @@ import hiredis
 import pytest
 
 from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
-from targets.engine.server_commands import served_by
+from targets.engine.server_commands import server_command_table
 from targets.engine.table import find
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.commands import COMMANDS
 from tests.support.command_shapes import SHAPES, RandomCommands
 from tests.support.exploration import amount
-from tests.support.live import Redis
-from tests.targets.memorydb_py.node.test_commands_beside_redis import NOT_OF_REDIS, port
+from tests.support.live_redis import Redis
+from tests.targets.memorydb_py.node.test_commands_against_redis import NOT_IN_REDIS_7_0, port
 from tests.targets.memorydb_py.shards import CLOSED, Shards
 
 __all__ = ["port"]
 
-TABLE = {**served_by(REFERENCE), **COMMANDS}
-OTHERS = """
+TABLE = {**server_command_table(REFERENCE), **COMMANDS}
+NON_CATEGORY_RULES = """
     +get -set +xgroup -xgroup|create +object|encoding -del allcommands nocommands
     ~* ~s* %R~* %W~* %R~l* %W~[hz]* %RW~*1 allkeys resetkeys &* &c* resetchannels
     (+@write|%W~*) (+@read|~s*) (+@all|%R~*|&*) clearselectors reset +nothing %X~a (+get
 """
-RULES = [*(f"{sign}@{name}" for sign in "++-" for name in ("all", *CATEGORIES)), *OTHERS.split()]
+RULES = [
+    *(f"{sign}@{name}" for sign in "++-" for name in ("all", *CATEGORIES)),
+    *NON_CATEGORY_RULES.split(),
+]
 
 
-def query_redis(redis, *words):
+def query_redis(redis, *arguments):
     reader = hiredis.Reader(replyError=hiredis.ReplyError)
-    reader.feed(redis.call(*words))
+    reader.feed(redis.call(*arguments))
     return reader.gets()
 
 
-def commands(rng, count):
+def random_commands(rng, count):
     shapes = RandomCommands(rng, lambda: 10**12)
     for _ in range(count):
-        words = shapes.draw_of(rng.choice(sorted(SHAPES)))
-        command = tuple(word if isinstance(word, bytes) else word.encode() for word in words)
+        arguments = shapes.generate_command(rng.choice(sorted(SHAPES)))
+        command = tuple(word if isinstance(word, bytes) else word.encode() for word in arguments)
         spec = find(TABLE, command)
-        if spec.fits(command) and (spec.keys_of(command) or not spec.movable):
+        if spec.has_valid_arity(command) and (spec.keys_of(command) or not spec.movable):
             yield spec, command
 
 
 @pytest.mark.real
-def test_categories_are_those_of_redis(port):
-    redis, wrong = Redis(port), {}
+def test_acl_categories_match_redis(port):
+    redis, mismatches = Redis(port), {}
     for name, spec in TABLE.items():
-        if name not in NOT_OF_REDIS:
-            theirs = [
+        if name not in NOT_IN_REDIS_7_0:
+            from_redis = [
                 each[1:].decode() for each in query_redis(redis, "COMMAND", "INFO", name)[0][6]
             ]
-            if theirs != categories_of(spec):
-                wrong[name] = theirs, categories_of(spec)
+            if from_redis != categories_of(spec):
+                mismatches[name] = from_redis, categories_of(spec)
     redis.close()
-    assert not wrong
+    assert not mismatches
 
 
 @pytest.mark.real
-def test_what_commands_do_to_their_keys_is_as_in_redis(port):
-    redis, wrong = Redis(port), {}
-    for spec, command in commands(random.Random(1), 3000):
-        theirs = (
+def test_key_flags_match_redis(port):
+    redis, mismatches = Redis(port), {}
+    for spec, command in random_commands(random.Random(1), 3000):
+        from_redis = (
             query_redis(redis, "COMMAND", "GETKEYSANDFLAGS", *command) if len(command) > 1 else []
         )
         ours = [[key, [flag.encode() for flag in flags]] for key, flags in key_flags(spec, command)]
-        if isinstance(theirs, list) and sorted(theirs) != sorted(ours):
-            wrong[spec.name] = command, theirs, ours
+        if isinstance(from_redis, list) and sorted(from_redis) != sorted(ours):
+            mismatches[spec.name] = command, from_redis, ours
     redis.close()
-    assert not wrong
+    assert not mismatches
 
 
 @pytest.mark.real
-def test_random_rules_allow_what_they_allow_in_redis(port):
+def test_random_acl_rules_allow_the_same_commands_as_in_redis(port):
     redis, rng, users = Redis(port), random.Random(2), Users(TABLE)
     allowed = refused = 0
     rounds = amount(60)
     for _ in range(rounds):
         rules = [r.replace("|", " ") if r[0] == "(" else r for r in rng.choices(RULES, k=3)]
         rules = [rule.encode() for rule in rules]
-        theirs = query_redis(redis, "ACL", "SETUSER", "u", *rules)
+        from_redis = query_redis(redis, "ACL", "SETUSER", "u", *rules)
         try:
-            user, ours = users.change(b"u", rules), b"OK"
+            user, ours = users.set_user(b"u", rules), b"OK"
         except ValueError as e:
-            assert f"ERR {e}" == str(theirs), rules  # noqa: PT017
+            assert f"ERR {e}" == str(from_redis), rules  # noqa: PT017
             continue
-        assert ours == theirs, rules
+        assert ours == from_redis, rules
         # Round trip: parsing the user's ACL LIST line must yield the same permissions.
-        user = Users(TABLE, file=user.line())[b"u"]
-        for spec, command in commands(rng, 20):
-            may = query_redis(redis, "ACL", "DRYRUN", "u", *command) == b"OK"
-            assert may == (user.denial(spec, command) is None), (user.line(), command)
-            allowed, refused = allowed + may, refused + (not may)
+        user = Users(TABLE, file=user.acl_list_line())[b"u"]
+        for spec, command in random_commands(rng, 20):
+            is_allowed = query_redis(redis, "ACL", "DRYRUN", "u", *command) == b"OK"
+            assert is_allowed == (user.find_denial(spec, command) is None), (
+                user.acl_list_line(),
+                command,
+            )
+            allowed, refused = allowed + is_allowed, refused + (not is_allowed)
     redis.close()
     assert min(allowed, refused) > rounds * 5 / 3
 
 
-DIALOGUE = """
+ACL_SESSION = """
     ACL SETUSER app on >pw ~{t}a* %R~{t}r &news +@all -del
     ACL SETUSER off off >pw
     AUTH off pw
@@ -138,20 +144,22 @@ DIALOGUE = """
 
 @pytest.mark.real
 def test_acl_session_replies_match_redis(port):
-    lines = [shlex.split(line) for line in DIALOGUE.strip().split("\n")]
+    lines = [shlex.split(line) for line in ACL_SESSION.strip().split("\n")]
     redis = Redis(port)
     redis.call("ACL", "DELUSER", "u")
-    theirs = [(words, repr(query_redis(redis, *words))) for words in lines]
+    from_redis = [(arguments, repr(query_redis(redis, *arguments))) for arguments in lines]
     redis.close()
 
     async def scenario(shards):
-        talk = await shards.to_primary()
-        assert [(words, repr(await talk.ask(tuple(words)))) for words in lines] == theirs
+        client = await shards.to_primary()
+        assert [
+            (arguments, repr(await client.ask(tuple(arguments)))) for arguments in lines
+        ] == from_redis
 
     Shards(1, nodes=1).run(scenario)
 
 
-def test_a_change_of_a_user_holds_for_its_connections_at_once():
+def test_changing_a_user_affects_its_open_connections_immediately():
     async def scenario(shards):
         primary = await shards.primary()
         operator = await shards.connect(primary, "ACL SETUSER u on nopass ~* &* +@all")

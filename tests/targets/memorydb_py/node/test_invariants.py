@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from targets.memorydb_py.invariants import BROKEN
+from targets.memorydb_py.invariants import VIOLATION_PREFIX
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.tracker import Tracker
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
 
-def commits_late(tracker: Tracker) -> Any:
+def commit_leaving_key_dirty(tracker: Tracker) -> Any:
     """Return a faulty `Tracker.commit` that marks the key `a` as uncommitted after each commit."""
     commit = tracker.commit
 
@@ -28,9 +28,9 @@ def commits_late(tracker: Tracker) -> Any:
 @pytest.mark.parametrize(
     ("part", "method", "broken", "sentence"),
     [
-        (lambda node: node.shard.tracker, "position", lambda tracker: lambda keys: 0,
+        (lambda node: node.shard.tracker, "wait_position", lambda tracker: lambda keys: 0,
          "a reply would expose an uncommitted write to a (log entry"),
-        (lambda node: node.shard.tracker, "commit", commits_late,
+        (lambda node: node.shard.tracker, "commit", commit_leaving_key_dirty,
          "1 changes are waiting for a commit, but no append to the log is in flight"),
         (lambda node: node.shard.lease, "_prolong",
          lambda lease: lambda end: lease._prolong_right(end + 10**9), "was requested only until"),
@@ -45,16 +45,16 @@ def test_invariant_violation_stops_node_with_message(
 ) -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
-        talk = await shards.connect(primary)
-        its = part(shards.nodes[primary])
-        setattr(its, f"{method}_right", getattr(its, method))
-        setattr(its, method, broken(its))
-        talk.send(*["SET a 1", "GET a"] * 5)
+        client = await shards.connect(primary)
+        component = part(shards.nodes[primary])
+        setattr(component, f"{method}_right", getattr(component, method))
+        setattr(component, method, broken(component))
+        client.send(*["SET a 1", "GET a"] * 5)
         async with asyncio.timeout(5):
             while shards.processes[primary].state == "running":
                 await asyncio.sleep(0.01)
-        (said,) = [line for line in shards.lines if BROKEN in line]
-        assert said.startswith(f"{primary} {BROKEN}")
-        assert sentence in said
+        (message,) = [line for line in shards.lines if VIOLATION_PREFIX in line]
+        assert message.startswith(f"{primary} {VIOLATION_PREFIX}")
+        assert sentence in message
 
     Shards("broken", nodes=1, options=SHORT).run(scenario)

@@ -16,40 +16,40 @@ from harness.host import Disk
 from harness.simulation.link import Delays
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.node.election import Election
+from targets.memorydb_py.node.election import PrimaryElection
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.shards import AZS, CLOSED, LONG, QUIET, ROUNDS, SHORT, Shards
+from tests.targets.memorydb_py.shards import AZS, CLOSED, LONG, ROUNDS, SHORT, TIMED_OUT, Shards
 
 LEASE_MS, BACKOFF_MS = 300, 500
 # Time allowed for an election: the jitter, the polling interval, reading the log's tail, and one
 # append.
 ELECTION_MS = 250
-FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
+CONSTANT_DELAYS = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 
 
 def is_error(reply: Any, code: str) -> bool:
     return isinstance(reply, hiredis.ReplyError) and str(reply).startswith(code)
 
 
-async def only_one_serves(shards: Shards) -> None:
+async def assert_single_primary_forever(shards: Shards) -> None:
     """Poll forever; raise AssertionError if two nodes would serve at the same time."""
     while True:
         assert len(shards.serving()) <= 1, (shards.now_ms(), shards.serving())
         await asyncio.sleep(0.001)
 
 
-def test_what_is_not_committed_is_never_seen_on_any_node() -> None:
+def test_uncommitted_write_is_never_visible_on_any_node() -> None:
     """The write must stay invisible both before and after the failover."""
 
     async def scenario(shards: Shards) -> None:
         for i in range(ROUNDS):
             primary = await shards.primary()
-            talk, reader = await shards.connect(primary), await shards.connect(primary)
+            client, reader = await shards.connect(primary), await shards.connect(primary)
             readers = [await shards.connect(n, "READONLY") for n in await shards.replicas()]
             shards.cut_from_log(primary)
-            talk.send(f"SET {{t}}a{i} lost")
+            client.send(f"SET {{t}}a{i} lost")
             await asyncio.sleep(0.01)
             reader.send(f"GET {{t}}a{i}")
             for _ in range(30):
@@ -60,7 +60,7 @@ def test_what_is_not_committed_is_never_seen_on_any_node() -> None:
             assert successor != primary
             assert await (await shards.connect(successor)).ask(f"EXISTS {{t}}a{i}") == 0
             shards.release()
-            assert await talk.reply() is CLOSED
+            assert await client.reply() is CLOSED
             assert await reader.reply() is CLOSED
             await shards.settled()
             old = await shards.connect(primary, "READONLY")
@@ -69,7 +69,7 @@ def test_what_is_not_committed_is_never_seen_on_any_node() -> None:
     Shards(21, options=SHORT).run(scenario)
 
 
-def test_a_primary_whose_append_is_refused_starts_anew() -> None:
+def test_primary_whose_append_is_refused_steps_down_and_rebuilds() -> None:
     """The primary steps down at once and disconnects clients that are waiting for a reply.
 
     It then rebuilds its state from the log, which discards the writes that it had executed but not
@@ -89,8 +89,8 @@ def test_a_primary_whose_append_is_refused_starts_anew() -> None:
         n = tail.n + 1
         shards.hold(primary)  # keeps the primary from learning of the new leader
         await asyncio.sleep(0.01)
-        claim = entries.encode_control(entries.Leader("intruder", 1, 1))
-        await intruder.append(tail, Batch(n, n, n, claim))
+        leader_entry = entries.encode_control(entries.Leader("intruder", 1, 1))
+        await intruder.append(tail, Batch(n, n, n, leader_entry))
         waiting.send("SET {t}gone 1")
         await asyncio.sleep(0.02)
         waiting.send("INCR {t}gone")  # another batch, which is refused with the first one
@@ -111,7 +111,7 @@ def test_a_primary_whose_append_is_refused_starts_anew() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-def test_a_definite_error_means_that_nothing_was_done(seed: int) -> None:
+def test_write_that_gets_an_error_reply_is_never_committed(seed: int) -> None:
     """Over repeated demotions every write is acknowledged and committed, refused and not executed,
     or of unknown outcome."""
     rng = random.Random(seed)
@@ -121,9 +121,9 @@ def test_a_definite_error_means_that_nothing_was_done(seed: int) -> None:
         for i in range(10_000):
             key = f"{{t}}{name}.{i}"
             try:
-                talk = await shards.connect(rng.choice(shards.names))
-                replies[key] = await talk.ask(f"SET {key} 1", within=3)
-                talk.close()
+                client = await shards.connect(rng.choice(shards.names))
+                replies[key] = await client.ask(f"SET {key} 1", within=3)
+                client.close()
                 await asyncio.sleep(rng.random() * 0.01)
             except OSError:
                 await asyncio.sleep(0.01)
@@ -163,7 +163,7 @@ def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
     queued during a pause get no stale reply."""
 
     async def scenario(shards: Shards) -> None:
-        watch = asyncio.create_task(only_one_serves(shards))
+        watchdog = asyncio.create_task(assert_single_primary_forever(shards))
         for i in range(ROUNDS):
             primary = await shards.primary()
             process = shards.processes[primary]
@@ -174,37 +174,39 @@ def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
             writer.send("SET {t}a zombie")
             await asyncio.sleep((BACKOFF_MS + ELECTION_MS) / 1000)
             successor = await shards.primary()
-            talk = await shards.connect(successor)
-            assert await talk.ask(f"SET {{t}}a new{i}") == b"OK"
+            client = await shards.connect(successor)
+            assert await client.ask(f"SET {{t}}a new{i}") == b"OK"
             shards.world.resume(process)
             for each in (reader, writer):
-                got = await each.reply(2)
-                assert got is CLOSED or is_error(got, "MOVED") or is_error(got, "CLUSTERDOWN"), got
+                reply = await each.reply(2)
+                assert (
+                    reply is CLOSED or is_error(reply, "MOVED") or is_error(reply, "CLUSTERDOWN")
+                ), reply
             await shards.settled()
-            assert await talk.ask("GET {t}a") == b"new%d" % i
-            talk.close()
-        assert not watch.done()
+            assert await client.ask("GET {t}a") == b"new%d" % i
+            client.close()
+        assert not watchdog.done()
 
     Shards(25, options=SHORT).run(scenario)
 
 
 @pytest.mark.parametrize("nodes", [1, 2])
-def test_a_node_without_a_replica_keeps_its_lease(nodes: int) -> None:
+def test_failover_without_a_replica_is_refused_and_the_primary_keeps_its_lease(nodes: int) -> None:
     """Regression test: FAILOVER replied OK and left the shard without a primary for a backoff."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         shards.kill(*[name for name in shards.names if name != primary])
         await asyncio.sleep(1)
-        talk = await shards.connect(primary)
-        assert "requires connected replicas" in str(await talk.ask("FAILOVER"))
-        assert await talk.ask("SET a 1") == b"OK"
+        client = await shards.connect(primary)
+        assert "requires connected replicas" in str(await client.ask("FAILOVER"))
+        assert await client.ask("SET a 1") == b"OK"
 
     Shards("alone", nodes=nodes, options=SHORT).run(scenario)
 
 
 @pytest.mark.parametrize("renewed", [True, False])
-def test_a_command_waits_for_a_renewal_that_is_late(renewed: bool) -> None:
+def test_a_command_waits_for_a_late_lease_renewal(renewed: bool) -> None:
     """Regression test: on a busy machine, a late renewal caused needless CLUSTERDOWN errors.
 
     No other node could be the primary yet. A command in the middle of a pipeline was refused while
@@ -213,41 +215,41 @@ def test_a_command_waits_for_a_renewal_that_is_late(renewed: bool) -> None:
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
-        talk = await shards.connect(primary)
+        client = await shards.connect(primary)
         shards.hold(primary)  # the primary can send renewals, but receives no acknowledgements
         await asyncio.sleep(0.31)
-        talk.send("SET a 1", "WAIT 0 100")
-        assert await talk.reply(0.03) is QUIET
+        client.send("SET a 1", "WAIT 0 100")
+        assert await client.reply(0.03) is TIMED_OUT
         if renewed:
             shards.release()
-            assert await talk.reply() == b"OK"
-            assert isinstance(await talk.reply(), int)
+            assert await client.reply() == b"OK"
+            assert isinstance(await client.reply(), int)
             assert len(shards.roles("primary from")) == 1
         else:
-            assert "CLUSTERDOWN" in str(await talk.reply(1.5))
-            assert await talk.reply() is CLOSED, "the second command must not be executed"
+            assert "CLUSTERDOWN" in str(await client.reply(1.5))
+            assert await client.reply() is CLOSED, "the second command must not be executed"
             shards.release()
 
     Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
 
 
 @pytest.mark.parametrize(("renewed", "role"), [(True, b"master"), (False, b"slave")])
-def test_a_primary_whose_renewal_is_late_does_not_call_itself_a_replica(renewed, role):
+def test_role_command_waits_for_the_outcome_of_a_late_renewal(renewed, role):
     async def scenario(shards):
         primary = await shards.primary()
-        talk = await shards.connect(primary)
+        client = await shards.connect(primary)
         shards.hold(primary)
         await asyncio.sleep(0.31)
-        assert await talk.ask("ROLE", within=0.03) is QUIET
+        assert await client.ask("ROLE", within=0.03) is TIMED_OUT
         if renewed:
             shards.release()
-        assert (await talk.reply(1.5))[0] == role
+        assert (await client.reply(1.5))[0] == role
         shards.release()
 
     Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
 
 
-def test_around_the_edge_of_a_lease_nothing_is_stale() -> None:
+def test_pauses_that_end_near_lease_expiry_cause_no_stale_reads() -> None:
     """After pauses of random length, no reply is older than the last write acknowledged before its
     request."""
     rng = random.Random(250)
@@ -265,27 +267,27 @@ def test_around_the_edge_of_a_lease_nothing_is_stale() -> None:
             others = [n for n in shards.names if n != primary]
             for name in others:
                 if shards.nodes[name].shard.serves():
-                    talk = await shards.connect(name)
-                    if await talk.ask(f"SET {{t}}a {last + 1}") == b"OK":
+                    client = await shards.connect(name)
+                    if await client.ask(f"SET {{t}}a {last + 1}") == b"OK":
                         written = last + 1
             for each in readers[2:]:
                 each.send("GET {t}a")
             shards.world.resume(shards.processes[primary])
             for i, each in enumerate(readers):
-                got = await each.reply(2)
-                if isinstance(got, bytes) and got != CLOSED:
-                    assert int(got) >= (last if i < 2 else written)
+                reply = await each.reply(2)
+                if isinstance(reply, bytes) and reply != CLOSED:
+                    assert int(reply) >= (last if i < 2 else written)
             last = written
             await shards.settled()
-            talk = await shards.to_primary()
+            client = await shards.to_primary()
             last += 1
-            assert await talk.ask(f"SET {{t}}a {last}") == b"OK"
+            assert await client.ask(f"SET {{t}}a {last}") == b"OK"
         assert last > ROUNDS
 
     Shards(26, options=SHORT).run(scenario)
 
 
-def test_a_primary_without_its_log_serves_clean_reads_to_the_end_of_its_lease() -> None:
+def test_primary_partitioned_from_log_serves_committed_keys_until_its_lease_ends() -> None:
     """Reads of committed keys succeed until the lease ends, while writes wait.
 
     The lease is measured from the moment before its renewal was sent.
@@ -297,26 +299,28 @@ def test_a_primary_without_its_log_serves_clean_reads_to_the_end_of_its_lease() 
             writer, reader = await shards.connect(primary), await shards.connect(primary)
             assert await writer.ask("SET {t}a 1") == b"OK"
             shards.cut_from_log(primary)
-            cut = shards.now_ms()
+            partitioned_at_ms = shards.now_ms()
             writer.send("SET {t}b 1")
-            answered = cut
+            last_reply_ms = partitioned_at_ms
             while True:
-                got = await reader.ask("GET {t}a")
-                if got != b"1":
+                reply = await reader.ask("GET {t}a")
+                if reply != b"1":
                     break
-                answered = shards.now_ms()
+                last_reply_ms = shards.now_ms()
                 await asyncio.sleep(0.001)
             # The last renewal was sent at most a quarter of a lease before the partition.
-            assert LEASE_MS * 0.7 <= answered - cut <= LEASE_MS + 3, answered - cut
-            assert is_error(got, "CLUSTERDOWN") or is_error(got, "MOVED") or got is CLOSED
-            assert await writer.reply(0.01) is QUIET
+            assert LEASE_MS * 0.7 <= last_reply_ms - partitioned_at_ms <= LEASE_MS + 3, (
+                last_reply_ms - partitioned_at_ms
+            )
+            assert is_error(reply, "CLUSTERDOWN") or is_error(reply, "MOVED") or reply is CLOSED
+            assert await writer.reply(0.01) is TIMED_OUT
             shards.release()
             await shards.settled()
 
-    Shards(27, options=SHORT, delays=FIXED).run(scenario)
+    Shards(27, options=SHORT, delays=CONSTANT_DELAYS).run(scenario)
 
 
-def test_backoff_is_longer_than_the_lease_however_clocks_err() -> None:
+def test_backoff_must_exceed_the_lease_under_maximum_clock_drift() -> None:
     """Settings whose leases could overlap, given the clock drift allowed, are refused."""
     Settings.parse({})
     assert Settings().backoff_ms >= (600 / 0.8 + 20) * 1.2
@@ -337,7 +341,7 @@ def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
     """
 
     async def scenario(shards: Shards) -> None:
-        watch = asyncio.create_task(only_one_serves(shards))
+        watchdog = asyncio.create_task(assert_single_primary_forever(shards))
         for round in range(ROUNDS):
             primary = await shards.primary()
             for i, name in enumerate(shards.names):
@@ -360,7 +364,7 @@ def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
             if fresh:
                 shards.start_node(others[1])
             await shards.settled()
-        assert not watch.done()
+        assert not watchdog.done()
 
     # The backoff is long enough for a drift of 20 %.
     Shards(28, options=SHORT | {"backoff-ms": "520"}).run(scenario)
@@ -377,7 +381,7 @@ def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
         for az in AZS:
             shards.start(az, create=True)
         await asyncio.sleep(2)
-        watch = asyncio.create_task(only_one_serves(shards))
+        watchdog = asyncio.create_task(assert_single_primary_forever(shards))
         began = shards.now_ms()
         for name in shards.names:
             shards.start_node(name)
@@ -385,12 +389,12 @@ def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
         assert shards.now_ms() - began < BACKOFF_MS / 2
         await shards.settled()
         assert len(shards.roles("primary")) == 1
-        assert not watch.done()
+        assert not watchdog.done()
 
     Shards(seed, options=SHORT).run(scenario, begin=False)
 
 
-def test_a_replica_that_starts_while_the_primary_is_silent_waits_too() -> None:
+def test_restarted_replica_waits_a_full_backoff_without_observing_a_renewal() -> None:
     """The lease may have been renewed just before the replica started."""
 
     async def scenario(shards: Shards) -> None:
@@ -418,21 +422,21 @@ def test_only_caught_up_replica_campaigns() -> None:
         for _ in range(ROUNDS):
             primary = await shards.primary()
             slow, other = await shards.replicas()
-            talk = await shards.connect(primary)
+            client = await shards.connect(primary)
             shard = shards.nodes[slow].shard
             received: list[Batch] = []
             log: Any = shard.log._following
             log._deliver = received.append  # received, not applied
-            assert await talk.ask("INCR {t}a") > 0
+            assert await client.ask("INCR {t}a") > 0
             await asyncio.sleep(0.1)
             assert received
             shards.kill(primary, other)
             await asyncio.sleep((BACKOFF_MS * 3) / 1000)
             assert shards.serving() == []
             assert received[-1].last > shard.progress.n
-            log._deliver = shard.follower._apply
+            log._deliver = shard.follower._enqueue_batch
             for batch in received:
-                shard.follower._apply(batch)
+                shard.follower._enqueue_batch(batch)
             assert await shards.primary() == slow
             for name in (primary, other):
                 shards.start_node(name)
@@ -441,12 +445,14 @@ def test_only_caught_up_replica_campaigns() -> None:
     Shards(30, options=SHORT).run(scenario)
 
 
-def test_of_five_that_campaign_at_once_one_leads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exactly_one_of_five_concurrent_candidates_becomes_primary(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Each round must add exactly one leadership entry, and two nodes must never serve at once."""
-    monkeypatch.setattr(Election, "_random_jitter", lambda self: 0)
+    monkeypatch.setattr(PrimaryElection, "_random_jitter", lambda self: 0)
 
     async def scenario(shards: Shards) -> None:
-        watch = asyncio.create_task(only_one_serves(shards))
+        watchdog = asyncio.create_task(assert_single_primary_forever(shards))
         for _ in range(ROUNDS):
             primary = await shards.primary()
             await shards.settled()
@@ -456,7 +462,7 @@ def test_of_five_that_campaign_at_once_one_leads(monkeypatch: pytest.MonkeyPatch
             for shard in (node.shard for node in shards.nodes.values()):
                 shard.election._observed = 0  # ends the backoff of every node at the same time
             await shards.primary()
-        assert not watch.done()
+        assert not watchdog.done()
         leaders = [
             entry.node
             for batch in await shards.log()
@@ -474,7 +480,7 @@ def test_wall_clock_jumps_do_not_affect_leases() -> None:
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
-        talk = await shards.connect(primary)
+        client = await shards.connect(primary)
         rng = random.Random(30)
         for i in range(ROUNDS * 4):
             name = rng.choice(shards.names)
@@ -482,23 +488,23 @@ def test_wall_clock_jumps_do_not_affect_leases() -> None:
             shards.world.jump(shards.processes[name].machine, ns)
             await asyncio.sleep(0.25)
             assert shards.serving() == [primary]
-            assert await talk.ask(f"SET {{t}}a {i}") == b"OK"
-            assert await talk.ask("GET {t}a") == b"%d" % i
+            assert await client.ask(f"SET {{t}}a {i}") == b"OK"
+            assert await client.ask("GET {t}a") == b"%d" % i
 
     Shards(32, options=SHORT).run(scenario)
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
-def test_one_fresh_node_brings_everything_back(nodes: int) -> None:
+def test_one_fresh_node_recovers_all_data_from_the_log(nodes: int) -> None:
     """After all nodes were killed, one fresh node recovers every acknowledged write."""
 
     async def scenario(shards: Shards) -> None:
         count = 0
         for round in range(ROUNDS):
-            talk = await shards.to_primary()
+            client = await shards.to_primary()
             for _ in range(20):
                 count += 1
-                assert await talk.ask("RPUSH {t}l x") == count
+                assert await client.ask("RPUSH {t}l x") == count
             shards.kill(*shards.names)
             await asyncio.sleep(0.1)
             survivor = shards.names[round % nodes]
@@ -519,26 +525,26 @@ def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
     """
 
     async def scenario(shards: Shards) -> None:
-        watch = asyncio.create_task(only_one_serves(shards))
+        watchdog = asyncio.create_task(assert_single_primary_forever(shards))
         acknowledged = 0
         for _ in range(ROUNDS):
             primary, (successor, _) = await shards.primary(), await shards.replicas()
-            talk, writer = await shards.connect(primary), await shards.connect(primary)
+            client, writer = await shards.connect(primary), await shards.connect(primary)
             other = await shards.connect(primary)
             writer.send(*["INCR {t}n"] * 5)
             await asyncio.sleep(0.0005)
-            talk.send(f"FAILOVER TO {successor} 6379", "GET {t}n", "INCR {t}n")
-            assert await talk.reply() == b"OK"
+            client.send(f"FAILOVER TO {successor} 6379", "GET {t}n", "INCR {t}n")
+            assert await client.reply() == b"OK"
             began = shards.now_ms()
             probe = await other.ask("GET {t}none", within=0.001)
-            assert probe is QUIET or is_error(probe, "CLUSTERDOWN") or is_error(probe, "MOVED")
+            assert probe is TIMED_OUT or is_error(probe, "CLUSTERDOWN") or is_error(probe, "MOVED")
             for _ in range(2):
-                got = await talk.reply()
-                refused = is_error(got, "CLUSTERDOWN") or is_error(got, "MOVED")
-                assert refused or got is CLOSED, got
+                reply = await client.reply()
+                refused = is_error(reply, "CLUSTERDOWN") or is_error(reply, "MOVED")
+                assert refused or reply is CLOSED, reply
             for _ in range(5):
-                got = await writer.reply()
-                acknowledged = max(acknowledged, got) if isinstance(got, int) else acknowledged
+                reply = await writer.reply()
+                acknowledged = max(acknowledged, reply) if isinstance(reply, int) else acknowledged
             while shards.serving() != [successor]:
                 assert shards.now_ms() - began < ELECTION_MS
                 await asyncio.sleep(0.001)
@@ -546,7 +552,7 @@ def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
             assert after >= acknowledged
             acknowledged = after
             await shards.settled()
-        assert not watch.done()
+        assert not watchdog.done()
         assert acknowledged >= ROUNDS
         flat = [e for batch in await shards.log() for e in entries.decode(batch.payload)]
         following = [
@@ -558,15 +564,15 @@ def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
     Shards(34, options=SHORT).run(scenario)
 
 
-def test_a_clean_shutdown_answers_and_hands_over() -> None:
+def test_clean_shutdown_sends_pending_replies_and_transfers_leadership() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
-        talk, other = await shards.connect(primary), await shards.connect(primary)
-        talk.send(*["INCR {t}n"] * 10)
+        client, other = await shards.connect(primary), await shards.connect(primary)
+        client.send(*["INCR {t}n"] * 10)
         await asyncio.sleep(0.0005)
         other.send("SHUTDOWN")
         began = shards.now_ms()
-        assert [await talk.reply() for _ in range(10)] == list(range(1, 11))
+        assert [await client.reply() for _ in range(10)] == list(range(1, 11))
         assert await other.reply() is CLOSED
         assert shards.exits == [(primary, 0)]
         del shards.nodes[primary]
@@ -579,13 +585,13 @@ def test_a_clean_shutdown_answers_and_hands_over() -> None:
 def test_shutdown_waits_a_bounded_time_for_the_log() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
-        talk, other = await shards.connect(primary), await shards.connect(primary)
+        client, other = await shards.connect(primary), await shards.connect(primary)
         shards.cut_from_log(primary)
-        talk.send("INCR {t}n")
+        client.send("INCR {t}n")
         await asyncio.sleep(0.01)
         other.send("SHUTDOWN")
         assert await other.reply(within=10) is CLOSED
-        assert await talk.reply() is CLOSED
+        assert await client.reply() is CLOSED
         assert shards.exits == [(primary, 0)]
 
     Shards(36, options=LONG | {"lease-ms": "9000", "backoff-ms": "9100"}).run(scenario)
@@ -603,9 +609,9 @@ def test_candidate_that_missed_a_renewal_is_refused() -> None:
             shards.hold(name)
             await asyncio.sleep(0.2)
             stale = shard.progress.id
-            claim = entries.encode_control(entries.Leader(name, round, 1))
+            leader_entry = entries.encode_control(entries.Leader(name, round, 1))
             n = stale.n + 1
-            refused = shard.log.append(stale, Batch(n, n, n, claim))
+            refused = shard.log.append(stale, Batch(n, n, n, leader_entry))
             shards.release()
             await asyncio.wait([refused])
             assert refused.exception() is not None
@@ -621,14 +627,14 @@ def test_shard_recovers_without_loss_after_log_outage() -> None:
 
     async def scenario(shards: Shards) -> None:
         for i in range(ROUNDS):
-            talk = await shards.to_primary()
-            assert await talk.ask(f"RPUSH {{t}}l {i}") == i + 1
+            client = await shards.to_primary()
+            assert await client.ask(f"RPUSH {{t}}l {i}") == i + 1
             shards.cut_from_log(*shards.names)
             await asyncio.sleep(2)
             assert shards.serving() == []
             for name in shards.names:
-                got = await (await shards.connect(name)).ask("GET {t}a")
-                assert is_error(got, "CLUSTERDOWN"), got
+                reply = await (await shards.connect(name)).ask("GET {t}a")
+                assert is_error(reply, "CLUSTERDOWN"), reply
             shards.release()
             healed = shards.now_ms()
             assert await (await shards.to_primary()).ask("LLEN {t}l") == i + 1
@@ -676,7 +682,7 @@ def test_writes_resume_within_backoff_and_election(how: str) -> None:
     Shards(38, options=SHORT).run(scenario)
 
 
-def test_a_byte_that_changed_in_the_log_is_found_by_the_next_checksum() -> None:
+def test_corrupted_log_entry_is_detected_by_the_next_checksum() -> None:
     """The test changes a byte of a record in every AZ and recomputes the record's CRC.
 
     A restarted replica then computes a running checksum that differs from the primary's next
@@ -685,7 +691,7 @@ def test_a_byte_that_changed_in_the_log_is_found_by_the_next_checksum() -> None:
     from targets.memorydb_py.log.messages import ENTRIES
     from targets.memorydb_py.log.store import decode, encode
 
-    def change(disk: Disk) -> None:
+    def corrupt_record(disk: Disk) -> None:
         (name,) = [n for n in disk.names() if "-segment-" in n]
         data, records, offset = disk.read(name), [], 0
         while (record := decode(data, offset)) is not None:
@@ -698,15 +704,15 @@ def test_a_byte_that_changed_in_the_log_is_found_by_the_next_checksum() -> None:
         disk.append(name, b"".join(map(encode, records)))
 
     async def scenario(shards: Shards) -> None:
-        talk = await shards.to_primary()
+        client = await shards.to_primary()
         for i in range(20):
-            assert await talk.ask(f"SET {{t}}a{i} value{i}") == b"OK"
+            assert await client.ask(f"SET {{t}}a{i} value{i}") == b"OK"
         await asyncio.sleep(1)
         victim = (await shards.replicas())[0]
         shards.kill(victim)
         for az in AZS:
             shards.world.kill(shards.azs[az])
-            change(shards.world.disk(az))
+            corrupt_record(shards.world.disk(az))
             shards.start(az)
         await asyncio.sleep(1)
         shards.start_node(victim)
@@ -718,7 +724,7 @@ def test_a_byte_that_changed_in_the_log_is_found_by_the_next_checksum() -> None:
     Shards(39, options=SHORT).run(scenario)
 
 
-def test_the_node_of_a_test_is_the_one_that_runs() -> None:
+def test_simulated_shard_uses_the_production_node_class() -> None:
     async def scenario(shards: Shards) -> None:
         assert isinstance(shards.nodes[await shards.primary()], Node)
         assert set(shards.azs) == set(AZS)

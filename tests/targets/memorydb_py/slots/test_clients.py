@@ -22,11 +22,11 @@ from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.shards import LONG
 
-NODE_SECONDS = 20
+NODEJS_DURATION_S = 20
 
 
-def while_slots_move(
-    folder: Path, use: Callable[[Address, RepeatingMigration], Awaitable[None]]
+def run_during_slot_migrations(
+    folder: Path, run_clients: Callable[[Address, RepeatingMigration], Awaitable[None]]
 ) -> int:
     """Run clients while most slots of a shard migrate back and forth; return the migration
     count."""
@@ -39,9 +39,11 @@ def while_slots_move(
             await env.open()
             await target.start()
             fault = MoveSlots()
-            moving = await fault.inject(System(env, target), {"slot": 4000, "count": 6000, "to": 0})
-            await use(env.control_address("n1"), moving)
-            return int((await moving.heal()).measured["moves"])
+            migration = await fault.inject(
+                System(env, target), {"slot": 4000, "count": 6000, "to": 0}
+            )
+            await run_clients(env.control_address("n1"), migration)
+            return int((await migration.heal()).measured["moves"])
         finally:
             await target.close()
             await env.close()
@@ -49,13 +51,13 @@ def while_slots_move(
     return asyncio.run(scenario())
 
 
-async def redis_py(at: Address, moving: RepeatingMigration, moves: int) -> None:
+async def run_redis_py_clients(address: Address, migration: RepeatingMigration, moves: int) -> None:
     """Increment and read keys in all slots, until the slots have moved `moves` times."""
-    async with RedisCluster(host=at[0], port=at[1]) as client:
+    async with RedisCluster(host=address[0], port=address[1]) as client:
 
         async def work(number: int) -> None:
             counts = dict.fromkeys((f"{{{number}-{i}}}" for i in range(amount(10))), 0)
-            while moving._moves < moves:
+            while migration._moves < moves:
                 for key in counts:
                     counts[key] += 1
                     assert await client.incr(key) == counts[key]
@@ -67,7 +69,10 @@ async def redis_py(at: Address, moving: RepeatingMigration, moves: int) -> None:
 @pytest.mark.real
 @pytest.mark.parametrize("moves", [4, soak(60)])
 def test_redis_py_works_during_slot_migration(nothing_left: Path, moves: int) -> None:
-    assert while_slots_move(nothing_left, partial(redis_py, moves=moves)) >= moves
+    assert (
+        run_during_slot_migrations(nothing_left, partial(run_redis_py_clients, moves=moves))
+        >= moves
+    )
 
 
 @pytest.mark.real
@@ -81,18 +86,18 @@ def test_nodejs_clients_work_during_slot_migration(
         pytest.skip("npm is not installed")
     shutil.copy(Path(__file__).with_name("clients.js"), tmp_path)
 
-    async def use(at: Address, _: RepeatingMigration) -> None:
+    async def use(address: Address, _: RepeatingMigration) -> None:
         install = await asyncio.create_subprocess_exec(
             npm, "install", "--silent", "--no-audit", "--no-fund", library, cwd=tmp_path
         )
         assert await install.wait() == 0
         node = await asyncio.create_subprocess_exec(
-            "node", "clients.js", library, at[0], str(at[1]), str(NODE_SECONDS),
+            "node", "clients.js", library, address[0], str(address[1]), str(NODEJS_DURATION_S),
             cwd=tmp_path, stdout=asyncio.subprocess.PIPE,
         )  # fmt: skip
-        told = json.loads((await node.communicate())[0])
-        print(library, told)
-        assert told["errors"] == []
-        assert told["operations"] > 1000
+        report = json.loads((await node.communicate())[0])
+        print(library, report)
+        assert report["errors"] == []
+        assert report["operations"] > 1000
 
-    assert while_slots_move(nothing_left, use) > NODE_SECONDS
+    assert run_during_slot_migrations(nothing_left, use) > NODEJS_DURATION_S

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.support.live import redis_server
+from tests.support.live_redis import redis_server
 from tests.targets.memorydb_py.clusters import Cluster
 
 ME, OTHER = "ME", "OTHER"  # placeholders for the ids of the two nodes
-REFUSED = """
+INVALID_COMMANDS = """
     CLUSTER CANCELSLOTMIGRATIONS
     CLUSTER CANCELSLOTMIGRATIONS ARG
     CLUSTER MIGRATESLOTS
@@ -47,18 +47,18 @@ def free_port() -> str:
 
 @pytest.mark.real
 def test_migrateslots_replies_match_valkey(tmp_path: Path) -> None:
-    lines = [line.strip() for line in REFUSED.strip().splitlines()]
+    lines = [line.strip() for line in INVALID_COMMANDS.strip().splitlines()]
     ours: list[str] = []
     fields: list[set[str]] = []
 
     async def scenario(cluster: Cluster) -> None:
-        talks = [await cluster.connect(await cluster.primary_of(s)) for s in ("s1", "s2")]
-        mine, other = [(await talk.ask("CLUSTER MYID")).decode() for talk in talks]
+        clients = [await cluster.connect(await cluster.primary_of(s)) for s in ("s1", "s2")]
+        own_id, other = [(await client.ask("CLUSTER MYID")).decode() for client in clients]
         for line in lines:
-            ours.append(str(await talks[0].ask(line.replace(ME, mine).replace(OTHER, other))))
-        assert await talks[0].ask(MOVE.replace(OTHER, other)) == b"OK"
+            ours.append(str(await clients[0].ask(line.replace(ME, own_id).replace(OTHER, other))))
+        assert await clients[0].ask(MOVE.replace(OTHER, other)) == b"OK"
         await asyncio.sleep(1)
-        (job,) = await talks[0].ask("CLUSTER GETSLOTMIGRATIONS")
+        (job,) = await clients[0].ask("CLUSTER GETSLOTMIGRATIONS")
         fields.append({name.decode() for name in job[::2]})
 
     Cluster(1, nodes=2).run(scenario)
@@ -78,18 +78,18 @@ def test_migrateslots_replies_match_valkey(tmp_path: Path) -> None:
             node.execute_command("CLUSTER", "ADDSLOTSRANGE", *slots)
         while nodes[0].execute_command("CLUSTER INFO")["cluster_state"] != "ok":
             time.sleep(0.05)
-        mine, other = [node.execute_command("CLUSTER MYID").decode() for node in nodes]
-        theirs = []
+        own_id, other = [node.execute_command("CLUSTER MYID").decode() for node in nodes]
+        from_valkey = []
         for line in lines:
             try:
-                theirs.append(nodes[0].execute_command(*line.replace(ME, mine)
+                from_valkey.append(nodes[0].execute_command(*line.replace(ME, own_id)
                                                        .replace(OTHER, other).split()))  # fmt: skip
             except redis.ResponseError as e:
-                theirs.append(str(e))
+                from_valkey.append(str(e))
         nodes[0].execute_command(*MOVE.replace(OTHER, other).split())
         (job,) = nodes[0].execute_command("CLUSTER GETSLOTMIGRATIONS")
         for node in nodes:
             node.close()
-    texts = [[re.sub("^ERR ", "", text) for text in said] for said in (ours, theirs)]
+    texts = [[re.sub("^ERR ", "", text) for text in replies] for replies in (ours, from_valkey)]
     assert dict(zip(lines, texts[0], strict=True)) == dict(zip(lines, texts[1], strict=True))
     assert fields == [{name.decode() for name in job}]

@@ -12,9 +12,9 @@ from collections.abc import Callable
 
 import pytest
 
-from targets.memorydb_py.slots.moves import Moves
+from targets.memorydb_py.slots.migrations import MigrationState
 from tests.support.exploration import amount, seeds, soak
-from tests.targets.memorydb_py.clusters import Client, Cluster, ReplyLost, keys_in
+from tests.targets.memorydb_py.clusters import Client, Cluster, ReplyLost, keys_in_slots
 from tests.targets.memorydb_py.logs import AZS
 
 SLOTS = (0, 4000)
@@ -22,7 +22,7 @@ CLIENTS = 6
 
 # The steps of a migration, each with a predicate on the state of source and target that detects it.
 # The table in docs/slot-migration.md gives the last durable log entry at each step.
-Step = Callable[[Moves, Moves, bool], bool]
+Step = Callable[[MigrationState, MigrationState, bool], bool]
 STEPS: dict[str, Step] = {
     "nothing is copied": lambda source, target, frozen: bool(source.outgoing),
     "some data": lambda source, target, frozen: any(
@@ -32,10 +32,10 @@ STEPS: dict[str, Step] = {
     "commit": lambda source, target, frozen: any(o.committed for o in source.outgoing.values()),
     "own": lambda source, target, frozen: target.slots.owns(0) and bool(source.outgoing),
 }
-WAYS = ("kill", "pause", "cut from its log", "cut from the other log", "az")
+FAULTS = ("kill", "pause", "cut from its log", "cut from the other log", "az")
 
 
-async def reach(cluster: Cluster, step: Step) -> None:
+async def wait_for_migration_step(cluster: Cluster, step: Step) -> None:
     """Wait until the migration from s1 to s2 reaches `step`."""
     source = cluster.nodes[await cluster.primary_of("s1")]
     target = cluster.nodes[await cluster.primary_of("s2")]
@@ -44,24 +44,24 @@ async def reach(cluster: Cluster, step: Step) -> None:
             await asyncio.sleep(0.0002)
 
 
-async def strike(cluster: Cluster, way: str, victim: str) -> None:
+async def inject_and_heal_fault(cluster: Cluster, fault: str, victim: str) -> None:
     """Apply a fault to a node or to its nearest AZ for longer than the backoff, then heal it."""
     world, process = cluster.world, cluster.processes[victim]
     near = AZS[(int(victim[1:]) - 1) % 3]
-    if way == "kill":
+    if fault == "kill":
         world.kill(process)
-    elif way == "pause":
+    elif fault == "pause":
         world.pause(process)
-    elif way == "az":
+    elif fault == "az":
         world.kill(cluster.azs[near])
     else:
         cluster.cut_from_log(victim)
     await asyncio.sleep(1.5)
-    if way == "kill":
+    if fault == "kill":
         cluster.start_node(victim)
-    elif way == "pause":
+    elif fault == "pause":
         world.resume(process)
-    elif way == "az":
+    elif fault == "az":
         cluster.start(near)
     cluster.release()
 
@@ -71,7 +71,7 @@ async def strike(cluster: Cluster, way: str, victim: str) -> None:
 CASES = [
     (step, way, whose) if j == (i + 2) % 5 and k == i % 2 else soak(step, way, whose)
     for i, step in enumerate(STEPS)
-    for j, way in enumerate(WAYS)
+    for j, way in enumerate(FAULTS)
     for k, whose in enumerate(("source", "target"))
 ]
 
@@ -82,17 +82,17 @@ def test_migration_completes_or_rolls_back_after_crash(
     step: str, way: str, whose: str, seed: int
 ) -> None:
     async def scenario(cluster: Cluster) -> None:
-        keys = keys_in(*SLOTS, CLIENTS)
-        filler = keys_in(*SLOTS, amount(100, 300), "filler")
+        keys = keys_in_slots(*SLOTS, CLIENTS)
+        filler = keys_in_slots(*SLOTS, amount(100, 300), "filler")
         client = Client(cluster)
         for key in filler:
             assert await client.ask(f"SET {key} {key}") == b"OK"
         acknowledged: list[tuple[str, bytes]] = []
-        over = False
+        finished = False
 
         async def push(key: str) -> None:
             client, number = Client(cluster, 0.5), 0
-            while not over:
+            while not finished:
                 number += 1
                 try:
                     assert isinstance(await client.ask(f"RPUSH {key} {number}"), int)
@@ -105,20 +105,22 @@ def test_migration_completes_or_rolls_back_after_crash(
         await asyncio.sleep(0.2)
         victim = await cluster.primary_of("s1" if whose == "source" else "s2")
         await cluster.move(*SLOTS, "s2")
-        await reach(cluster, STEPS[step])
-        await strike(cluster, way, victim)
+        await wait_for_migration_step(cluster, STEPS[step])
+        await inject_and_heal_fault(cluster, way, victim)
         owner = await cluster.wait_for_agreed_owner(*SLOTS)
         await asyncio.sleep(0.3)
         async with asyncio.timeout(10):
             while len(acknowledged) <= 300:
                 await asyncio.sleep(0.01)
-        over = True
+        finished = True
         await asyncio.gather(*clients)
         await cluster.settled()
         assert await cluster.wait_for_agreed_owner(*SLOTS) == owner
         lists = {key: await client.read(f"LRANGE {key} 0 -1") for key in keys}
-        doubled = [(k, v) for k, its in lists.items() for v, n in Counter(its).items() if n > 1]
-        assert not doubled
+        duplicates = [
+            (k, v) for k, values in lists.items() for v, n in Counter(values).items() if n > 1
+        ]
+        assert not duplicates
         assert not [(k, v) for k, v in acknowledged if v not in lists[k]], "lost"
         for key in filler:
             assert await client.read(f"GET {key}") == key.encode()

@@ -10,8 +10,8 @@ from targets.memorydb_py.slots.ownership import (
     SLOTS,
     Ownership,
     Range,
-    from_text,
-    to_text,
+    format_slot_ranges,
+    parse_slot_ranges,
 )
 from tests.support.exploration import amount
 
@@ -57,9 +57,9 @@ def test_shard_owns_slots_imported_and_not_exported(steps, asked):
     assert slots.has_newer_migration(asked) == any(
         moves.get(slot, -1) > n for slot, n in among(asked)
     )
-    within = slots.within([(first, last) for first, last, _ in asked])
+    within = slots.owned_ranges_within([(first, last) for first, last, _ in asked])
     assert dict(among(within)).keys() == owned & dict(among(asked)).keys()
-    assert from_text(to_text(slots.ranges)) == list(slots.ranges)
+    assert parse_slot_ranges(format_slot_ranges(slots.ranges)) == list(slots.ranges)
 
 
 def test_ownership_from_log_replaces_previous_ownership():

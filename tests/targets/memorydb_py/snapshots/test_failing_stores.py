@@ -14,15 +14,15 @@ from typing import Any
 import pytest
 
 from harness.host import RealDisk
-from targets.memorydb_py.snapshots.objects import Directory, DiskObjectStore
-from targets.memorydb_py.snapshots.snapshot import position_of
+from targets.memorydb_py.snapshots.object_store import DirectoryObjectStore, DiskObjectStore
+from targets.memorydb_py.snapshots.snapshot import position_from_name
 from tests.support.exploration import soak
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
-from tests.targets.memorydb_py.snapshots.test_snapshots import digests, fill
+from tests.targets.memorydb_py.snapshots.test_snapshots import node_digests, send_random_commands
 
 OLD, NEW = b"old" * 1000, b"new" * 1000
-FULL = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+DISK_FULL_ERROR = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 class FailingDisk:
@@ -50,17 +50,17 @@ class FailingDisk:
         def fail(file: str = "", data: bytes = b"", *rest: Any) -> None:
             if name == "append":
                 call(file, data[: len(data) // 2])
-            raise FULL
+            raise DISK_FULL_ERROR
 
         return fail
 
 
-def left(folder: Path) -> list[str]:
+def file_names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
 @pytest.mark.parametrize("step", range(5))
-def test_a_disk_that_fails_once(tmp_path: Path, step: int) -> None:
+def test_put_is_atomic_when_any_disk_call_fails(tmp_path: Path, step: int) -> None:
     """`put` makes four disk calls: append, sync, rename, and sync of the directory."""
     disk = FailingDisk(RealDisk(tmp_path))
 
@@ -76,7 +76,7 @@ def test_a_disk_that_fails_once(tmp_path: Path, step: int) -> None:
         assert failed == (step < 4)
         assert await store.names() == ["a"]
         assert await store.get("a") == (OLD if step < 3 else NEW)
-        assert left(tmp_path) == ["a"]
+        assert file_names(tmp_path) == ["a"]
         disk.fails = None
         await store.put("a", NEW)
         assert await store.get("a") == NEW
@@ -88,45 +88,45 @@ def test_leftovers_of_previous_process_are_deleted(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(OLD)
     (tmp_path / "a.1.part").write_bytes(NEW[:10])
     store = DiskObjectStore(RealDisk(tmp_path))
-    assert asyncio.run(store.names()) == left(tmp_path) == ["a"]
+    assert asyncio.run(store.names()) == file_names(tmp_path) == ["a"]
 
 
 # The calls to fail, as (owner, function, call number). The second fsync syncs the directory.
-CALLS = [(os, "fsync", 0), (Path, "rename", 0), (os, "fsync", 1)]
+FAILING_CALLS = [(os, "fsync", 0), (Path, "rename", 0), (os, "fsync", 1)]
 
 
-@pytest.mark.parametrize(("owner", "name", "number"), CALLS)
-def test_a_folder_that_fails_once(
+@pytest.mark.parametrize(("owner", "name", "number"), FAILING_CALLS)
+def test_directory_put_is_atomic_when_a_system_call_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, name: str, number: int
 ) -> None:
-    store = Directory(tmp_path)
+    store = DirectoryObjectStore(tmp_path)
     asyncio.run(store.put("a", OLD))
     call, count = getattr(owner, name), iter(range(9))
 
     def fail(*arguments: Any) -> Any:
         if next(count) == number:
-            raise FULL
+            raise DISK_FULL_ERROR
         return call(*arguments)
 
     with monkeypatch.context() as patched:
         patched.setattr(owner, name, fail)
         with pytest.raises(OSError, match="No space left"):
             asyncio.run(store.put("a", NEW))
-    assert left(tmp_path) == ["a"]
+    assert file_names(tmp_path) == ["a"]
     assert asyncio.run(store.get("a")) == (NEW if number else OLD)
 
 
-def test_parts_that_a_killed_process_has_left_are_deleted_when_they_are_old(tmp_path: Path) -> None:
+def test_only_old_partial_files_are_deleted(tmp_path: Path) -> None:
     """A recent partial file must stay, because another process may still be writing it."""
     for name, age_s in (("old", 2 * 3600), ("young", 60)):
         part = tmp_path / f"{name}.1.part"
         part.touch()
         then = part.stat().st_mtime - age_s
         os.utime(part, (then, then))
-    store = Directory(tmp_path)
+    store = DirectoryObjectStore(tmp_path)
     assert asyncio.run(store.names()) == []
     asyncio.run(store.put("a", NEW))
-    assert left(tmp_path) == ["a", "young.1.part"]
+    assert file_names(tmp_path) == ["a", "young.1.part"]
 
 
 class FailingStore(MemoryStore):
@@ -136,36 +136,36 @@ class FailingStore(MemoryStore):
         super().__init__()
         self.count = 0
         for name in ("names", "get", "put", "delete"):
-            setattr(self, name, self._failing(name, fails, getattr(self, name)))
+            setattr(self, name, self._wrap_with_failure(name, fails, getattr(self, name)))
 
-    def _failing(self, name: str, fails: Callable[[int, str], bool], call: Any) -> Any:
+    def _wrap_with_failure(self, name: str, fails: Callable[[int, str], bool], call: Any) -> Any:
         async def called(*arguments: Any) -> Any:
             self.count += 1
             if fails(self.count, name):
-                raise FULL
+                raise DISK_FULL_ERROR
             return await call(*arguments)
 
         return called
 
 
 @pytest.mark.parametrize("step", [n if n in (1, 11, 16, 31) else soak(n) for n in range(1, 40, 5)])
-def test_a_store_that_fails_once_costs_a_snapshot_at_most(step: int) -> None:
+def test_one_store_failure_loses_at_most_one_snapshot(step: int) -> None:
     """In the end the store holds only the two newest snapshots, and nodes recover from them."""
 
     async def scenario(shards: Shards) -> None:
         shards.start_snapshotter(every=50)
         for round in range(5):
-            await fill(shards, 60, seed=round)
+            await send_random_commands(shards, 60, seed=round)
             await asyncio.sleep(1)
         shards.kill("snapshotter")
         store = shards.objects
         assert isinstance(store, FailingStore)
         assert store.count > step
         assert len(store.objects) == 2
-        assert min(map(position_of, store.objects)) > 100
-        before = set((await digests(shards)).values())
+        assert min(map(position_from_name, store.objects)) > 100
+        before = set((await node_digests(shards)).values())
         shards.restart_nodes()
-        assert set((await digests(shards)).values()) == before
+        assert set((await node_digests(shards)).values()) == before
 
     store = FailingStore(lambda count, name: count == step)
     Shards(step, nodes=1, options=SHORT, objects=store).run(scenario)
@@ -184,14 +184,14 @@ def test_a_snapshot_that_could_not_be_deleted_is_deleted_later() -> None:
     async def scenario(shards: Shards) -> None:
         shards.start_snapshotter(every=50)
         for round in range(3):
-            await fill(shards, 60, seed=round)
+            await send_random_commands(shards, 60, seed=round)
             await asyncio.sleep(1)
         await asyncio.sleep(3)
         store = shards.objects
         assert isinstance(store, FailingStore)
         assert len(refused) == 3
         assert len(store.objects) == 2
-        said = [line for line in shards.lines if "the object store is not available" in line]
-        assert len(said) == 1
+        warnings = [line for line in shards.lines if "the object store is not available" in line]
+        assert len(warnings) == 1
 
     Shards(70, nodes=1, options=SHORT, objects=FailingStore(fails)).run(scenario)

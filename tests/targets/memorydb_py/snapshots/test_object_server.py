@@ -9,10 +9,10 @@ import socket
 import pytest
 
 from harness.host import RealHost
-from targets.memorydb_py.snapshots.objects import RemoteStore, serve_objects
+from targets.memorydb_py.snapshots.object_store import RemoteObjectStore, serve_objects
 
 
-class Objects(dict):
+class DictObjectStore(dict):
     async def names(self):
         return list(self)
 
@@ -28,18 +28,18 @@ class Objects(dict):
         self.pop(name, None)
 
 
-def served(tmp_path, use):
+def run_with_object_server(tmp_path, use):
     """Run `use(address, objects)` against an object server whose secret is `right`."""
 
     async def main():
         with socket.create_server(("127.0.0.1", 0)) as free:
-            address, objects = free.getsockname(), Objects()
+            address, objects = free.getsockname(), DictObjectStore()
         host = RealHost("objects", address, {}, tmp_path)
         server = asyncio.create_task(serve_objects(host, objects, b"right"))
         try:
             while not server.done():
                 with contextlib.suppress(OSError):
-                    await RemoteStore(lambda: address, b"right").names()
+                    await RemoteObjectStore(lambda: address, b"right").names()
                     break
                 await asyncio.sleep(0.002)
             await use(address, objects)
@@ -52,7 +52,7 @@ def served(tmp_path, use):
 
 def test_objects_are_put_listed_read_and_deleted(tmp_path):
     async def use(address, objects):
-        store = RemoteStore(lambda: address, b"right")
+        store = RemoteObjectStore(lambda: address, b"right")
         await store.put("a/1", b"\x00one")
         await store.put("b", b"")
         assert await store.names() == ["a/1", "b"]
@@ -62,17 +62,17 @@ def test_objects_are_put_listed_read_and_deleted(tmp_path):
         with pytest.raises(FileNotFoundError):
             await store.get("a/1")
 
-    served(tmp_path, use)
+    run_with_object_server(tmp_path, use)
 
 
 def test_client_without_secret_is_rejected(tmp_path):
     async def use(address, objects):
         objects["a"] = b"one"
-        stranger = RemoteStore(lambda: address, b"wrong")
+        unauthorized = RemoteObjectStore(lambda: address, b"wrong")
         with pytest.raises(OSError, match=r"."):
-            await stranger.get("a")
+            await unauthorized.get("a")
         with pytest.raises(OSError, match=r"."):
-            await stranger.put("b", b"two")
+            await unauthorized.put("b", b"two")
         assert objects == {"a": b"one"}
 
-    served(tmp_path, use)
+    run_with_object_server(tmp_path, use)

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from harness.redis.resp import Error, RequestParser, Simple, encode, pack
 from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.protocol import Outcome
-from targets.engine.serialization.aof_rewrite import rewritten
+from targets.engine.serialization.aof_rewrite import rewrite_commands
 from targets.engine.state import State
 from targets.engine.table import find
-from targets.replicated.redis_model.replication import Stream
+from targets.replicated.redis_model.replication import ReplicationStream
 from tests.support.engine import execute
 from tests.support.exploration import amount
 
@@ -27,14 +27,14 @@ def split_args(text: str) -> tuple[bytes, ...]:
     return tuple(w.encode() for w in text.split())
 
 
-def run(state: State, text: str, now: int = NOW, **given: Any) -> Outcome:
-    return execute(state, split_args(text), now, random.Random(1), **given)
+def execute_text(state: State, text: str, now: int = NOW, **options: Any) -> Outcome:
+    return execute(state, split_args(text), now, random.Random(1), **options)
 
 
 def state_after(*texts: str) -> State:
     state = State()
     for text in texts:
-        run(state, text)
+        execute_text(state, text)
     return state
 
 
@@ -59,9 +59,9 @@ def state_after(*texts: str) -> State:
         ([], "FLUSHALL", ["FLUSHALL"]),
     ],
 )
-def test_effects_are_those_of_redis(before, command, effects) -> None:
+def test_effects_match_redis(before, command, effects) -> None:
     """The expected effects were recorded from the replication stream of redis-server 7.0.15."""
-    assert run(state_after(*before), command).effects == [split_args(e) for e in effects]
+    assert execute_text(state_after(*before), command).effects == [split_args(e) for e in effects]
 
 
 def test_access_to_an_expired_key_deletes_it() -> None:
@@ -72,10 +72,10 @@ def test_access_to_an_expired_key_deletes_it() -> None:
         ("EXISTS k k", ["DEL k"]),
     ):
         state = state_after("SET k 7 PX 10")
-        done = run(state, command, NOW + 10)
-        assert done.effects == [split_args(e) for e in effects]
-        assert b"k" in done.writes
-    assert run(state_after("SET k 7 PX 10"), "GET k", NOW + 9).reply == b"7"
+        outcome = execute_text(state, command, NOW + 10)
+        assert outcome.effects == [split_args(e) for e in effects]
+        assert b"k" in outcome.writes
+    assert execute_text(state_after("SET k 7 PX 10"), "GET k", NOW + 9).reply == b"7"
     assert state_after("SET k 7 PX 10").is_expired(b"k", NOW + 10)
     assert not state_after("SET k 7 PX 10").is_expired(b"k", NOW + 9)
     assert not state_after("SET k 7").is_expired(b"k", NOW)
@@ -84,13 +84,13 @@ def test_access_to_an_expired_key_deletes_it() -> None:
 def test_on_a_replica_expired_keys_are_hidden_but_not_deleted() -> None:
     state = state_after("SET k 7 PX 10")
     deny = Error("READONLY no")
-    done = run(state, "GET k", NOW + 10, deny=deny)
-    assert (done.reply, done.effects, done.writes) == (None, [], {})
-    assert run(state, "SET k 8", NOW, deny=deny).reply is deny
+    outcome = execute_text(state, "GET k", NOW + 10, deny=deny)
+    assert (outcome.reply, outcome.effects, outcome.writes) == (None, [], {})
+    assert execute_text(state, "SET k 8", NOW, deny=deny).reply is deny
     script = (b"EVAL", b"redis.call('GET', 'k') redis.call('SET', 'k', '8')", b"0")
-    done = execute(state, script, NOW, random.Random(1), deny)
-    assert isinstance(done.reply, Error)
-    assert str(done.reply).startswith("READONLY")
+    outcome = execute(state, script, NOW, random.Random(1), deny)
+    assert isinstance(outcome.reply, Error)
+    assert str(outcome.reply).startswith("READONLY")
     assert state.values[b"k"] == b"7"
 
 
@@ -118,27 +118,27 @@ def test_on_a_replica_expired_keys_are_hidden_but_not_deleted() -> None:
 def test_keys_accessed_are_reported_whatever_the_outcome(
     command: str, reads: str, writes: str
 ) -> None:
-    done = run(state_after("SET a 1", "RPUSH l x"), command)
-    assert list(done.reads) == list(split_args(reads))
-    assert list(done.writes) == list(split_args(writes))
+    outcome = execute_text(state_after("SET a 1", "RPUSH l x"), command)
+    assert list(outcome.reads) == list(split_args(reads))
+    assert list(outcome.writes) == list(split_args(writes))
 
 
 def test_a_script_reports_the_keys_it_accessed_declared_or_not() -> None:
     script = b"redis.call('GET', 'a'); redis.call('SET', KEYS[1], ARGV[1]); return {1, 'x'}"
-    done = execute(
+    outcome = execute(
         state_after("SET a 1"), (b"EVAL", script, b"1", b"k", b"v"), NOW, random.Random(1)
     )
-    assert done.reply == [1, b"x"]
-    assert list(done.reads) == [b"a", b"k"]
-    assert list(done.writes) == [b"k"]
-    assert done.effects == [(b"SET", b"k", b"v")]
+    assert outcome.reply == [1, b"x"]
+    assert list(outcome.reads) == [b"a", b"k"]
+    assert list(outcome.writes) == [b"k"]
+    assert outcome.effects == [(b"SET", b"k", b"v")]
 
 
 def test_a_script_with_two_writes_is_one_transaction_even_if_it_then_fails() -> None:
     script = b"redis.call('INCR', 'a') redis.call('INCR', 'b') return redis.call('INCR', 'l')"
-    done = execute(state_after("RPUSH l x"), (b"EVAL", script, b"0"), NOW, random.Random(1))
-    assert isinstance(done.reply, Error)
-    assert done.effects == [(b"MULTI",), (b"INCR", b"a"), (b"INCR", b"b"), (b"EXEC",)]
+    outcome = execute(state_after("RPUSH l x"), (b"EVAL", script, b"0"), NOW, random.Random(1))
+    assert isinstance(outcome.reply, Error)
+    assert outcome.effects == [(b"MULTI",), (b"INCR", b"a"), (b"INCR", b"b"), (b"EXEC",)]
 
 
 @pytest.mark.parametrize(
@@ -164,14 +164,14 @@ def test_an_endless_script_is_stopped_and_the_next_one_runs() -> None:
     assert execute(State(), (b"EVAL", b"return 7", b"0"), NOW, random.Random(1)).reply == 7
 
 
-def test_scripts_share_only_keys() -> None:
+def test_scripts_share_no_lua_state() -> None:
     leak = (b"EVAL", b"table.insert(string, 1) table.insert(redis, 1) return 1", b"0")
     assert execute(State(), leak, NOW, random.Random(1)).reply == 1
-    look = (b"EVAL", b"return tostring(string[1]) .. tostring(redis[1])", b"0")
-    assert execute(State(), look, NOW, random.Random(1)).reply == b"nilnil"
+    probe = (b"EVAL", b"return tostring(string[1]) .. tostring(redis[1])", b"0")
+    assert execute(State(), probe, NOW, random.Random(1)).reply == b"nilnil"
 
 
-def test_addresses_are_not_shown() -> None:
+def test_lua_tostring_hides_memory_addresses() -> None:
     show = (b"EVAL", b"return {tostring({}), tostring(pairs), tostring(7)}", b"0")
     reply = execute(State(), show, NOW, random.Random(1)).reply
     assert reply == [b"table", b"function", b"7"]
@@ -192,8 +192,8 @@ def test_addresses_are_not_shown() -> None:
     ],
 )  # fmt: skip
 def test_script_results_are_converted_as_in_redis(script: str, reply: Any) -> None:
-    done = execute(State(), (b"EVAL", script.encode(), b"0"), NOW, random.Random(1))
-    assert done.reply == reply
+    outcome = execute(State(), (b"EVAL", script.encode(), b"0"), NOW, random.Random(1))
+    assert outcome.reply == reply
 
 
 def test_a_self_referential_reply_is_an_error() -> None:
@@ -206,9 +206,9 @@ def test_random_choices_come_from_the_callers_generator() -> None:
     state = [state_after("SADD s a b c d e f") for _ in range(2)]
     popped = [execute(s, (b"SPOP", b"s"), NOW, random.Random(5)).reply for s in state]
     assert popped[0] == popped[1]
-    draw = (b"EVAL", b"return {math.random(1000), math.random(1000)}", b"0")
-    drawn = [execute(State(), draw, NOW, random.Random(seed)).reply for seed in (1, 1, 2)]
-    assert drawn[0] == drawn[1] != drawn[2]
+    script = (b"EVAL", b"return {math.random(1000), math.random(1000)}", b"0")
+    numbers = [execute(State(), script, NOW, random.Random(seed)).reply for seed in (1, 1, 2)]
+    assert numbers[0] == numbers[1] != numbers[2]
 
 
 KEY = st.sampled_from(["a", "b", "c"])
@@ -247,15 +247,15 @@ def test_replaying_effects_reproduces_the_state(steps, seed: int) -> None:
         assert changed <= set(done.writes), "a changed key was not reported as written"
         assert bool(done.effects) or not changed
     loaded = State()
-    for effect in rewritten(state):
+    for effect in rewrite_commands(state):
         execute(loaded, effect, NEVER, random.Random(0))
     assert (loaded.values, loaded.expires) == (state.values, state.expires)
 
 
 def test_every_command_has_an_arity_and_is_found_by_name() -> None:
-    for name, known in TABLE.items():
-        assert known.arity != 0
-        assert find(TABLE, tuple(name.lower().split(b"|"))) is known
+    for name, spec in TABLE.items():
+        assert spec.arity != 0
+        assert find(TABLE, tuple(name.lower().split(b"|"))) is spec
     assert find(TABLE, (b"NOSUCH",)) is None
 
 
@@ -291,15 +291,15 @@ def test_replies_are_encoded_as_in_redis() -> None:
     assert encode(Error("ERR no")) == b"-ERR no\r\n"
 
 
-def test_a_partial_resynchronization_where_possible() -> None:
+def test_partial_resynchronization_requires_a_shared_history() -> None:
     ids = iter("abcdef")
-    stream = Stream(lambda: next(ids))
+    stream = ReplicationStream(lambda: next(ids))
     stream.add(b"12345")
     assert stream.since("a", 3) == b"345"
     assert stream.since("a", 6) == b""
     assert stream.since("a", 7) is None
     assert stream.since("x", 3) is None
-    stream.fork()
+    stream.switch_replication_id()
     stream.add(b"678")
     assert stream.since("b", 6) == b"678"
     assert stream.since("a", 6) == b"678", "a replica that had all of the old stream continues"

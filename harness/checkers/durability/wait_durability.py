@@ -1,0 +1,184 @@
+"""Checks that writes which every replica has confirmed are never lost."""
+
+from __future__ import annotations
+
+from bisect import bisect
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from functools import cache, partial
+from itertools import accumulate
+
+from harness.checkers.durability.ledger import Ledger
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.columns import OPEN, freeze
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+from harness.violations import TYPES
+
+REPLICATED_WRITE_LOST = TYPES["replicated-write-lost"]
+STALE_READ = TYPES["replicated-write-stale-read"]
+
+
+class WaitDurability:
+    """Checks that a `write` or `append` survives failovers if all replicas confirmed it.
+
+    The completion of such a write is marked `everywhere`. The guarantee holds even with
+    asynchronous replication, and at every node. A later read violates it by returning nothing, a
+    value that the write had replaced, or a list without the element.
+
+    Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
+    process in between. The same goes for a slot migration, because the replicas of the receiving
+    shard get a key later than its primary.
+    """
+
+    def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
+        """Name the fault kinds across which a write and a read are not compared.
+
+        Args:
+            stopping: The fault kinds that stop processes.
+            migrating: The fault kinds that migrate slots.
+        """
+        self._stopping = stopping
+        self._migrating = migrating
+
+    def _exempt_spans(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
+        """Yield the range of history indices of each slot migration and each process stop."""
+        for began, healed in recorded.events.faults():
+            if began.happened and began.what.fault in self._migrating:
+                goes_on = healed is not None and healed.what.effect.get("goes_on")
+                yield began.index, OPEN if healed is None or goes_on else healed.index
+            elif began.happened and began.what.fault in self._stopping:
+                yield began.index, began.index
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        by_key: dict[Hashable, list[Pair]] = {}
+        for p in recorded.pairs:
+            by_key.setdefault(p.invoke.value[0], []).append(p)
+        findings = Findings(recorded)
+        exempt = _ExemptSpans(self._exempt_spans(recorded))
+        writes = reads = 0
+        for pairs in by_key.values():
+            ledger = Ledger.by_kind(pairs, reads={"read"})
+            if replicated := sum(write.op.everywhere for write in ledger.acknowledged):
+                writes += replicated
+                ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
+                reads += _check_reads_of_key(ledger, ok_reads, exempt, findings)
+        evidence = {"writes": writes, "reads": reads}
+        if findings:
+            return findings.verdict(evidence)
+        if not reads:
+            why = (
+                "no read followed a write that WAIT had confirmed on every replica, so there was "
+                "nothing to check"
+            )
+            return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
+        why = (
+            f"WAIT confirmed {format_count(writes, 'write')} on every replica, and "
+            f"{format_count(reads, 'later read')} found none of them lost"
+        )
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+
+class _ExemptSpans:
+    """The ranges of history indices across which writes and reads are not compared."""
+
+    def __init__(self, spans: Iterable[tuple[int, int]]) -> None:
+        ordered = sorted(spans)
+        self._begins = [begin for begin, _ in ordered]
+        self._ends = list(accumulate((end for _, end in ordered), max))  # running maximum
+
+    def between(self, write: Pair, read: Pair) -> bool:
+        """Return whether a span lies between the invocation of a write and the end of a read."""
+        begun = bisect(self._begins, _completion_index(read))
+        return begun > 0 and self._ends[begun - 1] >= write.invoke.index
+
+
+def _check_reads_of_key(
+    ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings: Findings
+) -> int:
+    """Check the reads of a key. Return how many followed a write that every replica confirmed."""
+    by_value = {w.pair.invoke.value[1]: w.pair for w in ledger.acknowledged if w.op.f == "write"}
+    replicated = sorted(
+        (w.pair for w in ledger.acknowledged if w.op.everywhere), key=_completion_index
+    )
+    # Among the confirmed writes that completed before this read, the last to be invoked.
+    latest: Pair | None = None
+    appended: list[Pair] = []
+    last_seen = cache(partial(_last_read_by_value, reads))
+    count = at = 0
+    for read in reads:
+        while at < len(replicated) and _completion_index(replicated[at]) < read.invoke.index:
+            if latest is None or replicated[at].invoke.index > latest.invoke.index:
+                latest = replicated[at]
+            appended.append(replicated[at])
+            at += 1
+        if latest is None or exempt.between(latest, read):
+            continue
+        count += 1
+        value = read.value[1]
+        if isinstance(value, list):
+            known = [p for p in appended if not exempt.between(p, read)]
+            lost = next((p for p in known if p.invoke.value[1] not in value), None)
+            if lost is not None:
+                saw = f"{format_count(len(value), 'value')} without it"
+                _report_missed_write(findings, read, saw, None, lost, last_seen)
+            continue
+        shown = by_value.get(value)
+        if value is None or (shown is not None and _completion_index(shown) < latest.invoke.index):
+            seen = "nothing" if shown is None else str(value)
+            _report_missed_write(findings, read, seen, shown, latest, last_seen)
+    return count
+
+
+def _last_read_by_value(reads: list[Pair]) -> dict[Hashable, int]:
+    """Return, for each value, the invocation index of the last read that returned it."""
+    return {
+        freeze(value): read.invoke.index
+        for read in reads
+        for value in (read.value[1] if isinstance(read.value[1], list) else [read.value[1]])
+    }
+
+
+def _report_missed_write(
+    findings: Findings,
+    read: Pair,
+    saw: str,
+    older: Pair | None,
+    write: Pair,
+    last_seen: Callable[[], Mapping[Hashable, int]],
+) -> None:
+    """Report a read that missed a confirmed write, as a stale read or as a lost write.
+
+    It is a stale read if a later read returned the write's value.
+
+    Args:
+        findings: Receives the violation.
+        read: The incorrect read.
+        saw: A description of the read's result.
+        older: The earlier acknowledged write whose value the read returned, if any.
+        write: The confirmed write that the read missed.
+        last_seen: Returns the result of `_last_read_by_value` for the key.
+    """
+    key, value = write.invoke.value
+    is_stale = last_seen().get(freeze(value), -1) > _completion_index(read)
+    rows = [
+        *([] if older is None else [(older, f"write {saw}")]),
+        (write, f"write {value}, on every replica"),
+        (read, f"read {saw}"),
+    ]
+    findings.report(
+        STALE_READ if is_stale else REPLICATED_WRITE_LOST,
+        rows,
+        key=key,
+        value=value,
+        first=write,
+        wrong=read,
+        saw=saw,
+        lost=[] if is_stale else [write],
+    )
+
+
+def _completion_index(pair: Pair) -> int:
+    assert pair.done is not None
+    return pair.done.index

@@ -1,0 +1,185 @@
+"""Implements disk and clock faults for environments whose processes preload the library."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from harness.environments.preload import control, power
+from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
+from harness.environments.preload.control import NAME, STATE_DIR, DiskClockController
+from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
+from harness.environments.shell import LocalShell, Shell
+from harness.errors import EnvironmentFailed, UsageError
+from harness.random_streams import stream
+
+MILLION = 10**6
+FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
+
+
+class Preloading:
+    """A mixin that gives an environment disk and clock faults.
+
+    The library and each host's clock file are stored next to the data directories. Nothing is
+    loaded unless `preload` was called.
+    """
+
+    options: Mapping[str, str] = {
+        FILE_SYSTEM_OPTION: "File system that power-loss faults imitate. A file that replaced "
+        "another file without fsync keeps its data on ext4, but may be empty on xfs. "
+        "[default: ext4]"
+    }
+    nodes: tuple[str, ...]
+    processes: dict[str, str]
+    given: EnvironmentOptions
+    _preloads = False
+    _power_losses = 0
+    _harness_files: frozenset[str] = frozenset()  # the files that `ProcessSpec`s have written
+
+    def data_dir(self, process: str) -> str:
+        raise NotImplementedError
+
+    async def kill(self, process: str, *, drop_held: bool = False) -> None:
+        raise NotImplementedError
+
+    async def state(self, process: str) -> str:
+        raise NotImplementedError
+
+    def shell_of(self, process: str) -> Shell:
+        """Return a shell on the host of a process, running as the same user."""
+        return LocalShell()
+
+    def machine(self, process: str) -> DiskClockController:
+        """Return the handle for the disk and clocks of a process."""
+        data = self.data_dir(process)
+        shared_dir = f"{os.path.dirname(data)}/{STATE_DIR}"
+        clock = f"{shared_dir}/clocks-{self.processes[process]}"
+        return DiskClockController(
+            shell=self.shell_of(process), library=f"{shared_dir}/{NAME}", data=data, clock=clock
+        )
+
+    def _require_controller(self, process: str) -> DiskClockController:
+        if not self._preloads:
+            raise EnvironmentFailed(
+                "the servers were started without the library that injects disk and clock faults; "
+                "list the fault in --nemesis so that the library is loaded"
+            )
+        return self.machine(process)
+
+    def _processes_on(self, hosts: Sequence[str]) -> list[str]:
+        return [process for process, host in self.processes.items() if host in hosts]
+
+    # --- loading the library
+
+    def preload(self) -> None:
+        control.library_path()
+        if self.given.own.get(FILE_SYSTEM_OPTION, "ext4") not in FILE_SYSTEMS:
+            raise UsageError(
+                f"--env-option {FILE_SYSTEM_OPTION}={self.given.own[FILE_SYSTEM_OPTION]}: "
+                "expected ext4 or xfs"
+            )
+        self._preloads = True
+
+    async def install_library(self) -> None:
+        """Copy the library to every host. Call this at the end of `open`."""
+        if not self._preloads:
+            return
+        content = base64.encodebytes(control.library_path().read_bytes()).decode()
+        for process in {host: process for process, host in self.processes.items()}.values():
+            machine = self.machine(process)
+            path = shlex.quote(machine.library)
+            await machine.shell.run(
+                f'set -e\nmkdir -p "$(dirname {path})"\n'
+                f"[ -e {path} ] || base64 -d > {path} <<'BASE64'\n{content}BASE64\n"
+            )
+            # fails early if the library cannot be loaded on the host
+            await machine.send_command()
+
+    def preloaded(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
+        """Return `spec` with the library in LD_PRELOAD. `others` is the inherited LD_PRELOAD."""
+        if not self._preloads:
+            return spec
+        self._harness_files |= set(spec.files)
+        machine = self.machine(spec.name)
+        path = machine.library
+        if {" ", ":"} & set(path):  # the loader splits LD_PRELOAD at these characters
+            path = os.path.relpath(path, machine.data)
+        loaded = f"{path} {spec.env.get('LD_PRELOAD', others)}".strip()
+        return replace(spec, env={**spec.env, **machine.variables(), "LD_PRELOAD": loaded})
+
+    async def check_preloaded(self) -> None:
+        for process in self.nodes if self._preloads else ():
+            # The library counts calls of `listen`, so a running server that uses it has at least
+            # one.
+            if not (await self.machine(process).send_command()).listens:
+                raise UsageError(
+                    f"{process} does not use the library that injects disk and clock faults: its "
+                    "binary is statically linked, makes direct system calls (as Go programs do), "
+                    "or is started without LD_PRELOAD; use another binary, or choose other faults"
+                )
+
+    # --- disks
+
+    async def slow_disk(self, process: str, fsync_ms: int) -> int:
+        return (await self._require_controller(process).send_command("slow", fsync_ms)).syncs
+
+    async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
+        # 0 turns the fault off, so the fraction is sent in millionths plus one.
+        value = 0 if part is None else 1 + round(part * MILLION)
+        counters = await self._require_controller(process).send_command(call, value)
+        return {"sync": counters.failed_syncs, "write": counters.failed_writes}.get(
+            call, counters.failed_reads
+        )
+
+    async def power_off(self, nodes: Sequence[str]) -> LostPower:
+        machines = {
+            process: self._require_controller(process) for process in self._processes_on(nodes)
+        }
+        alive = [process for process in machines if await self.state(process) != "dead"]
+        await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
+        self._power_losses += 1
+        losses = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
+        by_process = zip(machines, losses, strict=True)
+        return LostPower(
+            sum(each.bytes for each in losses),
+            sum(each.names for each in losses),
+            tuple(f"{process}: {why}" for process, loss in by_process for why in loss.bypassed),
+        )
+
+    async def _discard_unsynced(self, process: str, machine: DiskClockController) -> power.Loss:
+        counters = await machine.send_command()
+        if counters.unrecorded:
+            raise EnvironmentFailed(
+                f"cannot track which data {process} has synced to disk, because "
+                f"{machine.data}/{STATE_DIR} is not writable"
+            )
+        listed = await machine.shell.run(power.inspect_script(machine.data))
+        cache, files = power.parse_inspection(
+            listed, renames_write=self.given.own.get(FILE_SYSTEM_OPTION) != "xfs"
+        )
+        # The server wrote but was never seen to sync, so it may sync with direct system calls.
+        if counters.unwatched and not counters.syncs and cache.audit.has_writes:
+            cache.audit.found.append(UNOBSERVED_SYNCS_REASON)
+        rng = stream(self.given.seed, f"disk/{process}/{self._power_losses}")
+        loss = power.plan_power_loss(machine.data, cache, files, rng, self._harness_files)
+        await machine.shell.run(loss.script)
+        return loss
+
+    # --- clocks
+
+    def _clock_controller(self, node: str) -> DiskClockController:
+        return self._require_controller(self._processes_on([self.processes.get(node, node)])[0])
+
+    async def drift_clock(self, node: str, ppm: int) -> None:
+        await self._clock_controller(node).send_command("drift", ppm)
+
+    async def jump_clock(self, node: str, ns: int) -> None:
+        await self._clock_controller(node).send_command("jump", ns)
+
+    async def clock_error(self, node: str) -> tuple[int, int]:
+        counters = await self._clock_controller(node).send_command()
+        return counters.wall_ns, counters.monotonic_ns

@@ -1,0 +1,158 @@
+"""The checkers detect exactly those corruptions that a correct server could not produce.
+
+The history of a simulated run is changed in one place. An oracle decides whether a correct server
+could have produced the result, and the run's checkers must agree.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from dataclasses import dataclass, field
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+
+import pytest
+
+from harness import pipeline
+from harness.checkers.durability.wait_durability import WaitDurability
+from harness.checkers.linearizability import checker
+from harness.history.recorded import Recorded
+from harness.results import Run
+from harness.running.resolving import make_workload, recorded_guarantees
+from harness.spec import SimulatorConfig, Spec
+from tests.checkers.recorded.corruptions import (
+    KINDS,
+    KINDS_BY_WORKLOAD,
+    corrupt_history,
+    drop_replies,
+)
+from tests.checkers.recorded.oracle import ORACLES, is_valid_history
+from tests.support.exploration import seeds
+
+SAMPLE, SOAK = 12, 200
+CORRUPTIONS_PER_RUN = 100
+# Operations take long enough to overlap.
+WORLD = SimulatorConfig(low_ns=500_000, high_ns=5_000_000)
+WORKLOADS = sorted([*ORACLES, "commands"])
+# Properties that are not compared. The oracle does not know how long and in which order clients
+# wait, and it ignores the failed operations that `aborts` checks.
+SKIPPED_CLAIMS = {"aborts", "log-audit", "isolation", "loss", "staleness", "served"}
+NO_WITNESS = SimpleNamespace(sentence="not linearizable", as_json=dict)
+
+
+@cache
+def recorded_run(workload: str, seed: int, time_s: float = 0.8) -> Recorded:
+    """Return the history of a short simulated run."""
+    clients = 1 if workload == "commands" else 5
+    spec = Spec(target="memorydb", environment="simulated", workload=workload, seed=seed,
+                time_limit_s=time_s, concurrency=clients, rate=200, world=WORLD)  # fmt: skip
+    with TemporaryDirectory() as folder:
+        run = Run(Path(folder) / "run")
+        pipeline.execute(spec, run)
+        checked = pipeline.judge(run)
+        assert checked.results.valid is not False, checked.results.why
+        pairs = checked.recorded.pairs
+        assert is_valid_history(workload, pairs, pairs)
+        return checked.recorded
+
+
+@dataclass
+class Comparison:
+    """How the checkers' verdicts on corrupted histories compare with the oracle's.
+
+    Attributes:
+        corruptions: The number of corruptions, by kind.
+        allowed: The number of corruptions that a correct server could produce, by kind.
+        false_negatives: Violations that no checker detected.
+        false_positives: Legal histories that a checker rejected.
+    """
+
+    corruptions: Counter[str] = field(default_factory=Counter)
+    allowed: Counter[str] = field(default_factory=Counter)
+    false_negatives: list[tuple] = field(default_factory=list)
+    false_positives: list[tuple] = field(default_factory=list)
+
+
+def first_violation(recorded: Recorded) -> str | None:
+    """Describe the first property of the workload that the history violates, or return None.
+
+    `log-audit` is skipped because the log is not corrupted. No counterexample is extracted, because
+    that takes longer than the verdict.
+    """
+    record = recorded.record
+    workload = make_workload(
+        record.spec,
+        record.nodes,
+        record.target,
+        record.prefix,
+        promises=recorded_guarantees(record),
+    )
+    claims = {**workload.claims(), "waited": WaitDurability([], [])}
+    for name in sorted(claims.keys() - SKIPPED_CLAIMS, key=lambda name: name == "linearizable"):
+        verdict = claims[name].check(recorded)
+        if verdict.judged and verdict.valid is False:
+            return f"{name}: {verdict.why}"
+    return None
+
+
+@pytest.fixture(autouse=True)
+def _no_counterexamples(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checker, "_counterexamples", lambda *_, **__: [NO_WITNESS])
+
+
+def compare_with_oracle(workload: str, seed: int, count: int, time_s: float = 0.8) -> Comparison:
+    """Corrupt a run's history `count` times, and compare the checkers with the oracle."""
+    original, found = recorded_run(workload, seed, time_s), Comparison()
+    rng = random.Random(f"{workload} {seed}")
+    kinds = KINDS_BY_WORKLOAD.get(workload, KINDS)
+    lost_reply_counts = (0,) if workload == "commands" else (0, 0, 1, 3)  # besides the corruption
+    number = 0
+    while found.corruptions.total() < count:
+        number += 1
+        kind = kinds[number % len(kinds)]
+        history = drop_replies(original.history, rng, rng.choice(lost_reply_counts))
+        history = corrupt_history(kind, workload, history, rng, original.final_index)
+        if history is None:
+            continue
+        corrupted = Recorded(history, original.record, fenced=original.fenced)
+        found.corruptions[kind] += 1
+        allowed = is_valid_history(workload, corrupted.pairs, original.pairs)
+        found.allowed[kind] += allowed
+        violation = first_violation(corrupted)
+        if allowed and violation:
+            found.false_positives.append((kind, seed, number, violation))
+        if not allowed and not violation:
+            found.false_negatives.append((kind, seed, number))
+    return found
+
+
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_checkers_agree_with_the_oracle_on_corrupted_histories(workload: str) -> None:
+    found = compare_with_oracle(workload, 1, SAMPLE, time_s=0.3)
+    assert not found.false_negatives
+    assert not found.false_positives
+    assert found.allowed.total() < SAMPLE
+
+
+# If several replies are lost, some corruptions violate `linearizable` and `kept` only in
+# combination: whether an element must be retained depends on which consumer took it.
+KNOWN_FALSE_NEGATIVES = pytest.mark.xfail(
+    reason="two claims that do not know of each other", strict=False
+)
+SOAK_WORKLOADS = [
+    pytest.param(w, marks=KNOWN_FALSE_NEGATIVES) if w in ("queue", "stream") else w
+    for w in WORKLOADS
+]
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("workload", SOAK_WORKLOADS)
+def test_checkers_agree_with_the_oracle_on_many_corrupted_histories(workload: str) -> None:
+    for seed in seeds(SOAK // CORRUPTIONS_PER_RUN, SOAK // CORRUPTIONS_PER_RUN):
+        found = compare_with_oracle(workload, seed, CORRUPTIONS_PER_RUN)
+        assert not found.false_negatives
+        assert not found.false_positives

@@ -1,0 +1,168 @@
+"""Tests that the checker tracks values through MOVE, COPY with DB and SWAPDB.
+
+An unexpected value in the destination leaves the write unchecked. It is not a violation.
+"""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from targets.engine.serialization import rdb
+from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.test_verdicts import QUEUED, check_recording
+from tests.support.exploration import seeds
+
+OK, NIL = b"+OK\r\n", b"$-1\r\n"
+KEYS = ("a", "b", "c")
+
+
+class MultiDatabaseServer:
+    """A correct server with three databases of strings."""
+
+    def __init__(self):
+        self.data, self.selected = [{}, {}, {}], 0
+
+    def reply(self, line):
+        name, *rest = line.split()
+        current = self.data[self.selected]
+        if name == "GET":
+            return bulk(current[rest[0]].encode()) if rest[0] in current else NIL
+        if name == "APPEND":
+            current[rest[0]] = current.get(rest[0], "") + rest[1]
+            return b":%d\r\n" % len(current[rest[0]])
+        if name in ("MOVE", "COPY"):
+            key, number = (rest[0], rest[1]) if name == "MOVE" else (rest[1], rest[3])
+            destination = self.data[int(number)]
+            if destination is current and key == rest[0]:
+                return b"-ERR source and destination objects are the same\r\n"
+            if rest[0] not in current or (key in destination and "REPLACE" not in rest):
+                return b":0\r\n"
+            destination[key] = current.pop(key) if name == "MOVE" else current[rest[0]]
+            return b":1\r\n"
+        if name == "SWAPDB":
+            one, other = map(int, rest)
+            self.data[one], self.data[other] = self.data[other], self.data[one]
+        elif name == "SELECT":
+            self.selected = int(rest[0])
+        elif name == "FLUSHDB":
+            current.clear()
+        return OK
+
+
+def random_command(rng):
+    (key, other), (one, two) = rng.choices(KEYS, k=2), rng.choices("012", k=2)
+    return rng.choices(
+        [f"APPEND {key} {rng.randrange(10)}", f"GET {key}", f"SELECT {one}", f"MOVE {key} {one}",
+         f"COPY {key} {other} DB {one}{rng.choice(['', ' REPLACE'])}", f"SWAPDB {one} {two}",
+         "FLUSHDB"],
+        (8, 3, 2, 2, 2, 1, 0.3),
+    )[0]  # fmt: skip
+
+
+def record_steps(path, server, steps):
+    """Return a recording of the steps, followed by a read of all keys in all databases.
+
+    A step is a command, a list of commands to run as a transaction, or a function to call.
+    """
+    (path / "traffic.bin").unlink(missing_ok=True)
+    tape = Tape(path / "traffic.bin")
+    tape.open()
+    for step in steps:
+        if isinstance(step, str):
+            tape.say(step, server.reply(step))
+        elif callable(step):
+            step()
+        else:
+            tape.say("MULTI")
+            for line in step:
+                tape.say(line, QUEUED)
+            tape.say("EXEC", b"*%d\r\n" % len(step) + b"".join(map(server.reply, step)))
+    for number in "012":
+        for line in (f"SELECT {number}", *(f"GET {key}" for key in KEYS)):
+            tape.say(line, server.reply(line))
+    return tape
+
+
+def is_trackable(steps):
+    """Return whether the recording has enough information to track every transfer.
+
+    It cannot distinguish two transfers to the same key within one request. Of consecutive commands
+    on whole databases, it keeps only the first and the last.
+    """
+    texts = [str(step) for step in steps]
+    whole_database_commands = sum(text.count("SWAPDB") + text.count("FLUSHDB") for text in texts)
+    return whole_database_commands <= 2 and all(
+        text.count("MOVE") + text.count("COPY") <= 1 for text in texts
+    )
+
+
+def test_a_correct_server_is_not_invalid_and_its_writes_are_checked(tmp_path):
+    for seed in seeds(15, 1000):
+        rng = random.Random(seed)
+        steps = [
+            random_command(rng)
+            if rng.random() < 0.8
+            else [*dict.fromkeys(random_command(rng) for _ in "123")]
+            for _ in range(15)
+        ]
+        verdicts = check_recording(
+            record_steps(tmp_path, MultiDatabaseServer(), ["APPEND a 0", *steps])
+        )
+        assert all(each.valid is not False for each in verdicts.values()), (seed, steps)
+        if is_trackable(steps):
+            assert not verdicts["judged-keys"].evidence["unchecked"], (seed, steps)
+
+
+@pytest.mark.parametrize("transfer", ["MOVE a 1", "COPY a a DB 1", "SWAPDB 0 1"])
+def test_a_wrong_value_in_the_destination_is_not_counted_as_checked(tmp_path, transfer):
+    server = MultiDatabaseServer()
+    steps = ["APPEND a 1", transfer, lambda: server.data[1].update(a="wrong")]
+    verdicts = check_recording(record_steps(tmp_path, server, steps))
+    unchecked = verdicts["judged-keys"].evidence["unchecked"]
+    assert transfer.split()[0] in {each["command"] for each in unchecked}
+    assert verdicts["linearizable"].valid is not False
+
+
+def test_a_move_in_a_transaction_that_watches_another_key_is_tracked(tmp_path):
+    steps = ["APPEND a 1", "WATCH b", ["MOVE a 1"]]
+    assert not check_recording(record_steps(tmp_path, MultiDatabaseServer(), steps))[
+        "judged-keys"
+    ].evidence["unchecked"]
+
+
+@pytest.mark.parametrize(("restored", "is_checked"), [(b"1", True), (b"wrong", False)])
+def test_restoring_an_unparsable_payload_yields_the_dumped_value(tmp_path, restored, is_checked):
+    body = b"\xc8a format of the future\x0a\x00"
+    payload = body + rdb.crc64(body).to_bytes(8, "little")
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("DUMP a", bulk(payload))
+    tape.say("SET a 2")
+    tape.say(["RESTORE", "b", "0", payload])
+    tape.say("MGET a b", b"*2\r\n" + bulk(b"2") + bulk(restored))
+    verdicts = check_recording(tape)
+    assert verdicts["linearizable"].valid is True
+    assert (not verdicts["judged-keys"].evidence["unchecked"]) is is_checked
+
+
+def test_a_key_that_is_still_there_after_a_move_is_a_violation(tmp_path):
+    server = MultiDatabaseServer()
+    steps = ["APPEND a 1", "MOVE a 1", lambda: server.data[0].update(a="1")]
+    assert False in {
+        each.valid for each in check_recording(record_steps(tmp_path, server, steps)).values()
+    }
+
+
+def test_a_flush_in_a_transaction_does_not_abort_it(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    for line in ("SET a 1", "WATCH a", "MULTI"):
+        tape.say(line)
+    for line in ("FLUSHDB", "SET a 2"):
+        tape.say(line, QUEUED)
+    tape.say("EXEC", b"*2\r\n" + OK * 2)
+    tape.say("GET a", bulk(b"2"))
+    assert all(each.valid is True for each in check_recording(tape).values())

@@ -1,0 +1,427 @@
+"""From recorded frames to verdicts: a correct server causes no false positives."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from harness.checkers.replication.replies import WellFormedReplies
+from harness.history import events
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.redis.application.workload import Application
+from harness.workloads.base import WorkloadOptions
+from tests.redis.application.recording.conversation import MS, Tape, bulk
+from tests.support.exploration import amount
+
+QUEUED = b"+QUEUED\r\n"
+WORDS = st.sampled_from(["SET a 1", "SET a 2", "SET b 1", "GET a", "GET b", "FLUSHDB", "FLUSHALL"])
+
+
+def verdicts(tape, *, empty=True):
+    """Check a recording, and return the validity of each property by name."""
+    return {name: verdict.valid for name, verdict in check_recording(tape, empty=empty).items()}
+
+
+def check_recording(tape, *, empty=True, **recording_options):
+    """Check a recording, and return the `Verdict` of each property by name.
+
+    Args:
+        empty: Whether the servers were empty when the recording began.
+    """
+    recording = tape.recording(**recording_options)
+    ops = list(recording.operations)
+    ops += events.operations(replace(recording.seen, empty=empty), None, 0, tape.time + 1)
+    history = History()
+    for index, op in enumerate(ops):
+        op.index = index
+        history.append(op)
+    options = WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15")
+    claims = {**Application(options).claims(), "replies": WellFormedReplies()}
+    return {name: claim.check(Recorded(history)) for name, claim in claims.items()}
+
+
+class Database:
+    """A minimal correct server (GET, SET, flushes) whose traffic is recorded on a `Tape`."""
+
+    def __init__(self, tape):
+        self.tape = tape
+        self.data = {}
+
+    def reply(self, line):
+        name, *rest = line.split(" ")
+        if name == "GET":
+            value = self.data.get(rest[0])
+            return b"$-1\r\n" if value is None else bulk(value.encode())
+        if name == "SET":
+            self.data[rest[0]] = rest[1]
+        else:
+            self.data.clear()
+        return b"+OK\r\n"
+
+    def transaction(self, lines, *, aborted):
+        """Record MULTI ... EXEC. If `aborted`, connection 2 first modifies a watched key."""
+        if aborted:
+            self.tape.say("WATCH a")
+            self.tape.say("SET a 3", self.reply("SET a 3"), 2)
+        self.tape.say("MULTI")
+        for line in lines:
+            self.tape.say(line, QUEUED)
+        replies = [] if aborted else [self.reply(line) for line in lines]
+        self.tape.say(
+            "EXEC", b"*-1\r\n" if aborted else b"*%d\r\n" % len(lines) + b"".join(replies)
+        )
+
+
+@settings(max_examples=amount(60))
+@given(
+    st.lists(
+        WORDS | st.tuples(st.lists(WORDS, min_size=1, max_size=3), st.booleans()), max_size=12
+    ),
+    st.sampled_from([MS, MS // 100]),
+)
+def test_flushes_are_told_apart_and_happen_only_if_the_server_says_so(steps, step):
+    with tempfile.TemporaryDirectory() as folder:
+        tape = Tape(Path(folder) / "traffic.bin", step)
+        tape.open(1)
+        tape.open(2)
+        database = Database(tape)
+        for each in steps:
+            if isinstance(each, str):
+                tape.say(each, database.reply(each))
+            else:
+                database.transaction(each[0], aborted=each[1])
+        for key in "ab":
+            tape.say(f"GET {key}", database.reply(f"GET {key}"))
+        assert False not in verdicts(tape).values()
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("newer", ["INCR a BY 5", "GETSET a 6 KEEPTTL", "RENAME b a FORCE"])
+def test_a_known_command_with_more_arguments_may_have_written(tmp_path, newer, in_transaction):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("MSET a 1 b 6")
+    tape.say("GET a", bulk(b"1"))
+    if in_transaction:
+        tape.say("MULTI")
+        tape.say(newer, QUEUED)
+        tape.say("EXEC", b"*1\r\n+OK\r\n")
+    else:
+        tape.say(newer)
+    tape.say("GET a", bulk(b"6"))
+    assert False not in verdicts(tape).values()
+
+
+def test_a_command_with_rejected_arguments_writes_nothing(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("INCR a BY 5", b"-ERR wrong number of arguments for 'incr' command\r\n")
+    tape.say("GET a", bulk(b"6"))
+    assert False in verdicts(tape).values()
+
+
+DELETE = "for _, k in ipairs(redis.call('keys', ARGV[1])) do redis.call('del', k) end"
+
+
+@pytest.mark.parametrize(
+    ("script", "reply", "a", "valid"),
+    [
+        (["EVAL", DELETE, "0", "a*"], b"$-1\r\n", None, True),
+        (["EVAL", DELETE, "0", "b*"], b"$-1\r\n", b"1", True),
+        (["EVAL", "return redis.call('incr', 'a')", "0"], b":2\r\n", b"2", True),
+        (["EVAL", "return redis.call('incr', 'a')", "0"], b":2\r\n", b"1", False),
+        (["EVAL", "return redis.call('flushdb')", "0"], b"+OK\r\n", None, True),
+        (["EVAL", "return 1", "0"], b":1\r\n", None, False),
+        (["EVALSHA", "0" * 40, "0"], b":1\r\n", None, True),  # unknown script source
+        (["FCALL", "f", "0"], b":1\r\n", None, True),
+    ],
+)
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_scripts_may_use_keys_that_they_do_not_declare(
+    tmp_path, script, reply, a, valid, in_transaction
+):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("GET a", bulk(b"1"))
+    if in_transaction:
+        tape.say("MULTI")
+        tape.say(script, QUEUED)
+        tape.say("EXEC", b"*1\r\n" + reply)
+    else:
+        tape.say(script, reply)
+    tape.say("GET a", b"$-1\r\n" if a is None else bulk(a))
+    assert (False not in verdicts(tape).values()) is valid
+    assert tape.recording().seen.written == 1
+
+
+def keys_reply(*keys):
+    return b"*%d\r\n" % len(keys) + b"".join(bulk(key) for key in keys)
+
+
+def scan_reply(cursor, *keys):
+    return b"*2\r\n" + bulk(cursor) + keys_reply(*keys)
+
+
+@pytest.mark.parametrize(
+    ("commands", "valid"),
+    [
+        ([("KEYS *", keys_reply(b"a1", b"a2", b"b"))], True),
+        ([("KEYS a*", keys_reply(b"a2", b"a1"))], True),
+        ([("KEYS [ab]?", keys_reply(b"a2", b"a1"))], True),
+        ([("KEYS *", keys_reply(b"a1", b"b"))], False),
+        ([("KEYS *", keys_reply(b"a1", b"a2", b"b", b"gone"))], False),
+        ([("KEYS *", keys_reply(b"a1", b"a2", b"b", b"nobody"))], False),
+        ([("RANDOMKEY", bulk(b"b"))], True),
+        ([("RANDOMKEY", bulk(b"gone"))], False),
+        ([("RANDOMKEY", b"$-1\r\n")], False),
+        ([("SCAN 0", scan_reply(b"5", b"b", b"a1")), ("SCAN 5", scan_reply(b"0", b"a1", b"a2"))],
+         True),
+        ([("SCAN 0", scan_reply(b"5", b"b")), ("SCAN 5", scan_reply(b"0", b"a2"))], False),
+        ([("DBSIZE", b":3\r\n")], True),
+        ([("DBSIZE", b":2\r\n")], False),
+        ([("DBSIZE", b":4\r\n")], False),
+        ([("SCAN 0", scan_reply(b"5", b"b"))], True),  # an unfinished scan may omit keys
+        ([("SCAN 0 MATCH a*", scan_reply(b"0", b"a1", b"a2"))], True),
+        ([("SCAN 0 MATCH a*", scan_reply(b"0", b"a1"))], False),
+        ([("SCAN 0 TYPE list", scan_reply(b"0"))], True),
+        ([("SCAN 0", scan_reply(b"5")), ("DEL b", b":1\r\n"),
+          ("SCAN 5", scan_reply(b"0", b"a1", b"a2"))], True),
+        ([("SCAN 0", scan_reply(b"5", b"late")),
+          ("SCAN 5", scan_reply(b"0", b"b", b"a1", b"a2"))], False),
+    ],
+)  # fmt: skip
+def test_a_key_listing_must_contain_exactly_the_existing_keys(tmp_path, commands, valid):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    for key in ("a1", "a2", "b", "gone"):
+        tape.say(f"SET {key} 1")
+    tape.say("DEL gone", b":1\r\n")
+    for line, reply in commands:
+        tape.say(line, reply)
+    tape.say("SET late 1")
+    tape.say("GET a1", bulk(b"1"))
+    assert (False not in verdicts(tape).values()) is valid
+
+
+@pytest.mark.parametrize(
+    ("line", "replies"),
+    [("KEYS *", (keys_reply(b"a", b"z"), keys_reply(b"z"))), ("DBSIZE", (b":1\r\n", b":2\r\n"))],
+)
+def test_a_key_listing_may_include_or_omit_a_concurrently_written_key(tmp_path, line, replies):
+    for number, reply in enumerate(replies):
+        tape = Tape(tmp_path / f"{number}.bin")
+        tape.open()
+        tape.open(2)
+        tape.say("SET z 1")
+        tape.ask(line)
+        tape.ask("SET a 1", 2)
+        tape.tell(b"+OK\r\n", 2)
+        tape.tell(reply)
+        tape.say("GET a", bulk(b"1"))
+        assert False not in verdicts(tape).values()
+
+
+@pytest.mark.parametrize(
+    ("line", "reply"),
+    [
+        ("KEYS *", keys_reply(b"a", b"theirs")),
+        ("RANDOMKEY", bulk(b"theirs")),
+        ("DBSIZE", b":7\r\n"),
+    ],
+)
+def test_a_key_listing_of_a_non_empty_server_may_include_unknown_keys(tmp_path, line, reply):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say(line, reply)
+    tape.say("GET a", bulk(b"1"))
+    assert False not in verdicts(tape, empty=False).values()
+    assert False in verdicts(tape).values()
+
+
+def test_a_key_missing_from_a_listing_is_not_reported_as_a_lost_write(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    for count in range(1, 9):
+        tape.say("INCR a", b":%d\r\n" % count)
+    tape.say("KEYS *", keys_reply())
+    tape.say("INCR a", b":9\r\n")
+    found = verdicts(tape)
+    assert (found["kept-writes"], found["linearizable"]) == (True, False)
+
+
+UNMODELED_COMMANDS = [
+    ("SWAPDB 1 0", b"+OK\r\n"),
+    ("FCALL f 0", b":1\r\n"),
+    ("FCALL f 1 a", b":1\r\n"),
+    (["EVALSHA", "0" * 40, "0"], b":1\r\n"),  # unknown script source
+    (["EVAL", "return redis.call('set', 'k' .. math.random(9^6), 1)", "0"], b"+OK\r\n"),
+    ("JSON.MSET j $ 1 k $ 1", b"+OK\r\n"),
+    ("DEBUG POPULATE 1", b"+OK\r\n"),
+]
+KEY_LISTINGS = [
+    ("DBSIZE", b":2\r\n"),
+    ("KEYS *", keys_reply(b"a", b"k7")),
+    ("SCAN 0", scan_reply(b"0", b"a", b"k7")),
+    ("RANDOMKEY", bulk(b"k7")),
+]
+
+
+@pytest.mark.parametrize("odd", UNMODELED_COMMANDS, ids=str)
+@pytest.mark.parametrize("listed", KEY_LISTINGS, ids=str)
+@pytest.mark.parametrize("how", ["answered", "under way", "unanswered"])
+def test_an_unmodeled_command_explains_unknown_keys_until_a_flush(tmp_path, odd, listed, how):
+    """Each listing shows a key that no recorded command has named."""
+    for number, flushed in enumerate((False, True)):
+        tape = Tape(tmp_path / f"{number}.bin")
+        tape.open()
+        tape.open(2)
+        tape.say("SET a 1")
+        tape.say("GET a", bulk(b"1"))
+        tape.ask(odd[0], 2)
+        if how == "answered" or flushed:
+            tape.tell(odd[1], 2)
+        if flushed:
+            tape.say("FLUSHALL")
+        tape.say("SET a 1")
+        tape.say(*listed)
+        if how == "under way" and not flushed:
+            tape.tell(odd[1], 2)
+        tape.say("GET a", bulk(b"1"))
+        assert (False in verdicts(tape).values()) is flushed
+
+
+def test_a_script_may_see_keys_that_no_command_named(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("GET a", bulk(b"1"))
+    tape.say("FCALL f 0", b":1\r\n")
+    tape.say("MSET a 1 n 0")
+    count = "return redis.call('set', KEYS[1], #redis.call('keys', '*'))"
+    tape.say(["EVAL", count, "1", "n"])
+    tape.say("GET n", bulk(b"3"))
+    assert False not in verdicts(tape).values()
+
+
+@pytest.mark.parametrize(
+    ("script", "b", "valid"),
+    [
+        (["EVAL", "redis.call('flushall')", "0"], None, True),
+        (["EVAL", 'redis.pcall("FLUSHALL", "ASYNC")', "1", "a"], None, True),
+        (["EVAL", "redis.call('select', 1) redis.call('set', 'b', 2)", "0"], b"2", True),
+        (["EVAL", "redis.call('swapdb', 0, 1)", "0"], None, True),
+        (["EVAL", "redis.call('copy', KEYS[1], 'b', 'DB', 1, 'REPLACE')", "1", "a"], b"2", True),
+        (["EVAL", "return redis.call(unpack(ARGV))", "0", "flushall"], None, True),
+        (["FCALL", "f", "0"], None, True),
+        (["EVALSHA", "0" * 40, "0"], None, True),
+        (["EVAL", "-- select one\nreturn select('#', 'a')", "0"], None, False),
+        (["EVAL", "return redis.call('get', ARGV[1])", "0", "move"], None, False),
+        (["EVAL", "redis.call('flushdb')", "0"], None, False),
+    ],
+)
+@pytest.mark.parametrize("how", ["alone", "in a transaction", "unanswered"])
+def test_scripts_may_affect_other_databases(tmp_path, script, b, valid, how):
+    """Key `b` is in database 1, and the script is called in database 0."""
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open(1)
+    tape.open(2)
+    tape.say("SELECT 1")
+    tape.say("SET b 1")
+    tape.say("GET b", bulk(b"1"))
+    if how == "in a transaction":
+        tape.say("MULTI", connection=2)
+        tape.say(script, QUEUED, 2)
+        tape.say("EXEC", b"*1\r\n$-1\r\n", 2)
+    else:
+        tape.ask(script, 2)
+    if how == "alone":
+        tape.tell(b"$-1\r\n", 2)
+    tape.say("GET b", b"$-1\r\n" if b is None else bulk(b))
+    assert (False not in verdicts(tape).values()) is valid
+
+
+@pytest.mark.parametrize(("a", "valid"), [(None, True), (b"1", False)])
+def test_flushall_in_a_script_is_modeled_exactly_in_the_selected_database(tmp_path, a, valid):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("GET a", bulk(b"1"))
+    tape.say(["EVAL", "redis.call('flushall')", "0"], b"$-1\r\n")
+    tape.say("GET a", b"$-1\r\n" if a is None else bulk(a))
+    assert (False not in verdicts(tape).values()) is valid
+
+
+@pytest.mark.parametrize("declared", [["0"], ["1", "a"]])
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("k", "valid"), [(b"1", True), (b"2", True), (b"3", False)])
+def test_a_script_without_a_reply_may_have_written_undeclared_keys(
+    tmp_path, declared, in_transaction, k, valid
+):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open(1)
+    tape.open(2)
+    tape.say("SET k 1")
+    tape.say("GET k", bulk(b"1"))
+    script = ["EVAL", "return redis.call('set', 'k', '2')", *declared]
+    if in_transaction:
+        tape.say("MULTI", connection=2)
+        tape.say(script, QUEUED, 2)
+        script = "EXEC"
+    tape.ask(script, 2)
+    tape.close(2)
+    tape.say("GET k", bulk(k))
+    assert (False not in verdicts(tape).values()) is valid
+
+
+@pytest.mark.parametrize("alone", [True, False])
+@pytest.mark.parametrize(
+    ("command", "key"), [("MOVE db 1", "db"), ("COPY db b DB 1", "b"), ("COPY db db db 1", "db")]
+)
+def test_move_and_copy_may_create_a_key_in_another_database(tmp_path, command, key, alone):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET db 7")
+    if alone:
+        tape.say(command, b":1\r\n")
+    else:
+        tape.say("MULTI")
+        tape.say(command, QUEUED)
+        tape.say("EXEC", b"*1\r\n:1\r\n")
+    tape.say("SELECT 1")
+    tape.say(f"GET {key}", bulk(b"7"))
+    assert False not in verdicts(tape).values()
+
+
+def test_the_verdict_counts_the_excluded_replica_reads(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("GET a", bulk(b"1"))
+    tape.open(2, "n2")
+    tape.say("READONLY", connection=2)
+    for _ in range(3):
+        tape.say("GET a", b"$-1\r\n", 2)
+    verdict = check_recording(tape)["linearizable"]
+    assert verdict.valid is True
+    assert "2 commands are linearizable; this excludes 3 replica reads" in verdict.why
+
+
+@pytest.mark.parametrize("results", range(4))
+@pytest.mark.parametrize("commands", [["SET k y"], ["SET k y", "SELECT 0"], ["SET k y", "SET j y"]])
+def test_exec_must_return_one_result_for_each_command(tmp_path, commands, results):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("MULTI")
+    for command in commands:
+        tape.say(command, QUEUED)
+    tape.say("EXEC", b"*%d\r\n" % results + b"+OK\r\n" * results)
+    assert check_recording(tape)["replies"].valid is (results == len(commands))

@@ -1,0 +1,87 @@
+"""Tests that under load the leader batches records for one follower, with little effect on commit
+latency.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from harness.simulation.link import Delays
+from targets.memorydb_py.log.raft.replication import HEAVY_LOAD_RECORD_BYTES
+from targets.memorydb_py.log.store import Store
+from tests.targets.memorydb_py.log.test_interface import become_log_writer
+from tests.targets.memorydb_py.log.test_protocol import append_one_entry
+from tests.targets.memorydb_py.logs import AZS, Logs
+
+STEADY_DELAYS = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
+LARGE_PAYLOAD = b"x" * HEAVY_LOAD_RECORD_BYTES
+
+
+async def measure_appends(logs, last, count, payload=LARGE_PAYLOAD):
+    """Append `count` records, 2 ms apart; return the last id and each append's latency in ms."""
+    latencies_ms = []
+    for _ in range(count):
+        began = logs.now_ms()
+        last = await append_one_entry(logs, last, payload)
+        latencies_ms.append(logs.now_ms() - began)
+        await asyncio.sleep(0.002)
+    return last, latencies_ms
+
+
+def followers(logs):
+    return [az for az in AZS if az != logs.leader()]
+
+
+@pytest.mark.parametrize(("payload", "fewest", "most"),
+                         [(LARGE_PAYLOAD, 100, 150), (b"x", 200, 200)],
+                         ids=["many write", "few write"])  # fmt: skip
+def test_followers_receive_all_records_and_one_follower_receives_batches_under_load(
+    payload, fewest, most, monkeypatch
+):
+    writes, records, append = Counter(), Counter(), Store.append
+
+    def counting(store, new):
+        writes[store._host.name] += bool(new)
+        records[store._host.name] += len(new)
+        append(store, new)
+
+    async def scenario(logs):
+        last = await become_log_writer(logs.clients["u1"])
+        await asyncio.sleep(0.1)
+        monkeypatch.setattr(Store, "append", counting)
+        await measure_appends(logs, last, 100, payload)
+        await asyncio.sleep(0.008)
+        assert records == dict.fromkeys(AZS, 100)
+        assert fewest <= sum(writes[az] for az in followers(logs)) <= most
+
+    Logs(1, delays=STEADY_DELAYS).run(scenario)
+
+
+@pytest.mark.parametrize("how", ["cut", "far"])
+def test_failed_or_slow_follower_delays_at_most_one_commit_slightly(how):
+    async def scenario(logs):
+        last = await become_log_writer(logs.clients["u1"])
+        last, baseline_ms = await measure_appends(logs, last, 50)
+        for az, other in (followers(logs), followers(logs)[::-1]):
+            behind = logs.world.network.link(logs.leader(), other)
+            # Delay `other` for one record, so that it is not the fastest follower.
+            behind.shape(0.003, 0, 0)
+            last = await append_one_entry(logs, last)
+            behind.shape(0, 0, 0)
+            await asyncio.sleep(0.006)
+            link = logs.world.network.link(logs.leader(), az)
+            if how == "cut":
+                logs.cut(az)
+            else:
+                link.shape(0.03, 0, 0)
+            last, latencies_ms = await measure_appends(logs, last, 50)
+            assert max(latencies_ms) < max(baseline_ms) + 9
+            assert sum(ms > max(baseline_ms) + 2 for ms in latencies_ms) <= 1
+            logs.cut()
+            link.shape(0, 0, 0)
+            await asyncio.sleep(1)
+
+    Logs(2, delays=STEADY_DELAYS).run(scenario)
