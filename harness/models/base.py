@@ -13,6 +13,14 @@ For example, this is a complete model of a register:
             if f == "write":
                 return value
             return state if not known or value == state else INCONSISTENT
+
+The optional protocols, by purpose:
+
+    describe single operations    Versioned, Registers, StringModel, IdentifiesReads, HasRemovals
+    check a smaller problem       Partitionable, Simplifiable, InfersIntervals
+    prune the search              Constrained, MonotonicModel
+    avoid the search              Container, DecidesWithoutSearch
+    improve counterexamples       Projectable, ReportsAccessedKeys, FormatsStates
 """
 
 from __future__ import annotations
@@ -44,6 +52,10 @@ class Model(Protocol):
     is true, the operation completed and `value` includes its result. Otherwise `value` is that of
     the invocation.
 
+    States must be hashable, and equal states are treated as one state. `step` must depend only on
+    its arguments and must leave `state` unchanged, because the search caches each result and
+    returns to earlier states when it backtracks.
+
     Attributes:
         recurs: False if a state can never return once it was left, which shortens the search. The
             default is True.
@@ -57,10 +69,16 @@ class Model(Protocol):
     if not TYPE_CHECKING:  # otherwise a type checker would require `recurs` in every model
         recurs: bool = True
 
-    def init(self) -> Hashable: ...
+    def init(self) -> Hashable:
+        """Return the state before the first operation."""
+        ...
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        """Return the next state, or INCONSISTENT. Raises ValueError for an unknown operation."""
+        """Return the next state, or INCONSISTENT. Raises ValueError for an unknown operation.
+
+        If `known` is false, return the state after the operation takes effect. The search itself
+        covers the case in which the operation never took effect.
+        """
         ...
 
 
@@ -79,6 +97,14 @@ class Versioned(Protocol):
         The first is a state, ANY or an `AllBut`. The second is a state or KEEP, and must be KEEP
         after an `AllBut`. Return None if no such pair describes the operation; `step` then decides.
         For an operation of unknown outcome, describe the case in which it takes effect.
+
+        For example, on a register:
+
+            write 1                                   (ANY, 1)
+            read that returned 1                      (1, KEEP)
+            read of unknown outcome                   (ANY, KEEP)
+            cas from 1 to 2 that wrote                (1, 2)
+            cas from 1 to 2 that found another value  (AllBut(1), KEEP)
         """
         ...
 
@@ -110,6 +136,10 @@ class Container(Protocol):
     """A queue, stack or priority queue. With unique values, it is decided without calling `step`.
 
     The value of a removal is the removed element, or None if the container was empty.
+
+    Attributes:
+        discipline: FIRST for a queue, LAST for a stack, or LEAST for a priority queue.
+        container_roles: Maps operation names to INSERT or REMOVE.
     """
 
     discipline: int
@@ -176,7 +206,11 @@ def implements_protocol(model: object, protocol: Any) -> bool:
 class Partitionable(Protocol):
     """A model with independent parts, which can be checked separately (Horn & Kroening 2015).
 
-    This applies to histories in which no operation covers the whole object.
+    This applies to histories in which no operation covers the whole object. For example, each
+    element of a set is a part, but a read of the whole set covers all parts.
+
+    Attributes:
+        part_model: The model of a single part.
     """
 
     part_model: Model
@@ -188,7 +222,10 @@ class Partitionable(Protocol):
 
 @runtime_checkable
 class Simplifiable(Protocol):
-    """A model that a simpler one can replace if some operations do not occur."""
+    """A model that a simpler one can replace if some operations do not occur.
+
+    For example, a grow-only set replaces a set in a history that has only `add` and `read`.
+    """
 
     def suited(self, names: Collection[str]) -> Model:
         """Return the simplest model for histories that have only the named operations."""
@@ -259,7 +296,10 @@ def last_read(certain: Sequence[Operation]) -> Operation | None:
 
 @runtime_checkable
 class MonotonicModel(Protocol):
-    """A model in which operations for which `versions` returns None only let the state grow."""
+    """A model in which operations for which `versions` returns None only let the state grow.
+
+    For example, an append-only list reaches exactly the lists of which it is a prefix.
+    """
 
     def reaches(self, state: Any, later: Any) -> bool:
         """Return whether operations for which `versions` returns None can lead to `later`."""
@@ -277,7 +317,10 @@ class FormatsStates(Protocol):
 
 @runtime_checkable
 class Projectable(Protocol):
-    """A model whose histories stay linearizable when every trace of a value is removed."""
+    """A model whose histories stay linearizable when every trace of a value is removed.
+
+    For example, a register's history stays linearizable without all writes and reads of 3.
+    """
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
         """Return the values that an operation writes or returns."""

@@ -9,6 +9,9 @@ A fault goes through four steps, and `process.Pause` is a short example of all o
 2. `parameters` generate its arguments when the run is planned.
 3. `inject` applies the fault, and returns an `Injection` with a function that heals it.
 4. That function returns the measured `Effect`, which shows whether the fault did anything.
+
+`running/plan.py` generates the arguments, and `nemesis.Nemesis` injects and heals. A fault that is
+over when `inject` returns, such as `process.Restart`, returns a `CompletedFault` in step 3.
 """
 
 from __future__ import annotations
@@ -62,13 +65,17 @@ def integer(minimum: int, maximum: int | None = None) -> Any:
 
 
 def uniform(minimum: int, maximum: int) -> Draw:
+    """Return a `Parameter.draw` for a random integer. Both bounds are inclusive."""
     return lambda chance, system: chance.rng.randint(minimum, maximum)
 
 
 def one_of(*values: Any) -> Draw:
+    """Return a `Parameter.draw` that chooses one of the values at random."""
     return lambda chance, system: chance.rng.choice(values)
 
 
+# Parameters for a victim. Their random values are roles, such as `replica 2`, which `inject` turns
+# into a process with `victims.resolve`.
 ANY_PROCESS = Parameter(victims.Name, "a node or an auxiliary process", victims.choose_process_role)
 ANY_NODE = Parameter(victims.Name, "a node", victims.draw_node)
 PRIMARY = Parameter(victims.Name, "a primary", victims.choose_primary_role)
@@ -119,10 +126,12 @@ class Definition:
             cls.takes = cast(Any, TypedDict)(f"{cls.__name__}Arguments", fields)
 
     def available(self, target: Database, env: Environment) -> str | None:
+        """Return the reason for the first unmet requirement, or None if the fault is available."""
         reasons = (requirement.check(target, env) for requirement in self.requires)
         return next(filter(None, reasons), None)
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        """Return a random value for each parameter that has a `draw` function."""
         sampled = {
             name: parameter.draw(chance, system)
             for name, parameter in self.parameters.items()
@@ -135,9 +144,19 @@ class Definition:
         """Raise `UsageError` if the arguments that the user omitted cannot be chosen at random."""
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
+        """Return the time that a plan reserves for `inject`: the sum of the `waits` arguments."""
         return sum(int(arguments[name]) for name in self.waits)
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injected:
+        """Apply the fault, and return an object with its details (`did`) and a `heal` method.
+
+        If this raises, the nemesis never calls `heal`. Undo a partial injection here, for example
+        with `rolled_back_on_failure`. If `heal` raises `EnvironmentFailed`, it may be called again.
+
+        Raises:
+            NoPrimary: No primary is known. The nemesis retries for a limited time, then skips.
+            Skipped: The system's state does not allow the fault. The history records the reason.
+        """
         raise NotImplementedError
 
     @classmethod

@@ -1,4 +1,20 @@
-"""Faults that kill, pause or restart processes, or cut the power of their hosts."""
+"""Faults that kill, pause or restart processes, or cut the power of their hosts.
+
+    fault          class             `inject`                              `heal`
+    kill           Kill              kills a process                       restarts it
+    restart        Restart           kills and restarts a process          -
+    pause          Pause             pauses a process                      resumes it
+    pause-lease    PauseAtLease      pauses and resumes the primary        -
+    upgrade        Upgrade           restarts processes in a new version   -
+    power          PowerLoss         cuts the power of one host            restarts its processes
+    power-all      PowerLossOfAll    cuts the power of all hosts           restarts their processes
+
+A dash means that the fault is over when `inject` returns. `definition.Definition` explains the
+class attributes of the faults.
+
+A fault that leaves a process stopped lists it in `system.down` or `system.paused`. Other faults use
+these sets to choose victims and to stay within the target's fault tolerance.
+"""
 
 from __future__ import annotations
 
@@ -94,10 +110,12 @@ class KilledProcess:
         self._died = False
 
     async def kill(self) -> None:
+        """Mark the process as down, and kill it."""
         self._system.down.add(self._node)
         await self._system.env.kill(self._node)
 
     async def heal(self) -> Effect:
+        """Restart the process if it is dead. The fault was effective if it was ever found dead."""
         system, node = self._system, self._node
         dead = await system.env.state(node) == "dead"
         # Remember the death: an earlier attempt to heal may already have restarted the process.
@@ -205,6 +223,7 @@ class Pause(Definition):
 
         async def heal() -> Effect:
             probe.stop(node)
+            # Measure the effect first, because resuming the process changes its state.
             effective = await system.env.state(node) == "paused"
             await system.env.resume(node)
             system.paused.discard(node)
@@ -219,6 +238,7 @@ class Pause(Definition):
 
 
 def _random_pause_lengths(chance: DrawContext, system: System[CanPause, Database]) -> list[int]:
+    """Return pause lengths of 0.5 to 2.5 leases, in ms, each at most `MAX_PAUSE_MS`."""
     lease_ms = system.target.features.lease_ms or 0
     low, high = lease_ms - lease_ms // 2, lease_ms + lease_ms * 3 // 2
     return [min(chance.rng.randint(low, high), MAX_PAUSE_MS) for _ in range(PAUSE_COUNT)]
@@ -267,6 +287,7 @@ class PauseAtLease(Definition):
         pauses: list[dict[str, Any]] = []
         probe = PauseProbe(system)
         for ms in arguments["pauses_ms"]:
+            # Find the primary each time, because the previous pause may have caused a failover.
             node = _running_primary(system)
             if node is None:
                 continue
@@ -430,6 +451,7 @@ class PowerLoss(Definition):
         discarded: dict[str, Any] = {}
 
         async def heal() -> Effect:
+            # Copy the list, because `_restart_all` removes each process that runs again.
             restarted, effective = list(to_restart), bool(to_restart)
             for node in restarted:
                 effective = effective and await system.env.state(node) == "dead"

@@ -4,9 +4,12 @@ The search removes faults, client operations, idle time, nodes and settings. Eac
 separate run that replays the recorded operations at their recorded times, so removing one operation
 changes no other. A trial fails if it reproduces the most severe violation of the original run.
 
-The invariant is that the current candidate always fails: a pass accepts a smaller candidate only
-after a trial has confirmed it. `steps.minimize` applies the passes in a fixed order, and does not
+The invariant is that the current candidate always fails: a step accepts a smaller candidate only
+after a trial has confirmed it. `steps.minimize` applies the steps in a fixed order, and does not
 repeat them until nothing changes, so the result is small but not always a local minimum.
+
+Once the trials have used `trials.CPU_BUDGET_S` of CPU time, every untried candidate counts as
+passing. The remaining steps then run no trials, and the result is the current candidate.
 """
 
 from __future__ import annotations
@@ -82,6 +85,8 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
     original = Candidate(_spec_without_faults(record), tuple(record.plan), None)
     trials = CandidateRunner(violation_to_keep, say, by_design=not unexpected)
     try:
+        # Prefer a candidate that lists its operations, because only then can steps remove them.
+        # If no such candidate fails, the workload generates the operations, as in the original.
         candidate = initial_operations(trials, original, ranking)
         if candidate is None and trials.fails(original):
             candidate = original
@@ -94,6 +99,7 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
         candidate = minimize(trials, candidate, shards)
     finally:
         trials.close()
+    # Trials delete their folders, so run the final candidate again to store its results.
     plan = into.path / PLAN
     spec = msgspec.structs.replace(candidate.spec, plan=str(plan))
     results = pipeline.run(spec, into, plan=candidate.plan, say=say)

@@ -5,6 +5,14 @@ The steps that make all later trials cheaper come first: they remove most operat
 Most steps use `ddmin`. For example, if a run with the faults [a, b, c, d] fails only because of c,
 `ddmin` tries no faults (passes), then [c, d] (fails, so a and b are dropped), then [d] (passes),
 and ends with [c].
+
+To add a step, write a function `(trials, candidate) -> Candidate` and call it from `minimize`:
+
+- Return a changed candidate only if `trials.fails` accepted it; otherwise return the argument.
+- Make sure that the change is a reduction. `trials.fails` does not compare sizes.
+- Try any candidate, even one that cannot run: a `HarnessError` counts as passing. Results are
+  cached, so a repeated candidate costs no further run.
+- If the step also suits `_minimize_generated`, handle `candidate.operations` being None.
 """
 
 from __future__ import annotations
@@ -53,6 +61,7 @@ def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Sha
     """
     if candidate.operations is None:
         return _minimize_generated(trials, candidate)
+    # Coarse steps, which make the later trials cheaper.
     candidate = _merge_clients(trials, candidate)
     candidate = _with_needed_faults(trials, candidate)
     candidate = _with_one_shard(trials, candidate, shards)
@@ -60,9 +69,11 @@ def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Sha
     candidate = _with_fewer_operations(trials, candidate)
     candidate = _renumber_clients(trials, candidate)
     candidate = _shorten_idle_gaps(trials, candidate)
+    # Fine steps, which try single operations, pairs of clients and single settings.
     candidate = _with_needed_operations(trials, candidate)
     candidate = _with_fewer_clients(trials, candidate)
     candidate = _with_defaults(trials, candidate)
+    # Removed operations leave new gaps, and the changes above may make more operations unneeded.
     candidate = _shorten_idle_gaps(trials, candidate)
     return _with_needed_operations(trials, candidate)
 
@@ -117,6 +128,9 @@ def initial_operations(
 
     Candidates are tried in the order of their estimated CPU cost. Returns None if the run passes
     even with all ranked operations.
+
+    For example, with 100 ranked operations, a `min_count` of 4 and a known `end_s`, the trials keep
+    the 4, 16 and 64 most relevant operations, and then all of them.
     """
     ends = [ranking.end_s] if ranking.end_s is not None else _candidate_end_times(candidate)
     size, sizes = ranking.min_count, list[int]()
@@ -162,6 +176,7 @@ def _with_fewer_operations(trials: CandidateRunner, candidate: Candidate) -> Can
         if smaller is None or len(smaller.operations or ()) >= count:
             break
         candidate, ranking = smaller, trials.rank(smaller)
+    # Try to drop a half of the operations, then a quarter of what remains, twice.
     for share in (2, 4, 4):
         if candidate.operations and ranking is not None:
             most_relevant = ranking.operations[: -max(1, len(candidate.operations) // share)]
@@ -172,6 +187,7 @@ def _with_fewer_operations(trials: CandidateRunner, candidate: Candidate) -> Can
 
 
 def _with_operations(candidate: Candidate, operations: Sequence[PlannedOperation]) -> Candidate:
+    """Return a candidate with these operations in time order, and a trimmed time limit."""
     ordered = sorted(operations, key=lambda each: each.at_s)
     return _trim_time_limit(replace(candidate, operations=tuple(ordered)))
 
@@ -199,6 +215,7 @@ def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Ca
 
     # `ddmin` removes items from the front, so put the least relevant operations there.
     least_relevant_first = ranking.operations[::-1]
+    # The ranking omits operations invoked after the violation, and `ddmin` needs a failing start.
     if not trials.fails(candidate_with(least_relevant_first)):
         least_relevant_first = candidate.operations or ()
     return candidate_with(
@@ -234,7 +251,10 @@ def _shorten_idle_gaps(trials: CandidateRunner, candidate: Candidate) -> Candida
 
 
 def _fault_gaps(candidate: Candidate) -> list[tuple[float, float]]:
-    """Return the start and the length of each gap between the starts and ends of faults."""
+    """Return the start and the length of each gap between the starts and ends of faults.
+
+    A fault from 2 s to 5 s and a last operation at 6 s give [(0, 2), (2, 3), (5, 1)].
+    """
     boundaries = {
         0.0,
         _last_event_time(candidate),
@@ -246,7 +266,8 @@ def _fault_gaps(candidate: Candidate) -> list[tuple[float, float]]:
 def _cap_gaps_between(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
     """Limit the gaps between consecutive events from `begin` to `end` to `gap` seconds.
 
-    In the returned candidate, later events happen earlier by the time that is saved.
+    In the returned candidate, later events happen earlier by the time that is saved. For example,
+    with `begin` 1, `end` 5 and `gap` 0.2, events at 1, 5 and 6 s move to 1, 1.2 and 2.2 s.
     """
     now, new_times = 0.0, {0.0: 0.0}
     for before, time in itertools.pairwise(sorted({0.0, *_event_times(candidate)})):
@@ -319,7 +340,10 @@ def _renumber_clients(trials: CandidateRunner, candidate: Candidate) -> Candidat
 
 
 def _client_numberings(clients: int, limit: int) -> Iterator[Sequence[int]]:
-    """Yield the ways to give the clients numbers below `limit`, lowest numbers first."""
+    """Yield the ways to give the clients numbers below `limit`, lowest numbers first.
+
+    Two clients and a limit of 3 give (0, 1), (1, 0), (0, 2), (1, 2), (2, 0), (2, 1).
+    """
     for highest in range(max(0, clients - 1), limit):
         for numbers in itertools.permutations(range(highest + 1), clients):
             if highest in numbers or not clients:
@@ -381,7 +405,8 @@ def _with_fewer_nodes(trials: CandidateRunner, candidate: Candidate) -> Candidat
     """Return the failing candidate with the fewest nodes.
 
     Nodes are removed from the end, so this also tries giving the lowest names to the nodes that the
-    faults mention.
+    faults mention. For example, if the faults mention only n5, each number of nodes is tried first
+    with the faults unchanged, and then with n5 renamed to n1.
     """
     names = node_names(candidate.spec.node_count)
     mentioned = [

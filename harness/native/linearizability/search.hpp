@@ -5,8 +5,7 @@
 // - the frontier: the length of the longest prefix of the completed operations, in return order,
 //   that is fully linearized;
 // - the window: a bit set, indexed by slot (see `SearchPlan`), of the operations linearized beyond
-// the
-//   frontier;
+//   the frontier;
 // - the state of the model.
 //
 // Example: a register that starts at 0. The return order is A, B, C.
@@ -22,24 +21,37 @@
 //   linearize B   0         {B}     2      A returns first, so the frontier cannot move yet
 //   linearize A   3         {}      1      the frontier passes A and B; C is legal: valid
 //
+// Start reading at `Search::search`, the main loop. The code uses these terms:
+// - completed: an operation with a return. It must be linearized. An operation of unknown outcome
+//   may be linearized at any time after its call, or never.
+// - due: the completed operation at the frontier. Only operations called before it returns can be
+//   linearized next.
+// - requires, installs: the state in which an operation is legal, and the state after it.
+// - opaque: an operation without such a pair of states, for which the search calls the model.
+// - class: the identical operations of unknown outcome. A configuration also counts how many of
+//   each class it has used.
+// - nogood: a configuration from which no linearization can be completed.
+//
 // States and transitions are interned, so a model written in Python is called once per pair of
 // state and distinct operation. Only failed configurations are cached, because no configuration
 // occurs twice on one path. After a long time without progress, the search backtracks some distance
 // and tries the candidates in a different order, keeping the cache.
 //
-// None of these pruning rules can change the verdict:
-// - A read-only operation is linearized as soon as it is legal.
+// None of these pruning rules can change the verdict. Each names the function that applies it:
+// - A read-only operation is linearized as soon as it is legal (`linearize_reads`).
 // - The search stays in a state while a completed operation still requires it and no remaining
-//   operation can restore it.
-// - Of several identical operations, only the one that returns first is tried.
+//   operation can restore it (`may_leave_state`).
+// - Of several identical operations, only the one that returns first is tried (`find_candidates`).
 // - Identical operations of unknown outcome are used in call order, and only if they change the
-//   state. A configuration that has used more of them than a failed one also fails.
+//   state (`add_unknown_candidates`). A configuration that has used more of them than a failed one
+//   also fails (`NogoodCache::contains`).
 // - If every operation names its states, an operation of unknown outcome is skipped once no
-//   remaining operation requires the state that it installs.
-// - The state that the next return requires must be current, or installable before that return.
+//   remaining operation requires the state that it installs (`add_unknown_candidates`).
+// - The state that the next return requires must be current, or installable before that return
+//   (`next_return_is_satisfiable`).
 // - If the model knows which states are reachable from which (as for an append-only list), no step
 //   may make the state that the next completed operation requires unreachable, unless another
-//   operation can lead back to it.
+//   operation can lead back to it (`makes_next_read_impossible`).
 #pragma once
 #include <bit>
 #include <functional>
@@ -144,11 +156,13 @@ class Search final : public SearchBase {
     }
     while (!frames_.empty()) {
       if (!try_next_candidate()) {
+        // Every candidate failed: cache this configuration as a nogood, and backtrack.
         nogoods_.add(window_, frontier_, state_, used_);
         frames_.pop_back();
         if (!frames_.empty()) undo_last_step();
         continue;
       }
+      // A candidate was linearized: descend, unless that leads to a known nogood.
       if (enter_configuration()) return valid_verdict();
       if (configurations_ > restart_at_) restart();
       if (configurations_ > until) return undecided_verdict("configurations");
@@ -158,6 +172,7 @@ class Search final : public SearchBase {
         if (const char* why = poll()) return undecided_verdict(why);
       }
     }
+    // The first configuration failed too. Report the return that no path got past.
     return invalid_verdict(plan_.by_return[deepest_]);
   }
 
@@ -307,6 +322,10 @@ class Search final : public SearchBase {
   }
 
   // --- the window
+  //
+  // Two bit sets recur in the loops below. `reads_ & ~window_` holds the read-only operations that
+  // are called but not yet linearized, and `open_ & ~window_ & ~reads_` holds the other such
+  // operations. Both cover only completed operations; those of unknown outcome have no slot.
 
   // Gives a slot to each operation that is called before the return at index `frontier`.
   void open_calls_before(int32_t frontier) {

@@ -15,6 +15,10 @@ Example: the log is committed up to entry 10, and each command comes from a diff
 
 This is why the tracker stores a position per key. With a plain set of keys, commit 11 would mark
 `a` clean, and GET would return a value that a failover can still lose.
+
+The tracker only computes positions; it holds no replies. `appends.py` calls `record_write` for each
+write and `commit` for each batch that the log acknowledges. `execution.py` passes each reply to the
+connection together with the position that the reply must wait for.
 """
 
 from __future__ import annotations
@@ -51,7 +55,11 @@ class LogProgress:
         self.checksum = checksum
 
     def extend_checksum(self, batch: Batch) -> None:
-        """Add a batch to the checksum without changing the position."""
+        """Add a batch to the checksum without changing the position.
+
+        A primary calls this when it sends a batch. Its position has already advanced, entry by
+        entry, as it executed the writes.
+        """
         self.checksum = running_checksum(batch, self.checksum)
 
     def advance_past(self, batch: Batch) -> None:
@@ -65,7 +73,7 @@ class Tracker:
 
     Attributes:
         committed: The last committed position.
-        waiting: The number of uncommitted entries.
+        waiting: The number of uncommitted writes, each of which is one log entry.
         dirty: For each key with uncommitted changes, the position of its last change.
         functions: The position of the last change to a function library.
     """
@@ -73,23 +81,35 @@ class Tracker:
     def __init__(self) -> None:
         self.committed = self.waiting = self.functions = 0
         self.dirty: dict[bytes, int] = {}
+        # (position, keys) of each uncommitted write, oldest first. `dirty` serves lookups by key;
+        # this queue lets `commit` find the keys to clean without scanning all of `dirty`.
         self._pending: deque[tuple[int, Collection[bytes]]] = deque()
 
     def reset(self, committed: int = 0) -> None:
-        """Forget all uncommitted changes."""
+        """Forget all uncommitted changes.
+
+        A node calls this when it rebuilds its data or becomes the primary.
+        """
         self.committed, self.waiting, self.functions = committed, 0, 0
         self.dirty.clear()
         self._pending.clear()
 
     def record_write(self, position: int, keys: Collection[bytes]) -> None:
-        """Mark the keys that the entry at `position` changes or deletes as dirty."""
+        """Mark the keys that the entry at `position` changes or deletes as dirty.
+
+        Positions must increase from call to call, because `commit` relies on their order.
+        """
         for key in keys:
             self.dirty[key] = position
         self._pending.append((position, keys))
         self.waiting += 1
 
     def wait_position(self, keys: Iterable[bytes]) -> int:
-        """Return the position that a reply revealing these keys must wait for."""
+        """Return the position that a reply revealing these keys must wait for.
+
+        This is the latest uncommitted change to any of the keys, or 0 if all are clean. With
+        `dirty` = {a: 12, b: 11}, the keys [a, b] give 12, [b, c] give 11, and [c] gives 0.
+        """
         dirty = self.dirty
         if not dirty:
             return 0
