@@ -47,7 +47,7 @@ def may_be_invisible(command: Sequence[bytes]) -> bool:
 def invisible_writes(
     history: KeyHistory, counts_records: Callable[[], bool] = lambda: False
 ) -> Iterator[tuple[AppOperation, str]]:
-    """Yield the writes that even a complete final read does not check, each with the reason.
+    """Yield the writes whose loss even reading the whole key would miss, with the reason.
 
     The model accepts consumers that it does not expect, because a blocked XREADGROUP creates a
     consumer even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer
@@ -55,7 +55,8 @@ def invisible_writes(
 
     Args:
         history: The answered operations on one key, with the commands that they executed.
-        counts_records: Returns whether the model checks the number of idempotency records.
+        counts_records: Returns whether the model checks how many message ids a stream remembers for
+            idempotent XADD, which XIDMPRECORD changes.
     """
     consumers: dict[bytes, Any] = {}  # The last reply to XINFO CONSUMERS for each group.
     has_moved = False
@@ -83,17 +84,18 @@ def unread_metadata(
     history: KeyHistory,
     visible_at: Callable[[AppOperation], int | None],
 ) -> Iterator[tuple[AppOperation, str]]:
-    """Yield the at-risk writes to a TTL or consumer group that nothing read after the fault.
+    """Yield the writes to a TTL or consumer group that a fault may have lost unnoticed.
 
-    Each write comes with the reason to report. This occurs in runs of earlier releases, whose final
-    read fetched only the values.
+    Such a loss is unnoticed if nothing read the TTL or group after the fault. This occurs in runs
+    of earlier releases, whose final read fetched only the values. Each write comes with the reason
+    to report.
 
     Args:
         model: The model of the server.
         key: A key that exists at the end of the run.
         history: The answered operations on the key, with the commands that they executed.
         visible_at: Returns the time from which a read would reveal the loss of a write, or None if
-            the write was not at risk.
+            no fault could have lost the write.
     """
     read_at = {  # For each read command, the time at which it was last invoked.
         command[0].upper(): op.pair.invoke.time

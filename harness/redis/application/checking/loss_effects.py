@@ -15,8 +15,8 @@ from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 
-# `ServerModel.differences` identifies each changed part of a key by a tag such as these, or by a
-# tuple that begins with the tag.
+# Tags with which `ServerModel.differences` says what changed in a key: its TTL, a consumer group or
+# a pending entry. A tag stands alone, or is the first item of a tuple.
 TTL_PART: Final = "deadline"
 GROUP_PART: Final = "group"
 PENDING_PART: Final = "pending"
@@ -107,7 +107,9 @@ class _KeyPart:
             self._change_occurrences(op, difference)
         elif difference[1] == self._before:
             self.writes = []
-        else:  # an undelivered write is not reported, so it must not hide the earlier writes
+        # A write whose reply never reached the application is not reported as lost, so it must not
+        # displace the earlier writes.
+        else:
             self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
 
     def _change_occurrences(self, op: AppOperation, delta: int) -> None:
@@ -158,7 +160,8 @@ class _KeyChanges:
         elif differences:
             self._last_write = op
         for name, difference in (differences or {}).items():
-            # None marks a pure reordering of a list; elements are tracked individually.
+            # The name None means that only the order of a list changed. Skip it, because each
+            # element is tracked separately.
             if name is None:
                 continue
             if name not in self._parts:
@@ -173,6 +176,7 @@ class _KeyChanges:
         return found
 
     def loss(self) -> KeyLoss:
+        """Return how the key differs with and without the lost writes."""
         differences = self._model.differences(self._first, self._current) or {}
         return KeyLoss(self._expires_at, self._initial_expires_at, _classify_change(differences))
 

@@ -66,7 +66,7 @@ def losses_by_term(
             next_primary(promotions, node, begin, revealed_at),
             key_groups(writes, describe),
         )
-        if promotion is not None:  # the faults of interest are those that led to the promotion
+        if promotion is not None:  # Report the faults that led to the new primary's promotion.
             begin, end = min(begin, promotion[0]), promotion[0]
         summaries.append(
             Term(

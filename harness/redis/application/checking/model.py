@@ -42,8 +42,8 @@ class Keyspace(Protocol):
         unknown: The keys that may hold any value.
         reasons: For each key, the last command that could not be modelled.
         written: The keys that have changed.
-        used: The undeclared keys that scripts used, with their previous contents. The caller of
-            `execute` clears this mapping.
+        used: The keys that scripts used without declaring them in KEYS, with their previous
+            contents. The caller of `execute` clears this mapping.
         has_unnamed_keys: Whether keys may exist that no operation has named.
         unbounded: Whether a script may have written any key.
     """
@@ -80,8 +80,7 @@ class Keyspace(Protocol):
         ...
 
     def counts_records(self) -> bool:
-        """Return whether the model checks the count of idempotency records in XINFO STREAM
-        replies."""
+        """Return whether the model checks how many ids a stream stores for idempotent XADD."""
         ...
 
     def maybe_expired_keys(
@@ -140,8 +139,8 @@ class Keyspace(Protocol):
 class Transfers(Protocol):
     """Tracks the values that MOVE, COPY, SWAPDB and DUMP/RESTORE transfer between databases.
 
-    While `recording` is true, executing the source operation stores the value for the destination
-    operation.
+    Such a command is modelled as one operation in the source database and one in the destination.
+    While the attribute `recording` is true, executing the first stores the value for the second.
     """
 
     recording: bool
@@ -191,7 +190,7 @@ class Transfers(Protocol):
 
 
 class Guesses(Protocol):
-    """Guessed outcomes of the writes whose effect the server chooses, such as SPOP in a script.
+    """Guessed outcomes of nondeterministic writes, such as the member that a script's SPOP took.
 
     Attributes:
         keys: The keys whose values were guessed since the last call of `vary`.
@@ -274,14 +273,18 @@ class ServerModel(Model, Protocol):
         ...
 
     def guessing(self) -> AbstractContextManager[Guesses]:
-        """Return a context manager within which new keyspaces guess the server's choices.
+        """Return a context manager in which new keyspaces guess at nondeterministic writes.
 
-        Outside this context, a write whose effect the server chooses makes its keys unknown.
+        An example is the member that SPOP removes inside a script. Outside this context, such a
+        write makes the values of its keys unknown.
         """
         ...
 
     def forget_steps(self) -> None:
-        """Clear the cached results of `step`, which become stale when transferred values change."""
+        """Clear the model's cache of state transitions.
+
+        The cache becomes stale when the values that MOVE, COPY, SWAPDB or RESTORE transfer change.
+        """
         ...
 
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
@@ -309,7 +312,7 @@ class ServerModel(Model, Protocol):
         ...
 
     def state_of(self, kept: Mapping[bytes, Any], watched: Any) -> Any:
-        """Return the immutable model state, as `step` uses it, for snapshots of keys.
+        """Combine snapshots of keys into an immutable state for the linearizability search.
 
         Args:
             kept: The snapshot of each key, from `Keyspace.copy`.
@@ -327,8 +330,9 @@ class ServerModel(Model, Protocol):
     def differences(self, before: Any, after: Any) -> Mapping[Hashable, Any] | None:
         """Return the differences between two snapshots of a key; None if its value is unknown.
 
-        Each differing part maps to a change in its element count, or to (old, new). The part None
-        stands for the order of the elements, if only the order differs.
+        The result maps each field, member, value or TTL that differs to (old, new), and each list
+        element to the change in its number of occurrences. If only the order of the elements
+        differs, the mapping has the key None.
         """
         ...
 
@@ -351,7 +355,11 @@ class ServerModel(Model, Protocol):
         ...
 
     def width(self, state: Any) -> int:
-        """Return how many alternatives a state represents, due to unobserved server choices."""
+        """Return how many possible keyspaces a model state stands for.
+
+        There are several if the replies do not show what the server did, such as whether a key
+        expired.
+        """
         ...
 
     def is_open(self, state: Any) -> bool:

@@ -34,9 +34,9 @@ def moved_writes(
 
     Args:
         model: The model of the server.
-        order: The operations on one database, in the order in which the replay executed them.
+        order: The operations on one database, in the order in which the model executed them.
         writes: The operations in `order` that are writes.
-        unchecked: The reason why a write is unchecked, by write and key.
+        unchecked: The reason why a write's loss would go unnoticed, by write and key.
         commands_of: Returns the commands that an operation and its scripts executed.
         exists: Returns whether a key may exist at the end.
         checks_value: Returns whether a read compared the whole value of a key with the model.
@@ -50,7 +50,7 @@ def moved_writes(
     moved: dict[bytes, str] = {}
     read_at: dict[bytes, int] = {}
     changed: set[bytes] = set()  # the keys that later commands write
-    # Walk backwards, so that the unchecked status spreads from each destination to its sources.
+    # Walk backwards: if a key cannot be checked, neither can the keys whose data moved into it.
     for op in reversed(order):
         if op.whole and op.known:
             # A flush erased all earlier writes, so they do not matter.

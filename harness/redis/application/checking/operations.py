@@ -92,11 +92,12 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
         # A refused command and an unanswered read have no effect, and no reply to check.
         if p.type == "fail" or (p.invoke.f == "read" and not known):
             continue
-        # The streaming check has already verified this operation.
+        # The one-pass check that ran while the recording was read has verified this operation.
         if p.done is not None and p.done.how == VERIFIED:
             continue
         group, value = p.value
-        database = str(group[0]) if type(group) in (list, tuple) else "0"  # [database, name]
+        # Outside database 0, a key group is named [database, name].
+        database = str(group[0]) if type(group) in (list, tuple) else "0"
         op = _operation_from_pair(
             p, (freeze(value[0]), frozen.freeze_reply(value[1]), *value[2:]), known, model
         )
@@ -107,7 +108,8 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
         elif args[0] == "EXEC":
             # The result of an EXEC depends on the keys that it watches.
             op.keys = op.keys.union(*(watched.get(number, ()) for number in args[1]))
-        elif op.whole:  # a flush is recorded once for each group of keys
+        # The history has a copy of each flush for every group of related keys; use only one.
+        elif op.whole:
             flush_id = database, args
             if flush_id in flushes:
                 continue

@@ -25,8 +25,8 @@ from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import NO_CONNECTION, AppOperation
 
-# For each configuration in its budget, a search may execute this many additional alternatives of a
-# state; see `_SearchModel`.
+# One search state may stand for several possible keyspaces, which costs extra work. A search may
+# process this many extra keyspaces for each configuration in its budget.
 ALTERNATIVES_PER_CONFIGURATION: Final = 5
 
 
@@ -108,7 +108,7 @@ class _PipelinePosition(NamedTuple):
 
 
 class _BudgetExceeded(Exception):
-    """The states of a search had more alternatives than its budget allows."""
+    """A linearizability search had to process more possible keyspaces than its budget allows."""
 
 
 class _SearchModel:

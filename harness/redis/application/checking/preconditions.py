@@ -22,12 +22,15 @@ def _push_precondition(args: Words, reply: Any) -> list[Precondition]:
 
 
 def _pop_rule(index: str) -> Rule:
-    """Return a rule for pops: the list element at `index` must equal the reply."""
+    """Return a function that gives a pop's precondition: the element at `index` is the reply."""
     return lambda args, reply: [(("LINDEX", args[1], index), reply)] if len(args) == 2 else []
 
 
 def _increment_rule(sign: int) -> Rule:
-    """Return a rule for counters: the stored value must be the reply minus the signed increment."""
+    """Return a function that gives the precondition of INCR, DECR and the like.
+
+    The stored value must be the reply minus the signed increment.
+    """
 
     def rule(args: Words, reply: Any) -> list[Precondition]:
         amount = int(args[2]) if args[2:] else 1
@@ -40,7 +43,9 @@ def _increment_rule(sign: int) -> Rule:
 
 
 def _membership_rule(read: str, *, if_present: int) -> Rule:
-    """Return a rule for writes of a single member or field, whose reply shows whether it existed.
+    """Return a function that gives the precondition of a write to one member or field.
+
+    The reply to such a write shows whether the member existed.
 
     Args:
         read: The command that tests whether the member exists.

@@ -21,18 +21,19 @@ from harness.redis.application.checking.replay_state import ReplayState
 
 # How many spans (batches of recent operations) successive search attempts reorder.
 SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)
-# The maximum number of spans across which `move_earlier` moves an operation.
+# `move_earlier` moves an operation back across at most this many batches of recent operations.
 MAX_MOVED_SPANS: Final = 6
 # The maximum number of operations that are re-executed to find a position for one operation.
 MAX_REEXECUTED: Final = 2_000
-# Each operation of a replay adds this many steps to the budget for searches with pipelines.
+# Searches that involve pipelines share one budget of model steps, which grows by this much for each
+# operation in the history.
 STEPS_PER_OP: Final = 20
 # When an operation is moved earlier, at most this many later commands of its pipeline move too.
 MAX_FOLLOWING_COMMANDS: Final = 32
 BUDGET: Final = Budget(configurations=2_000)
 # The smallest budget worth spending on a search that involves pipelines.
 MIN_CONFIGURATIONS: Final = 100
-# Scripts get a smaller budget because each step takes much longer.
+# The search budget for operations with scripts, which is smaller because they are slow to model.
 SCRIPT_BUDGET: Final = Budget(configurations=200)
 
 
@@ -40,8 +41,9 @@ class Reordering:
     """Re-executes the most recent operations of a replay in another order, to explain a reply.
 
     Attributes:
-        bound: The operations that were ordered without regard to the other keys of their pipelines.
-            Each is extended with those keys, which a full search must still check together.
+        bound: The operations that were ordered without regard to the other keys that their
+            pipelines use. Each is a copy whose `keys` include those keys, because the full
+            linearizability search must still check them together.
     """
 
     def __init__(self, model: ServerModel, state: ReplayState) -> None:
@@ -56,8 +58,10 @@ class Reordering:
         self._steps_left = 1_000_000 + STEPS_PER_OP * len(operations)
 
     def note_unexplained(self, op: AppOperation) -> None:
-        """Record an unexplained operation in `bound` if pipelines or other operations link it to
-        more keys."""
+        """Add an operation whose reply no order explains to `bound`, if it depends on more keys.
+
+        Pipelines and multi-key operations can link it to keys that it does not name.
+        """
         keys = self._connected_keys(
             op, self._state.merge_last_spans(len(self._state.spans)).done, pipelined=True
         )
@@ -114,8 +118,7 @@ class Reordering:
         return False
 
     def _reexecute(self, span: UndoSpan, order: Sequence[AppOperation]) -> bool:
-        """Execute the operations of a span in another order; return whether all replies are
-        correct."""
+        """Undo a batch of operations and redo them in `order`; return whether all replies fit."""
         span.restore()
         return all(try_execute(self._state.keyspace, o) for o in order)
 
@@ -133,7 +136,7 @@ class Reordering:
         return bool(linked_keys) and self._search_spans(op, pipelined=False)
 
     def _search_spans(self, op: AppOperation, *, pipelined: bool) -> bool:
-        """Search ever more of the recent spans for an order that explains the reply of `op`.
+        """Reorder ever more of the recent operations until an order explains the reply of `op`.
 
         With `pipelined`, the search also includes the keys that pipelines link to the keys of `op`.
         """
@@ -163,6 +166,7 @@ class Reordering:
         return False
 
     def _record_pipeline_dependency(self, op: AppOperation, span: UndoSpan) -> None:
+        """Note that the full search must check `op` together with its pipeline's other keys."""
         if others := self._keys_linked_by_pipelines(op, span):
             self.bound.append(replace(op, keys=op.keys | others))
 
@@ -199,7 +203,7 @@ class Reordering:
     def _reorder_keys(
         self, op: AppOperation, span: UndoSpan, keys: frozenset[bytes], others: list[AppOperation]
     ) -> bool:
-        """Search for a valid order of `op` and `others`, starting from the beginning of `span`.
+        """Search for a valid order of `op` and `others`, from the state before the batch `span`.
 
         If an order exists, it is applied to `keys` in the keyspace, and True is returned.
         """
@@ -223,7 +227,7 @@ class Reordering:
         operations, outcome = search_linearization(model, state, [*others, op], op.ret, budget)
         if pipelined:
             self._steps_left -= outcome.configurations * len(operations)
-            # After a loss every search fails, so each failure halves the budget.
+            # Once writes have been lost, every search fails, so each failure halves the budget.
             half = max(MIN_CONFIGURATIONS, self._budget.configurations // 2)
             self._budget = BUDGET if outcome.valid else Budget(configurations=half)
         if outcome.valid is not True:

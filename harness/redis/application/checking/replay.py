@@ -30,7 +30,8 @@ from harness.redis.application.checking.unnamed_keys import UnnamedKeyTracker
 # Executed operations are grouped into spans of this size. Each span begins with a savepoint, from
 # which a search can try another order.
 OPS_PER_SPAN: Final = 16
-MAX_SPANS: Final = 32  # Only this many recent spans of operations can still be reordered.
+# Only this many recent batches of executed operations can still be reordered.
+MAX_SPANS: Final = 32
 # Commands after which it is known whether a key exists.
 COMMANDS_SHOWING_EXISTENCE: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
@@ -111,7 +112,7 @@ class Replay:
 
     @property
     def bound(self) -> list[AppOperation]:
-        """The operations that need a full search, because pipelines link them to other keys."""
+        """The operations that the linearizability search must check with their pipelines' keys."""
         return self._reordering.bound
 
     @property
@@ -195,8 +196,8 @@ class Replay:
         concurrent = [op for op in last if op.ret > listing.call]
         if self._unnamed.has_scripts_in_flight or (
             last and len(concurrent) == len(last)
-            # Accept any count if unknown keys may be changing: a script is in flight, or even the
-            # operations before the retained spans may overlap the DBSIZE.
+            # Accept any count if unidentified keys may be changing: a script is in flight, or all
+            # remembered operations overlap the DBSIZE, so that older operations may overlap it too.
         ):
             return True
         if self._state.flushes or any(op.whole for op in concurrent):

@@ -103,7 +103,7 @@ class ReplayState:
             self.spans[-1].save(op.keys)
 
     def merge_last_spans(self, count: int) -> UndoSpan:
-        """Return the last `count` spans as one span."""
+        """Merge the last `count` batches of executed operations into one undoable batch."""
         spans, joined = self.spans[-count:], UndoSpan(self.keyspace)
         joined.watches, joined.broken = spans[0].watches, spans[0].broken
         for span in spans:

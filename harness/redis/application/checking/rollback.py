@@ -26,9 +26,11 @@ from harness.redis.application.checking.operations import AppOperation
 # Concurrent writes may have been executed in another order than the assumed one, so a write after a
 # rollback point may have survived. At most this many such survivors are tried.
 MAX_SURVIVORS: Final = 2
-SURVIVOR_WINDOW: Final = 16  # Survivors are sought among this many writes after a rollback point.
+# Only this many writes after a rollback point are considered as possibly surviving it.
+SURVIVOR_WINDOW: Final = 16
 MAX_CUTS_WITH_SURVIVORS: Final = 1_000
-# The model steps spent on one rollback point before falling back on a full search.
+# How many operations the quick test of one candidate rollback point may execute in the model,
+# before a full linearizability search takes over.
 MAX_STEPS_PER_CUT: Final = 40
 # The maximum number of full searches for one rollback.
 MAX_SEARCHES: Final = 20
@@ -78,13 +80,13 @@ class Rollback:
         self._states = [state]
         for op in writes:
             self._states.append(self._step(self._states[-1], op.f, op.value, op.known))
-            # The reads were omitted, so the model may lack a value that this write depends on. No
-            # rollback point is tried in that case.
+            # Only the writes are replayed here, so the model may lack a value that this write
+            # depends on and that a read revealed. No rollback point is tried in that case.
             if self._states[-1] is INCONSISTENT:
                 self._writes = ()
                 break
         self._cut_steps_left, self._searches_left, self._steps_left = 0, MAX_SEARCHES, MAX_STEPS
-        self._refuted: set[Any] = set()  # states that the later operations cannot follow
+        self._refuted: set[Any] = set()  # Rolled-back states that cannot explain the later replies.
         self._indexes = {id(op): i for i, op in enumerate(self._writes)}
         self.before = self._states[-1]
         # If keys were unknown before a flush, a rollback to that state would explain any reply.
@@ -176,7 +178,8 @@ def _candidate_rollback_points(writes: Sequence[AppOperation]) -> Iterator[_Roll
     prefixes = range(len(writes) - 1, -1, -1)
     for prefix in prefixes:
         yield _RollbackPoint(prefix)
-    first_replies: list[AppOperation] = []  # the writes after the cut that were acknowledged first
+    # Of the writes after the rollback point, those that were acknowledged first.
+    first_replies: list[AppOperation] = []
     for prefix in prefixes[:MAX_CUTS_WITH_SURVIVORS]:
         first_replies = sorted([*first_replies, writes[prefix]], key=lambda op: op.ret)
         del first_replies[MAX_SURVIVORS + 1 :]

@@ -37,7 +37,7 @@ from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.rollback import Explains, Rollback
 
 BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
-# Histories with scripts get a smaller budget, because each step takes much longer.
+# The search budget for histories with scripts, which is smaller because they are slow to model.
 SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
 # The budget for testing one hypothesis, such as a candidate rollback point.
 SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
@@ -45,22 +45,22 @@ SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
 MAX_CONFIGURATIONS: Final = 400_000
 # The search budget for determining which unanswered operations must have been executed.
 MAX_PROBED_CONFIGURATIONS: Final = 50_000
-# After a failover, an unexplained reply is searched only if its keys have at most this many
-# operations.
+# After a failover lost writes, a reply that still does not fit gets a linearizability search only
+# if its keys have at most this many operations.
 MAX_OPS_AFTER_LOSS: Final = 200
 # The maximum number of unanswered operations whose subsets are enumerated, which takes exponential
 # time.
 MAX_UNANSWERED: Final = 3
 MIN_SEGMENT_OPS: Final = 64  # The minimum number of operations that are searched together.
-# The maximum number of writes that are tried as the single dropped write.
+# To explain a reply by one acknowledged write that never took effect, try at most this many writes.
 MAX_DROPPED_CANDIDATES: Final = 64
-# In long histories, the candidates for a single lost write are limited to about this number divided
-# by the number of writes.
+# Limits the work of finding a single lost write in a long history: the number of writes tried is at
+# most about this value divided by the number of all writes.
 DROPPED_BUDGET_OPS: Final = 20_000
-# Each change of the replying node may be the failover. At most this many of the most recent changes
-# are tried.
+# A failover may have happened wherever replies begin to come from another node. At most this many
+# of the most recent such changes are tried.
 MAX_FAILOVER_CANDIDATES: Final = 4
-# How many later operations are used to test whether a key listing was correct.
+# How many later operations are used to test whether a reply to KEYS, SCAN or RANDOMKEY was correct.
 OPS_AFTER_LISTING: Final = 8
 # The maximum number of key groups that are searched for a proof that writes were lost.
 MAX_REFUTED_GROUPS: Final = 20
@@ -91,6 +91,7 @@ class SearchViolations(msgspec.Struct):
 
     @property
     def count(self) -> int:
+        """The number of violations, plus the searches that exceeded their budget."""
         return len(self.lost) + len(self.wrong) + len(self.stale) + len(self.undecided)
 
 
@@ -147,7 +148,7 @@ class Search:
     def __init__(self, model: ServerModel) -> None:
         self.found = SearchViolations()
         self._model = model
-        # invocation indices of unexplained operations
+        # The invocation indices of the operations whose replies the replay could not explain.
         self._unexplained: frozenset[int] = frozenset()
         # The searches of `_maybe_unexecuted` are charged to this separate, smaller budget, so that
         # they cannot use up the main budget and leave other searches undecided.
@@ -191,10 +192,10 @@ class Search:
         unexplained: Sequence[AppOperation],
         unknown: Collection[bytes],
     ) -> None:
-        """Check the replies that failovers leave unexplained, if their keys have few operations.
+        """Check the replies that a failover's lost writes do not explain.
 
-        A reply that seems wrong counts as undecided, because more writes may be lost than were
-        found.
+        Only keys with few operations are searched. A reply that seems wrong counts as undecided,
+        because more writes may be lost than were found.
         """
         searchable, previous_count = [], len(self.found.wrong)
         suspect_keys = {key for suspect in unexplained for key in suspect.keys}
@@ -319,9 +320,10 @@ class Search:
     def _maybe_unexecuted(
         self, unanswered: list[AppOperation], segment: list[AppOperation], state: Any
     ) -> list[AppOperation]:
-        """Return the unanswered operations that may still take effect after a segment.
+        """Return the unanswered operations that may still take effect after a part of a history.
 
-        An operation is excluded only if the segment provably has no valid order without it.
+        An operation is excluded only if that part, `segment`, provably has no valid order without
+        it.
         """
 
         def is_valid_without(*omitted: AppOperation) -> bool | None:
@@ -336,10 +338,10 @@ class Search:
 
 
 class _LatestRollback(NamedTuple):
-    """The most recent rollback in a segment, retained so that later replies can revise it.
+    """The most recent rollback of the data, retained so that later replies can revise its extent.
 
     Attributes:
-        rollback: The resumable search for the rollback point.
+        rollback: The resumable search for the state to which the data was rolled back.
         left: The operations that did not precede the rollback.
         known: The number of lost writes that had been found before the rollback.
         nodes: The old primaries.
@@ -384,7 +386,7 @@ class _SegmentChecker:
         self._latest_rollback: _LatestRollback | None = None
 
     def check(self) -> bool:
-        """Check the segment; return whether it could be decided within the budget."""
+        """Check the operations; return whether the search reached a verdict within its budget."""
         while True:
             outcome = self._search_order(self._state, self._operations, BUDGET)
             if outcome.valid is not False:
@@ -460,8 +462,8 @@ class _SegmentChecker:
         """Return the first operation whose reply no order explains; None if the budget runs out."""
         completed = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
         low = bisect_right(completed, self._explained_until, key=lambda op: op.ret)
-        # Galloping binary search. The whole segment is known to be invalid, so its last reply is an
-        # upper bound.
+        # Galloping binary search. The operations as a whole are known to have no valid order, so
+        # the last reply is an upper bound.
         high, ahead = len(completed) - 1, 1
         while low < high:
             middle = min((low + high) // 2, low + ahead - 1)
@@ -518,7 +520,7 @@ class _SegmentChecker:
         return False
 
     def _explain_by_longer_rollback(self, suspect: AppOperation) -> bool:
-        """Explain a reply by extending the most recent rollback."""
+        """Try to explain a reply by assuming that the most recent rollback lost more writes."""
         if self._latest_rollback is None:
             return False
         new = [op for op in self._operations if op.known and op.call < suspect.ret]

@@ -51,7 +51,7 @@ _UNNAMED_KEY_COMMANDS: Final = DATABASE_WIDE_COMMANDS | {
     b"RANDOMKEY",
     b"SCAN",
 }
-# Commands that make the streaming check give up if a transaction or script executes them.
+# Commands that make one-pass verification impossible if a transaction or script executes them.
 _UNNAMED_KEY_COMMANDS_IF_NESTED: Final = _UNNAMED_KEY_COMMANDS | {b"COPY", b"FUNCTION", b"SELECT"}
 # Blocking commands. MONITOR shows them when they begin to wait, but they take effect when they
 # reply.
@@ -89,7 +89,10 @@ class _Databases(dict[int, _Database]):
 
 
 class StreamingVerifier:
-    """Implements `StreamingCheck` with a server model. The databases must be empty at the start."""
+    """Verifies operations against a server model while the recording is read, in one pass.
+
+    Implements `StreamingCheck`. The databases must be empty at the start.
+    """
 
     def __init__(self, model: Any, ahead_ms: float) -> None:
         """`ahead_ms` is how far the server's wall clock is ahead of the recorder's clock."""
@@ -98,10 +101,11 @@ class StreamingVerifier:
         self._model, self._ahead_ms = model, ahead_ms
         self._databases = _Databases(model)
         self._used_together = KeyRegistry()
-        # A temporary collector, which converts one exchange at a time to an operation.
+        # Converts one command and its reply at a time to an operation, and is then replaced.
         self._scratch = OperationCollector(model)
-        # Operations that await execution, as (time, database, exchange, operation). For a fast-path
-        # command, the last item is only a flag that says whether it writes.
+        # Operations that await execution, as (time, database, command with reply, operation). For a
+        # simple command that is checked on its raw bytes, the last item is only a flag that says
+        # whether it writes.
         self._waiting: list[tuple[int, _Database, Exchange, bool | AppOperation]] = []
         self._next_batch_size = SORT_BATCH_SIZE
         self._executed_until = 0
@@ -124,7 +128,7 @@ class StreamingVerifier:
             self._enqueue(session, database, exchange, writes)
             return "write" if writes else "read"
         if name in _UNNAMED_KEY_COMMANDS:
-            # The final read's KEYS is exempt, because it is not one of the application's commands.
+            # KEYS is harmless if the harness itself sends it, to read the final state.
             self.gave_up = self.gave_up or not self.in_final_read
         if name in _UNNAMED_KEY_COMMANDS or (name in KEYLESS and name not in SCRIPT_CALLS):
             return None
@@ -155,7 +159,7 @@ class StreamingVerifier:
         *,
         watched: bool = False,
     ) -> str | None:
-        """Queue the operation that was just parsed from an exchange, or reject its keys.
+        """Queue the operation just parsed for verification, or leave its keys to the full check.
 
         Returns the kind of a queued operation, or None if the operation is left to the full check.
         """
@@ -185,7 +189,7 @@ class StreamingVerifier:
         return recorded[0].f
 
     def _drain_scratch_collector(self) -> tuple[list[RecordedOperation], set[bytes]]:
-        """Reset the temporary collector; return its operations that may have happened, and their
+        """Take the operations just parsed that may have taken effect; return them and their
         keys."""
         scratch = self._scratch
         recorded = [each for each in scratch.operations if each.type != "fail"]
@@ -194,9 +198,9 @@ class StreamingVerifier:
         return recorded, keys
 
     def _traced_keys(self, exchange: Exchange) -> set[bytes]:
-        """Return the keys that an exchange's scripts used.
+        """Return the keys that the scripts of a request used, according to MONITOR.
 
-        Gives up if the traces do not show them all.
+        Sets `gave_up`, which abandons one-pass verification, if MONITOR does not show them all.
         """
         keys: set[bytes] = set()
         self.gave_up = self.gave_up or exchange.traces is None
@@ -230,6 +234,7 @@ class StreamingVerifier:
         )
 
     def reject(self, database: int, keys: Collection[bytes]) -> None:
+        """Leave all operations on `keys` to the full check."""
         self._databases[database].rejected.update(keys)
 
     # --- executing operations
@@ -253,6 +258,7 @@ class StreamingVerifier:
         self._waiting.append((time_ns, database, exchange, operation))
 
     def is_due(self) -> bool:
+        """Return whether enough operations are queued that `execute_until` should be called."""
         return len(self._waiting) >= self._next_batch_size
 
     def execute_until(self, time_ns: int) -> None:
@@ -285,7 +291,8 @@ class StreamingVerifier:
         self._next_batch_size = 2 * len(waiting) + SORT_BATCH_SIZE
 
     def _execute_plain(self, database: _Database, exchange: Exchange) -> None:
-        """Execute a plain command that the fast path could not decide."""
+        """Execute a simple command in the full model, after checking its raw bytes was
+        undecided."""
         self._scratch.command(Session(0, "", self._scratch), exchange)
         recorded, keys = self._drain_scratch_collector()
         if len(recorded) != 1 or recorded[0].type != "ok":
@@ -314,7 +321,8 @@ class StreamingVerifier:
     def finish(self) -> bool:
         self.execute_until(1 << 62)
         self._finished = True
-        # Reject every key that was used together with a rejected key, directly or indirectly.
+        # If a key is left to the full check, so is every key that was used together with it,
+        # directly or indirectly.
         together, databases = self._used_together, self._databases
         groups = {
             together.first(number)
@@ -332,6 +340,7 @@ class StreamingVerifier:
         return needs_second_pass
 
     def written(self) -> list[tuple[int, bytes]]:
+        """Return the (database, key) pairs that the verified operations wrote."""
         return [
             (number, key)
             for number, database in self._databases.items()
@@ -341,8 +350,7 @@ class StreamingVerifier:
 
 
 def _expand_long_args(args: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
-    """Return a command's arguments with each `LongArgument` reference replaced by the full
-    value."""
+    """Return a command's arguments, with long values in place of the references to them."""
     return tuple(
         [to_history_arg(sent[w.at][w.index]) if type(w) is LongArgument else w for w in args]
     )

@@ -26,7 +26,8 @@ from harness.redis.application.checking.model import ServerModel, Transfers
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 
-# The maximum number of operations that all rounds together may replay.
+# Linked databases are replayed repeatedly until the values moved between them are stable. This
+# limits the total number of operations in those replays.
 MAX_REPLAYED_OPS: Final = 200_000
 MAX_ROUNDS: Final = 12
 Databases = dict[str, list[AppOperation]]
@@ -39,7 +40,7 @@ def carries_data(op: AppOperation) -> bool:
 
 
 def follow_transfers(databases: Databases, model: ServerModel) -> None:
-    """Give the destinations of transfers their real values, where a replay can determine them.
+    """Determine, by replay, the values that MOVE, COPY, SWAPDB and RESTORE wrote, if possible.
 
     The operations in `databases` are modified in place.
     """

@@ -55,7 +55,10 @@ def mark_unbounded_scripts(
 def _first_unbounded_script(
     operations: Sequence[AppOperation], candidates: dict[int, AppOperation], keyspace: Keyspace
 ) -> AppOperation | None:
-    """Return the first candidate that may have written any key, in the order of the replies."""
+    """Return the first of the script calls `candidates` that may have written any key.
+
+    The calls are considered in the order of their replies.
+    """
 
     def position(op: AppOperation) -> int:
         return op.ret if op.known else op.call
@@ -119,6 +122,6 @@ class UnnamedKeyTracker:
             return
         if op.whole and op.call > self._until:
             self._keyspace.has_unnamed_keys = False
-        # This script may be the operation that set the flag, so only a later flush may clear it.
+        # This script may be what set `has_unnamed_keys`, so only a later flush may clear it.
         elif runs_script:
             self._until = max(self._until, op.ret)

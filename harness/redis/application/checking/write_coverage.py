@@ -73,11 +73,13 @@ class TrackingReplay(Replay):
         self.initially_unknown = frozenset(keyspace.unknown)
         # The keys that are still unknown because they had data before the run.
         self._existing = set(keyspace.unknown)
-        # A key that receives existing data becomes unknown too, and inherits this reason.
+        # If data from before the run is copied to another key, that key becomes unknown too, and is
+        # reported with the same reason.
         keyspace.reasons.update(dict.fromkeys(keyspace.unknown, EXISTING_DATA))
         self._order: list[AppOperation] = []
 
     def _finalize(self, spans: Sequence[UndoSpan]) -> None:
+        """Append the operations that can no longer be reordered to the execution order."""
         self._order += (op for span in spans for op in span.done)
 
     def order(self) -> list[AppOperation]:
@@ -85,6 +87,7 @@ class TrackingReplay(Replay):
         return [*self._order, *(op for span in self._state.spans for op in span.done)]
 
     def _after_reply(self, op: AppOperation) -> None:
+        """Record why the value of each of an operation's keys was unknown, if it was."""
         unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._state
         if op.whole:
             self._existing &= unknown
@@ -124,13 +127,15 @@ class TrackingReplay(Replay):
         return [each for args, run in runs for each in (run[0] if run else [encoded(args)])]
 
     def _script_runs(self, op: AppOperation) -> list[tuple[Any, Any]]:
-        """Return (command, run) for each command of an operation; see `Keyspace.script_runs`."""
+        """Pair each command of an operation with the record of the script that it ran, or None.
+
+        For the records, see `Keyspace.script_runs`.
+        """
         runs, times = self._keyspace.script_runs, tuple(op.value[2:])
         return [(args, runs.get((args, times))) for args in commands_in(op.value[0])]
 
     def counts_records(self) -> bool:
-        """Return whether the model checks the count of idempotency records in XINFO STREAM
-        replies."""
+        """Return whether the model checks how many ids a stream stores for idempotent XADD."""
         return self._keyspace.counts_records()
 
     def exists(self, key: bytes) -> bool:
@@ -138,10 +143,10 @@ class TrackingReplay(Replay):
         return bool(self._keyspace.lifetime(key))
 
     def ignore_scripts_after_loss(self, operations: Iterable[AppOperation]) -> None:
-        """Stop counting scripts and reads after the first unexplained reply as unchecked.
+        """Count the scripts and reads after the first unexplained reply as checked after all.
 
-        This replay marked their keys as unknown because of a lost write, but the loss analysis did
-        check them.
+        This replay lost track of their keys' values because of a lost write, but the separate
+        search for lost writes did check them.
         """
         first = min((op.ret for op in self.unexplained), default=OPEN)
         followed = (op for op in operations if op.is_read or (op.is_scripted and op.f != "other"))
@@ -187,11 +192,13 @@ class WriteCoverage:
         self.unchecked_replies: set[str] = set()
         self._model, self._windows = model, windows
         self._last_risk = max((window.visible_at for window in windows), default=0)
-        # For each write, the time from which a read would reveal its loss; None if not at risk.
+        # For each write, the time from which a read would reveal its loss; None if no fault could
+        # have lost it.
         self._visible_at: dict[Hashable, int | None] = {}
-        # (command name, reason, keys) of each unchecked write, by the write's identity.
+        # (command name, reason, keys) of each unchecked write, by an id of the client's command.
         self._unchecked: dict[Hashable, tuple[str, str, set[bytes]]] = {}
-        # The command identity of each unchecked write, by invocation index.
+        # Maps the invocation index of each unchecked write to an id of the client's command. One
+        # command, such as FLUSHALL, may be recorded as several operations.
         self._identities: dict[int, Hashable] = {}
 
     @property
@@ -200,12 +207,14 @@ class WriteCoverage:
 
     @property
     def writes_at_risk(self) -> int:
+        """The number of acknowledged writes that a fault could have lost."""
         return sum(time is not None for time in self._visible_at.values())
 
     def unchecked(self, lost: Iterable[LostWrite] = ()) -> list[UncheckedWrites]:
-        """Return the unchecked writes in groups: groups at risk first, and then the largest groups.
+        """Return the writes whose loss would go unnoticed, grouped by command and reason.
 
-        A write that is reported in `lost` counts as checked on the keys on which it was lost.
+        Writes that a fault could have lost come first, and then the largest groups. A write that is
+        reported in `lost` counts as checked on the keys on which it was lost.
         """
         lost_keys: dict[Hashable, set[bytes]] = {}
         for each in lost:
@@ -304,11 +313,14 @@ class WriteCoverage:
         self._unchecked.setdefault(identity, first)[2].update(keys)
 
     def _loss_visible_at(self, write: AppOperation) -> int | None:
-        """Return the time in ns from which a read would reveal a write's loss; None if it is not at
-        risk."""
+        """Return the time in ns from which a read would reveal a write's loss.
+
+        Returns None if no fault could have lost the write.
+        """
         done = write.pair.done
         assert done is not None, "it was acknowledged"
-        # Data from another database is at risk whenever the writes that produced it were.
+        # A fault can lose data from another database whenever it can lose the writes that produced
+        # it.
         inherits = carries_data(write)
         times = [
             window.visible_at
@@ -321,8 +333,11 @@ class WriteCoverage:
     def _hidden_losses(
         self, writes: Iterable[AppOperation], replay: TrackingReplay
     ) -> Mapping[AppOperation, frozenset[bytes]]:
-        """Return the at-risk writes whose loss a partly interpreted script may hide, with their
-        keys."""
+        """Return the writes whose loss a script may hide, with their keys.
+
+        This concerns the writes that a fault could have lost, and the scripts that the model could
+        not interpret to their end.
+        """
         order = replay.order() if self._windows else []
         partial = set(filter(replay.is_partial, order))
         at_risk = {
@@ -341,9 +356,10 @@ class WriteCoverage:
         unread: Mapping[AppOperation, Mapping[bytes, str]],
         replay: TrackingReplay,
     ) -> Iterator[tuple[AppOperation, frozenset[bytes], str]]:
-        """Yield the at-risk writes whose data moved to an unchecked key before a read checked it.
+        """Yield the writes whose data moved to an uncheckable key before a read verified it.
 
-        Each result is (write, the key that it wrote, reason).
+        Only writes that a fault could have lost count. Each result is (write, the key that it
+        wrote, reason).
         """
         if not self._windows or not (unread or replay.unknown_at):
             return
@@ -425,7 +441,7 @@ class _CommandsByKey:
 
 
 def _has_ambiguous_error(op: AppOperation) -> bool:
-    """Return whether the application got an error that may acknowledge a script's writes."""
+    """Return whether a script's error reply may be its own result, returned after it wrote."""
     done = op.pair.done
     return not op.known and done is not None and (done.error or "").startswith(AMBIGUOUS_ERROR)
 
@@ -483,7 +499,7 @@ def _lists_all_keys(op: AppOperation) -> bool:
 
 
 def _may_only_set_ttl(op: AppOperation) -> bool:
-    """Return whether a read of the value alone could miss the loss of a write."""
+    """Return whether a write may have changed only a TTL, which reading the value would miss."""
     name = command_name(op.pair)
     return op.f != "write" or "EXPIRE" in name or name.endswith(("PERSIST", "GETEX"))
 

@@ -39,9 +39,9 @@ _TIME_COMMAND_SUFFIXES: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")
 def without_traces(scripts: Mapping[str, Any]) -> dict[str, Any]:
     """Return a recording's script sources and call records without the traces of the calls.
 
-    A trace lists the commands that a script executed in the recorded run. After a lost write, the
-    trace contradicts the data of the fault-free server even if the script's reply is the same, so
-    the loss would look like a model defect.
+    A trace lists the commands that a script executed in the recorded run, according to MONITOR.
+    After a lost write, the trace contradicts the data of the fault-free server even if the script's
+    reply is the same, so the loss would look like a model defect.
     """
     calls = {name: decoded_call(text) for name, text in scripts.items() if name.startswith("#")}
     return {**scripts, **{n: encoded_call(ScriptCall(library=c.library)) for n, c in calls.items()}}
@@ -151,7 +151,9 @@ class ReplayComparison:
         elif not self._diverged.isdisjoint(op.keys):
             if self._model.state_determined_by(op.f, replayed.value, op.keys) is None:
                 self._diverged |= op.keys
-            else:  # the write replaced its keys, so they match the recording again
+            # The write overwrote its keys, so they hold the same values as in the recorded run
+            # again.
+            else:
                 self._diverged -= op.keys
         arguments = {str(arg).upper() for each in commands_in(args) for arg in each}
         # A key that expires within the duration of the recorded operations may have expired during

@@ -1,4 +1,4 @@
-"""Selects the operations that a confirmation replay needs, and sorts them in execution order."""
+"""Selects and orders the operations that retest incorrect replies on a fault-free server."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from harness.redis.application.checking.operations import AppOperation, by_datab
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.search import SearchViolations
 
-# The maximum number of counterexamples that one confirmation replay tests.
+# The maximum number of incorrect replies that are retested on a fault-free server.
 MAX_COUNTEREXAMPLES: Final = 100
-# The maximum number of operations that one confirmation replay sends.
+# The maximum number of operations that are sent to the fault-free server.
 MAX_OPERATIONS: Final = 20_000
 
 

@@ -30,7 +30,8 @@ from harness.running.runner import Runner
 from harness.running.starting import start
 from harness.spec import Spec
 
-TIME_BUDGET_S: Final = 20.0  # The time limit for sending all operations of one confirmation replay.
+# The time limit for resending the recorded operations to the fault-free server.
+TIME_BUDGET_S: Final = 20.0
 # For each target, the target that starts a single server of the same program.
 _SINGLE_SERVER_TARGETS: Final = {
     "redis": "redis",
