@@ -1,5 +1,5 @@
-"""`harness bench`: benchmarks the reference against Redis and Valkey, as in the MemoryDB paper.
+"""`harness bench`: benchmarks the reference MemoryDB against Redis and Valkey.
 
 `servers` starts the processes, `measure` runs the load, `paper_comparison` compares the results
-with those of the paper (SIGMOD 2024), and `page` renders them.
+with those of the MemoryDB paper (SIGMOD 2024), and `page` renders them.
 """

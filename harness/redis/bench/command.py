@@ -1,4 +1,4 @@
-"""`harness bench`: benchmarks of the reference, Redis and Valkey, side by side."""
+"""`harness bench`: benchmarks of the reference MemoryDB, Redis and Valkey, side by side."""
 
 from __future__ import annotations
 

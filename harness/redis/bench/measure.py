@@ -104,7 +104,7 @@ class SnapshotLatencies(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         longest: For each 50 ms interval, its start in seconds and its maximum latency in ms.
-        fork_ms: The duration of the fork as the server reports it; None for the reference.
+        fork_ms: The duration of the fork as the server reports it; None for the reference MemoryDB.
     """
 
     server: str
@@ -221,7 +221,8 @@ def measure(plan: Plan, progress: Progress) -> Iterator[Results]:
 
 def _run_benchmark_parts(plan: Plan, progress: Progress) -> Iterator[Results]:
     results = Results(plan=plan, machine=_describe_machine())
-    # Measure the log latency first, because the later benchmarks leave the disk busy.
+    # Measure the effect of transaction log latency first, because the later benchmarks leave the
+    # disk busy.
     if REFERENCE in plan.servers:
         results.away = asyncio.run(_measure_remote_log(progress))
     with (

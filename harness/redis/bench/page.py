@@ -18,7 +18,7 @@ SMALL_PLOT_SIZE, WIDE_PLOT_SIZE = (
     (960, 230),
 )  # The (width, height) of the small and of the wide plots.
 YES_NO = {True: "yes", False: "no"}
-# The CSS class for a result that agrees or disagrees with the paper.
+# The CSS class for a result that agrees or disagrees with the MemoryDB paper.
 AGREEMENT_CSS_CLASSES = {True: "valid", False: "invalid"}
 
 

@@ -71,7 +71,8 @@ DATABASE_WIDE_COMMANDS: Final = FLUSHES | {b"SWAPDB"}
 WRITES_ALLOWED_ON_REPLICAS: Final = SCRIPTS | {b"PFCOUNT"}
 # A pseudo-key that stands for all keys of a database, as used by scripts that declare no keys.
 ANY: Final = b"(any key)"
-# A pseudo-key for traced scripts that used no key, because every operation needs a key group.
+# A pseudo-key for scripts that used no key according to MONITOR. Operations are checked by key, so
+# each needs at least one.
 NO_KEY: Final = b"(no key)"
 DEFAULT_DATABASE_COUNT: Final = 16  # The number of databases that Redis has by default.
 _WRITING_SCRIPT_CALLS: Final = frozenset(
@@ -155,7 +156,7 @@ class KeyUsage(NamedTuple):
 
 
 class QueuedCommand(NamedTuple):
-    """A command in a transaction that names keys.
+    """A command between MULTI and EXEC that names keys.
 
     Attributes:
         place: The index of the command's result in the reply to EXEC.
@@ -326,15 +327,17 @@ class OperationCollector:
     def _key_usage_from_trace(
         self, database: int, declared: Sequence[bytes], trace: Trace
     ) -> KeyUsage | None:
-        """Return how a script used keys according to its trace; None if the trace does not name
-        them all."""
+        """Return how a script used keys, from the commands that MONITOR saw it execute.
+
+        Returns None if those commands do not name all their keys.
+        """
         keys: dict[int, None] = {}
         selected, writes, f = database, False, "script"
         for args in trace:
             name = args[0].upper()
             if name == b"SELECT":
-                # In a trace, a failed SELECT looks like a successful one. So accept only the
-                # databases that exist by default.
+                # In MONITOR's output, a failed SELECT looks like a successful one. So accept only
+                # the databases that exist by default.
                 if (
                     len(args) != 2
                     or not args[1].isdigit()
@@ -348,7 +351,7 @@ class OperationCollector:
                     return None
                 writes = writes or use[0]
                 keys.update(dict.fromkeys(self._key_numbers(selected, use[1])))
-        # Every operation needs a key group, so fall back on the declared keys or a placeholder.
+        # Operations are checked by key, so each needs one: use the declared keys or a placeholder.
         if not self._keys_in_database(database, tuple(keys)):
             keys.update(dict.fromkeys(self._key_numbers(database, declared or (NO_KEY,))))
         return KeyUsage(f, tuple(keys), writes, writes, trace)
@@ -377,7 +380,8 @@ class OperationCollector:
             if name in EVAL_TO_EVALSHA:
                 name, sha = EVAL_TO_EVALSHA[name].encode(), self.scripts.learn(args[1])
             self.scripts.used.add(sha)
-            # The suffix `#n` links this call to its trace.
+            # The suffix `#n` links this call to the record of the commands that the script
+            # executed.
             if use.trace is not None:
                 sha += f"#{self.scripts.script_call(use.trace)}"
             args = (name, sha.encode(), *args[2:])
@@ -453,7 +457,8 @@ class OperationCollector:
                 # Swapping a database with itself changes nothing.
                 return False
         use = KeyUsage("write" if name in FLUSHES else "other", (), True, True)
-        # Each key group gets a copy of this operation; the number identifies the original.
+        # The history gets a copy of this operation for each group of related keys. The number shows
+        # which copies belong together.
         numbered = (
             to_history_arg(name),
             f"#{next(self._database_wide_op_numbers)}",
@@ -502,15 +507,13 @@ class OperationCollector:
                 self.operations.append(replace(operation, reply=reply))
 
     def _library_keys(self) -> tuple[int, ...]:
-        """Return the number of the pseudo-key that represents the function libraries, as a key
-        list."""
+        """Return, as a 1-tuple, the id of the pseudo-key that stands for the function libraries."""
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
     def _record_cross_database_writes(
         self, commands: Sequence[Command], operation: RecordedOperation
     ) -> None:
-        """Record an unmodelled operation on the destination of each MOVE, or COPY with DB, in
-        `commands`."""
+        """Record a write of unknown effect on the destination key of each MOVE or COPY with DB."""
         for args in commands if operation.type != "fail" else ():
             if (target := _transfer_destination(args)) is not None:
                 keys = (self.keys.number(*target),)
@@ -592,7 +595,7 @@ class OperationCollector:
     def _note_unknown_commands(
         self, operation: RecordedOperation, commands: Sequence[SentCommand]
     ) -> None:
-        """Remember the arguments of an unmodelled operation, because any of them may be a key."""
+        """Remember the arguments of commands that the model does not know: any may be a key."""
         args = {
             (each.database, w)
             for each in commands
@@ -635,12 +638,13 @@ class OperationCollector:
                     DatabaseWideOp(operation, frozenset({self.keys.names[operation.keys[0]][0]}))
                 )
             elif cross_db_commands == {FLUSHALL}:
-                # The model can still execute the script in its own database.
+                # The script's FLUSHALL has an unknown effect only on the other databases; the model
+                # can execute the script in its own database.
                 other_databases = databases - {self.keys.names[operation.keys[0]][0]}
                 self.sweeps.append(DatabaseWideOp(replace(operation, f="other"), other_databases))
 
     def _untraced_script_calls(self, operation: RecordedOperation) -> list[Sequence[Any]]:
-        """Return the script calls in an operation that may have written and that have no trace."""
+        """Return an operation's script calls that may have written, unobserved by MONITOR."""
         return [
             command
             for command in commands_in(operation.words)
@@ -650,9 +654,10 @@ class OperationCollector:
         ]
 
     def _cross_database_commands(self, operation: RecordedOperation) -> set[str | None]:
-        """Return the commands with which an operation's untraced scripts may use other databases.
+        """Return the commands with which an operation's scripts may use other databases.
 
-        The set contains None if the source of a script was not recorded.
+        This covers only the scripts that MONITOR did not observe. The set contains None if the
+        source of a script was not recorded.
         """
         cross_db_commands: set[str | None] = set()
         for command in self._untraced_script_calls(operation):
@@ -672,8 +677,9 @@ class OperationCollector:
         )
 
     def databases_with_unnamed_keys(self) -> list[int]:
-        """Return the databases in which untraced scripts or SWAPDB may have created keys whose
-        names were not recorded.
+        """Return the databases that may contain keys whose names were not recorded.
+
+        SWAPDB can create such keys, and so can scripts that MONITOR did not observe.
         """
         databases = {
             self.keys.names[operation.keys[0]][0]
@@ -684,7 +690,7 @@ class OperationCollector:
         return sorted(databases.union(*(sweep.databases or () for sweep in swaps)))
 
     def pseudo_key_numbers(self) -> set[int]:
-        """Return the numbers of the pseudo-keys: `ANY` of each database, and the libraries."""
+        """Return the ids of the pseudo-keys for "any key" and for the function libraries."""
         return {
             number
             for number, (database, name) in enumerate(self.keys.names)

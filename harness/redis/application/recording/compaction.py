@@ -118,8 +118,10 @@ class InterningDecoder:
 
 
 def _has_command(op: Op) -> bool:
-    """Return whether an operation's value has the form [key group, [arguments, reply, two
-    times]]."""
+    """Return whether a history entry holds a Redis command.
+
+    Its value then has the form [key group, [arguments, reply, request time, reply time]].
+    """
     value = op.value
     return (
         type(value) is list and len(value) == 2 and type(value[1]) is list
@@ -234,7 +236,7 @@ def _digest_long_args(command: Sequence[Any], server: Server) -> list[Any]:
 
 
 def _digest_script_trace(text: str, server: Server) -> str:
-    """Return an encoded script call with digests in place of the long values in its trace."""
+    """Return the encoded record of a script call, with its commands' long values as digests."""
     call = decoded_call(text)
     if call.trace is None or len(text) <= MAX_INLINE_VALUE_BYTES:
         return text

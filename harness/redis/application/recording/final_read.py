@@ -67,7 +67,7 @@ _UNKNOWN_COMMAND_ERRORS: Final = (b"-ERR unknown command", b"-ERR unknown subcom
 def read_all(
     server: socket.socket, node: str, keys: Mapping[int, Sequence[bytes]], number: int
 ) -> Generator[Batch, None, dict[Key, str]]:
-    """Read keys on a connection to a node, and yield the frames.
+    """Read keys on a connection to a node, and yield the traffic as frames for the recording.
 
     Args:
         server: The connection.
@@ -151,11 +151,11 @@ def _error_text(error: bytes) -> str:
 
 
 class _FinalReader:
-    """Sends the commands of the final read on one connection, and yields their frames."""
+    """Reads the final state over one connection, and yields that traffic for the recording."""
 
     def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
         self._server, self._replies, self._number = server, replies, number
-        self._recorded = 0  # number of replies yielded as frames so far
+        self._recorded = 0  # number of replies passed on to the recording so far
         self._unsupported: set[bytes] = set()
 
     def read_database(
@@ -208,7 +208,7 @@ class _FinalReader:
             yield from self._read_with_follow_ups(follow_ups, errors)
 
     def _send_pipeline(self, commands: Sequence[Command]) -> Generator[Batch, None, list[bytes]]:
-        """Send commands, yield their frames and return the raw replies.
+        """Send commands, yield the traffic as frames for the recording, and return the replies.
 
         Frames are yielded after the last reply, so the consumer's work does not lengthen the
         operations. Optional commands that the server lacks get no frames: they would count as

@@ -58,7 +58,7 @@ class KeyRegistry:
             self._parents[other_root] = root
 
     def named_groups(self) -> dict[int, Group]:
-        """Return the name of each group, indexed by the group's representative.
+        """Return a name for each group of keys that were used together, by its union-find root.
 
         A group is named after the first key that was used. Outside database 0, the name is a pair
         (database, name).

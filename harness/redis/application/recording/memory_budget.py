@@ -13,7 +13,7 @@ from harness.redis.application.recording.frames import REPLY, REQUEST, Batch
 from harness.redis.application.recording.replies import MIN_CACHED_REPLY_BYTES
 
 MAX_BYTES: Final = 6 << 30
-# The estimated memory for each command, in addition to its lines.
+# The estimated memory for each command, in addition to the cost of each of its RESP lines.
 _COMMAND_BYTES: Final = 1700
 _LINE_BYTES: Final = 50  # The estimated memory for each RESP line of a command or reply.
 
@@ -31,7 +31,7 @@ class MemoryBudget:
         self._long_reply_hashes: set[int] = set()  # The hashes of the long replies so far.
 
     def charge(self, batch: Batch) -> int:
-        """Subtract the memory that a batch needs; return how many of its frames fit."""
+        """Deduct recorded requests or replies from the budget; return how many of them fit."""
         for index, data in enumerate(batch.data):
             if batch.kind == REQUEST:
                 self._bytes_left -= _COMMAND_BYTES + _LINE_BYTES * data.count(b"\r\n")

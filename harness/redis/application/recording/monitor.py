@@ -25,7 +25,8 @@ from harness.redis.resp import Command, unpack
 
 # A marker in the stored output: the MONITOR connection broke here, so lines may be missing.
 GAP: Final = b"\r\n+gap\r\n"
-# A marker in the stored output: the server closed the connection after a complete write.
+# A marker in the stored MONITOR output: the server closed the connection, and its output ended
+# between two commands.
 CLOSED: Final = b"+closed\r\n"
 CHUNK_BYTES: Final = 1 << 15
 END_NS: Final = 1 << 62  # a time later than any MONITOR timestamp
@@ -62,6 +63,7 @@ class _ScriptCall:
 
     @property
     def continued_ns(self) -> int:
+        """The time until which no MONITOR output after this call is missing."""
         return self._gap_free_until[0]
 
 
@@ -90,8 +92,8 @@ class _MonitorOutput:
         self.read_ns = -1
         self._file, self._offset_ns = file, offset_ns
         self._partial_line = b""
-        # The time of the latest line since the last gap. It is in a list so that script calls can
-        # share it and see later updates.
+        # The time of the latest line since MONITOR output was last lost. It is in a list so that
+        # script calls can share it and see later updates.
         self._gap_free_until = [-1]
         self._script: _ScriptCall | None = None
 
@@ -141,8 +143,8 @@ class _MonitorOutput:
             time_ns = timestamp_ns if timestamp_ns > time_ns else time_ns + 1
             self._gap_free_until[0] = time_ns
             if script_command:
-                # Some server versions show FCALL after the commands that it executed, so their
-                # traces cannot be trusted.
+                # Some server versions show FCALL after the commands that it executed, so commands
+                # cannot be attributed to their scripts.
                 if self._script is None:
                     self.has_traces = False
                 else:
@@ -167,7 +169,7 @@ class _MonitorOutput:
 
 
 class MonitoredConnection:
-    """Looks up the execution times and script traces of one connection in the MONITOR output."""
+    """Finds in the MONITOR output when a connection's commands ran, and what its scripts ran."""
 
     def __init__(self, output: _MonitorOutput, port: bytes, opened_ns: int) -> None:
         self._output, self._port = output, port
@@ -197,10 +199,10 @@ class MonitoredConnection:
         return returned
 
     def traces(self, exchange: Exchange, calls: Sequence[Command]) -> list[Trace] | None:
-        """Return the commands that each script call of an exchange executed.
+        """Return the commands that each script call in a request or transaction executed.
 
-        Returns None if the trace of any call is uncertain. For an answered exchange, call this
-        after `executed_ns`.
+        Returns None if they are uncertain for any call. If the request got a reply, call this after
+        `executed_ns`.
         """
         self._output.read_past(exchange.returned)
         traces = [self._take_trace(exchange, call) for call in calls]
@@ -209,8 +211,7 @@ class MonitoredConnection:
         return [trace for trace in traces if trace is not None]
 
     def _take_trace(self, exchange: Exchange, call: Command) -> Trace | None:
-        """Consume the MONITOR lines of one script call; return its trace, or None if it is
-        uncertain."""
+        """Consume a script call's MONITOR lines; return the commands it ran, or None if unsure."""
         scripts, earliest = self._scripts, exchange.called - RESOLUTION_NS
         while scripts and unpack(scripts[0].arguments) != call:
             if scripts[0].time_ns >= earliest:

@@ -42,10 +42,11 @@ MAX_SUMMARY_ITEMS: Final = 20
 MAX_REASON_CHARS: Final = 80
 # The error of operations whose replies are discarded because the recording is incomplete.
 UNSEEN: Final = "another connection could not be followed from then on"
-MAX_LAG_NS: Final = 500_000_000  # how long the streaming check waits for a late reply
+# The longest time for which verification during reading waits for a command's reply.
+MAX_LAG_NS: Final = 500_000_000
 Calls = Counter[tuple[str, bytes]]  # Counts of commands, by (node, command name).
-# Produces the frames of the final read, given the written (database, key) pairs and a connection
-# number.
+# Reads back the written keys after the application has ended, and returns that traffic in the
+# recording's format. Takes the (database, key) pairs and a connection number.
 FinalRead = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
 
 
@@ -123,7 +124,8 @@ class _Connection:
             self._attach_script_traces(monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
-        # Successful commands are counted only for runs against existing servers.
+        # Only runs against existing servers need these counts, to detect other clients' writes.
+        # Such runs never verify while reading.
         elif reply is not None and reply[0] not in b"-!":
             self._reader.executed[self._session.node, exchange.name] += 1
         recorded = self._operations
@@ -133,8 +135,9 @@ class _Connection:
             self._undelivered.extend((exchange.number, each) for each in recorded[previous_count:])
 
     def _attach_script_traces(self, monitored: MonitoredConnection, exchange: Exchange) -> None:
-        """Attach the MONITOR traces to a script call, or to the EXEC that runs queued script
-        calls.
+        """Attach the commands that scripts executed, according to MONITOR, to their call.
+
+        For script calls in a transaction, they are attached to the EXEC.
         """
         reply = exchange.reply
         if exchange.name in SCRIPT_CALLS:
@@ -178,8 +181,7 @@ class _RecordingReader:
 
     @property
     def must_restart(self) -> bool:
-        """Whether the recording must be read again without the streaming check, which cannot verify
-        it."""
+        """Whether the recording must be read again, because one-pass verification has failed."""
         return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
 
     def read(self, path: Path, max_bytes: int) -> None:
@@ -245,7 +247,7 @@ class _RecordingReader:
             self._open.pop(batch.connection).end()
 
     def _advance_check(self, now_ns: int) -> None:
-        """Let the streaming check execute the operations that no unanswered command can precede.
+        """Verify the queued operations that no still unanswered command can have preceded.
 
         A command whose reply is more than `MAX_LAG_NS` late is not waited for.
         """
@@ -321,7 +323,8 @@ def operations(
         return read(None) if reader.must_restart else reader
 
     reader = read(check)
-    # Operations after a truncation are not checked, so a final read would be useless then.
+    # If the recording is incomplete, later operations are not checked, so reading back the written
+    # keys would be useless.
     if reader.until is None:
         _append_final_read(path, reader, last)
     reader.end()

@@ -29,19 +29,14 @@ from harness.redis.application.recording.values import (
     treats_values_as_opaque,
 )
 
-# FLUSHALL as one operation would join all keys of a recording into one group, which no search could
-# check. So each group gets its own copy of the operation. That checks slightly less: it does not
-# verify that all keys vanished at the same moment. A test suite may flush after each test, so a
-# group gets only the flushes just before, during and just after its own operations. The other
-# flushes find the group already empty.
-
 
 def groups_needing_full_values(
     keys: KeyRegistry, recorded: Collection[RecordedOperation]
 ) -> dict[int, bool]:
     """Return, for each key group with long arguments, whether a command inspects their content.
 
-    If so, digests cannot stand in for the group's long values.
+    A group consists of keys that were used together. If a command inspects the content, digests
+    cannot stand in for the group's long values.
     """
     is_inspected = {keys.first(op.keys[0]): False for op in recorded if has_long_args(op.words)}
     if is_inspected:
@@ -77,7 +72,14 @@ def group_by_keys(collected: OperationCollector) -> list[RecordedOperation]:
 def _copy_database_wide_ops(
     collected: OperationCollector, recorded: Sequence[RecordedOperation]
 ) -> Iterator[RecordedOperation]:
-    """Yield a copy of each database-wide operation for each key group that it affects."""
+    """Yield a copy of each FLUSHALL, SWAPDB or the like for each key group that it affects.
+
+    FLUSHALL as one operation would join all keys of a recording into one group, which no search
+    could check. So each group gets its own copy of the operation. That checks slightly less: it
+    does not verify that all keys vanished at the same moment. A test suite may flush after each
+    test, so a group gets only the flushes just before, during and just after its own operations.
+    The other flushes find the group already empty.
+    """
     keys = collected.keys
     members: dict[int, list[int]] = {}
     for key in range(len(keys.names)):
@@ -113,14 +115,17 @@ class _DatabaseWideOps:
         self._ends = list(accumulate((sweep.returned for sweep in self.succeeded), max))
 
     def indices_around(self, recorded: RecordedOperation) -> range:
-        """Return the indices in `succeeded` of the operations that are adjacent to or overlap
-        `recorded`."""
+        """Return the indices of the successful flushes and the like around an operation.
+
+        The indices refer to `succeeded`, and cover those just before, during and just after
+        `recorded`.
+        """
         before = bisect_left(self._ends, recorded.called) - 1
         after = bisect_right(self._calls, recorded.returned)
         return range(max(0, before), min(after + 1, len(self.succeeded)))
 
 
-# A process number modulo this value is the number of its connection.
+# A process number in the history, modulo this value, is the number of its connection.
 CONNECTIONS_MAX: Final = 1_000_000
 
 
@@ -172,7 +177,8 @@ class Operations:
 
     def _invocation(self, recorded: RecordedOperation, process: int) -> Op:
         keys = self._keys
-        # An unmodelled operation stores the keys that it may have changed in place of a reply.
+        # If the model cannot execute an operation, the history stores the keys that it may have
+        # changed in place of a reply.
         changed = None
         if recorded.f == "other":
             changed = tuple(
@@ -216,7 +222,8 @@ class Operations:
     def _is_replica_read(self, recorded: RecordedOperation) -> bool:
         """Return whether to mark an operation as a replica read, which may be stale.
 
-        A read that the streaming check verified is linearizable, so it is never marked.
+        A read that was verified while the recording was read is linearizable, so it is never
+        marked.
         """
         return recorded.by_replica and recorded.at not in self._verified
 

@@ -67,10 +67,6 @@ class ReplyConverter:
         return cached
 
 
-# The recorder takes some replies apart before the model compares them, so it must validate their
-# shapes first. A faulty server, or a proxy that mixes up the replies to a pipeline, may send any
-# shape. A wrong shape is an incorrect reply regardless of the data.
-
 MAX_QUOTED_REPLY_BYTES: Final = 60  # maximum bytes of an incorrect reply in the error message
 
 
@@ -100,6 +96,10 @@ _SHAPE_VALIDATORS: Final[Mapping[bytes, Callable[[Any], bool]]] = {
 
 def reply_shape_error(name: bytes, reply: Any, data: bytes) -> str | None:
     """Return an error message if a reply has a shape that its command never returns, else None.
+
+    The recorder takes some replies apart before the model compares them, so it must validate their
+    shapes first. A faulty server, or a proxy that mixes up the replies to a pipeline, may send any
+    shape. A wrong shape is an incorrect reply regardless of the data.
 
     Args:
         name: The command name in upper case.

@@ -86,20 +86,21 @@ class ReplyMatcher:
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
-        """`done` is called with each completed exchange, in the order of the commands."""
+        """`done` is called with each completed command and its reply, in the order of sending."""
         self.lost: str | None = None
         self.replicates = False
         self._on_exchange = done
         self._pending_commands: deque[Exchange] = deque()
         self._reply_count = 0  # number of replies and pushes received so far
-        # Enables the fast path: true while no mode is active that suppresses replies or sends
-        # messages that look like replies.
+        # Whether each reply simply belongs to the oldest pending command: no mode is active that
+        # suppresses replies or sends messages that look like replies.
         self._fast_path_enabled = True
         self._replies_off = self._skip_next_reply = self._is_monitoring = self._resp3 = False
         self._in_multi = False
         # A queued command's reply number minus this offset is its index in the reply to EXEC.
         self._exec_index_offset = 0
-        # The stateful commands in the open transaction, each with its index in the reply to EXEC.
+        # The queued commands that change the connection's state, each with its index in the reply
+        # to EXEC.
         self._queued: list[tuple[int, Exchange]] = []
         self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
         self._confirmed_channels = (
@@ -186,7 +187,8 @@ class ReplyMatcher:
         """Process a subscription confirmation, and complete its command after the last channel."""
         kind, channel, _ = decode(data)
         name, pending = kind.upper(), self._pending_commands
-        # CLIENT REPLY does not suppress confirmations, so earlier commands may have had no reply.
+        # CLIENT REPLY does not suppress subscription confirmations, so first complete the earlier
+        # commands whose replies it did suppress.
         if any(each.name == name for each in pending):
             while pending[0].name != name and self._is_reply_suppressed(pending[0], data):
                 self._finish_without_reply()
@@ -300,7 +302,7 @@ class ReplyMatcher:
     # --- state
 
     def _apply_state_change(self, exchange: Exchange) -> None:
-        """Update the connection's state after a stateful command has succeeded."""
+        """Update the connection's state after a command such as MULTI or HELLO has succeeded."""
         name, args = exchange.name, exchange.words
         if name == b"MULTI":
             self._in_multi, self._exec_index_offset, self._queued = True, self._reply_count, []
@@ -320,7 +322,7 @@ class ReplyMatcher:
             self._replies_off = mode == b"OFF" or (self._replies_off and mode != b"ON")
 
     def _queue_stateful_command(self, exchange: Exchange) -> None:
-        """Remember a stateful command in a transaction, so that it is applied at EXEC.
+        """Remember a queued command that changes the connection's state, to apply it at EXEC.
 
         A command that does not produce exactly one reply makes the reply to EXEC malformed, so the
         connection cannot be tracked any further.
@@ -334,7 +336,7 @@ class ReplyMatcher:
         self._queued.append((self._reply_count - self._exec_index_offset, exchange))
 
     def _on_exec_reply(self, data: bytes) -> None:
-        """End the transaction, and apply the stateful commands that succeeded in it."""
+        """End the transaction, and apply its successful changes of the connection's state."""
         queued, self._queued = self._queued if self._in_multi else [], []
         self._in_multi = False
         results = decode(data) if queued else None

@@ -51,8 +51,8 @@ class PrimaryTerms:
             end = next(later_changes, float("inf")) - FAILOVER_MARGIN_NS
             if node is not None:
                 times = written.get(node, ())
-                # A node that accepted a write was a primary at that time, which extends the term at
-                # either end.
+                # A node that accepted a write was a primary at that time, so such writes extend its
+                # interval as primary at either end.
                 first, last = (
                     bisect_left(times, begin - FAILOVER_MARGIN_NS),
                     bisect_right(times, end),

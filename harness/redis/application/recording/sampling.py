@@ -1,8 +1,9 @@
-"""Selects the operations to store: a sample of those that the streaming check verified, and all
-others.
+"""Selects which operations of a large recording the history stores.
 
-The sample is used for the report's timeline and for measuring latency and availability. It is
-uniform, but also includes the operations at the start and end of each interruption.
+Of the operations that were already verified while the recording was read, only a sample is stored.
+All others are stored for the full check. The sample is used for the report's timeline and for
+measuring latency and availability. It is uniform, but also includes the operations at the start and
+end of each interruption.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.sessions import SentCommand, Session, Watch
 
 SAMPLE_SIZE: Final = 2_000
-# The sample includes operations that take this long or follow a gap this long, so that outages
-# remain visible.
+# A verified operation is still stored if it takes this long or follows a pause this long, so that
+# outages remain visible in the history.
 SLOW_NS: Final = 100_000_000
 
 
@@ -54,7 +55,7 @@ class StreamingCheck(Protocol):
     ) -> str | None: ...
 
     def reject(self, database: int, keys: Collection[bytes]) -> None:
-        """Leave all operations on `keys` to the full check."""
+        """Stop verifying `keys` here, so that the full check gets all their operations later."""
         ...
 
     def is_due(self) -> bool:
@@ -79,10 +80,12 @@ class StreamingCheck(Protocol):
 
 
 class Sampler:
-    """A session `Listener` that forwards operations to a collector, but omits most verified ones.
+    """Passes recorded operations on to the history, but only a sample of the verified ones.
+
+    Implements the `Listener` of a session.
 
     Attributes:
-        check: The streaming check that verifies the operations.
+        check: Verifies the operations while the recording is read.
         sampled: The file offsets of the verified operations that were forwarded.
     """
 
@@ -99,7 +102,7 @@ class Sampler:
         self._sampled_counts: Counter[str] = Counter()
         self._ops_until_next_sample = 0
         self._last_sampled_ns = 0
-        # The connections with a sampled write since their last error.
+        # The connections that have had a write stored in the history since their last error.
         self._writing_connections: set[int] = set()
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
@@ -120,9 +123,9 @@ class Sampler:
             self._collected.transaction(session, exchange, commands, watches)
 
     def _should_keep(self, kind: str | None, session: Session, exchange: Exchange) -> bool:
-        """Return whether to store an operation.
+        """Return whether to store an operation in the history.
 
-        `kind` is None if the streaming check did not verify it.
+        `kind` is None if the operation was not verified while it was read.
         """
         if kind is None:
             if exchange.reply is None or exchange.reply[0] in b"-!":

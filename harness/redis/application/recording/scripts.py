@@ -133,7 +133,8 @@ class ScriptRegistry:
         self.used: set[str] = set()
         self.loads: list[LibraryLoad] = []
         self._calls: list[ScriptCall] = []
-        self._numbers: dict[tuple[tuple[bytes, ...], ...], int] = {}  # call numbers, by trace
+        # Maps the commands that a script call executed to the number of the call's record.
+        self._numbers: dict[tuple[tuple[bytes, ...], ...], int] = {}
         self._function_calls: list[tuple[ScriptCall, bytes, InFlightPeriod]] = []
         self._texts: dict[str, str] = {}
         self._shas: dict[bytes, str] = {}
@@ -152,9 +153,9 @@ class ScriptRegistry:
         return sha
 
     def script_call(self, trace: Trace) -> int:
-        """Register a traced script call and return its call number.
+        """Register the commands that a script call executed; return the number of that record.
 
-        Calls with equal traces share one.
+        Calls that executed the same commands share one record.
         """
         number = self._numbers.setdefault(tuple(trace), len(self._calls))
         if number == len(self._calls):
@@ -177,6 +178,7 @@ class ScriptRegistry:
         self._function_calls.clear()
 
     def is_traced(self, command: Sequence[Any]) -> bool:
+        """Return whether the commands that a script call executed are known from MONITOR."""
         number = call_number(command)
         return number is not None and self._calls[number].trace is not None
 
@@ -195,10 +197,10 @@ class ScriptRegistry:
         return [self._texts[sha].encode() for sha in shas if sha in self._texts]
 
     def cross_database_commands(self, command: Sequence[Any]) -> frozenset[str] | None:
-        """Return the commands with which an untraced script call may access other databases.
+        """Return the commands with which a script call may access other databases.
 
-        The result is an estimate from the quoted words in the source. It is None if the source was
-        not recorded.
+        This is for calls that MONITOR did not observe. The result is an estimate from the quoted
+        words in the source. It is None if the source was not recorded.
         """
         number = call_number(command)
         sha = command[1] if number is None else self._calls[number].library
@@ -212,7 +214,8 @@ class ScriptRegistry:
             )
         words, computes_command_names = self._source_analysis[sha]
         if computes_command_names:
-            # The script may take a command name from its arguments, so those count as words too.
+            # The script may take a command name from its arguments, so treat each as a possible
+            # name.
             words |= _lowercase_set(word for word in command[2:] if type(word) is str)
         return words & _CROSS_DATABASE_COMMANDS | (
             _COPY_WITH_DB_WORDS if words >= _COPY_WITH_DB_WORDS else frozenset()

@@ -1,4 +1,4 @@
-"""The interface that recording needs from a server model, such as the model `application`."""
+"""The interface through which recording asks a model of the server about commands."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ class Watch(NamedTuple):
 
 
 class Listener(Protocol):
-    """Receives the commands and transactions of a session."""
+    """Receives the commands and complete transactions of a recorded connection."""
 
     def command(self, session: Session, exchange: Exchange, /) -> None: ...
 

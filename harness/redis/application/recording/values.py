@@ -108,13 +108,13 @@ class LongValueResolver:
         self._always_full_values = whole
 
     def resolve_args(self, words: tuple[Any, ...], group: int, *, changed: bool) -> tuple[Any, ...]:
-        """Return the arguments of an operation on a key group, with long arguments resolved.
+        """Return an operation's arguments, with each long one as its digest or its full value.
 
         Args:
             words: The command, which may contain `LongArgument` references.
-            group: The representative key number of the operation's key group.
-            changed: Whether the operation is unmodelled, so that the history stores only the keys
-                that it may have changed. Digests are then sufficient.
+            group: Identifies the group of keys that were used together with the operation's keys.
+            changed: Whether the model cannot execute the operation, so that the history stores only
+                the keys that it may have changed. Digests are then sufficient.
         """
         needs_full_values = self._needs_full_values.get(group)
         if needs_full_values is None:

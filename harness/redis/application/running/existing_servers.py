@@ -84,8 +84,7 @@ class ForeignActivityTracker:
         return seen
 
     def _foreign_redirection(self) -> str | None:
-        """Return the first redirection address that the proxy did not rewrite to a recorded
-        address."""
+        """Return the first address in a MOVED or ASK reply that bypasses the recording proxy."""
         env = self._run.env
         assert isinstance(env, ServesApplications)
         public = {"{}:{}".format(*env.public_address(node)) for node in env.nodes}
@@ -100,7 +99,7 @@ class ForeignActivityTracker:
 async def track_foreign_activity(
     run: RunContext, env: ServesApplications
 ) -> ForeignActivityTracker | None:
-    """List the existing keys and start the bypass probe, before the application runs.
+    """List the existing keys and start detecting unrecorded writes, before the application runs.
 
     Returns None if the run started the servers itself: they are empty and have no other clients.
     """

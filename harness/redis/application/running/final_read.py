@@ -28,9 +28,10 @@ RETRY_DELAY_S: Final = 1.0
 
 
 def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
-    """Read back the written keys and yield the frames. Connections are numbered from `number`.
+    """Read back the written keys, and yield that traffic as frames for the recording.
 
-    A key that cannot be read may have been lost, so it makes the verdict unknown.
+    Connections are numbered from `number`. A key that cannot be read may have been lost, so it
+    makes the verdict unknown.
     """
     run.note(FinalBegan())
     numbers = itertools.count(number)
@@ -52,7 +53,7 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
 def _read_keys_once(
     run: RunContext, keys_to_read: Sequence[Key], numbers: Iterator[int]
 ) -> Generator[Batch, None, dict[Key, str]]:
-    """Read keys once and yield the frames; return the unread keys, each with the reason."""
+    """Try once to read keys, yielding the traffic; return the unread keys, each with the reason."""
     credentials = credentials_of(run.target)
     by_node, unread = _group_keys_by_primary(run, keys_to_read)
     for node, keys in by_node.items():

@@ -1,7 +1,7 @@
 """Collects the MONITOR output of the nodes while an application runs, see `recording.monitor`.
 
-The observer uses the control addresses, so network faults do not affect it. Unlike a reader of the
-replication stream, it does not count as a replica for WAIT or min-replicas-to-write.
+The observer connects to the nodes' admin addresses, which network faults do not affect. Unlike a
+reader of the replication stream, it does not count as a replica for WAIT or min-replicas-to-write.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ class _NodeObserver(threading.Thread):
     def _copy_monitor_output(self, server: socket.socket) -> None:
         """Send MONITOR, and copy its output until the connection ends or the observer is
         stopped."""
-        # Commands may have run while no connection was open, so each connection begins with a gap.
+        # Commands may have run while no connection was open, so mark that output may be missing
+        # here.
         self._write(GAP)
         server.sendall(pack([self._command.encode()]))
         # The server refused MONITOR, for example because of an ACL.
@@ -111,8 +112,8 @@ def _receive(server: socket.socket) -> bytes:
 def _ends_between_commands(tail: bytes) -> bool:
     """Return whether the last output of a closed connection ends between two commands.
 
-    If it does, the last script's trace is complete. A -BUSY reply rules that out, because the
-    server sends it in the middle of a script.
+    If it does, the output shows all commands of the last script. A -BUSY reply rules that out,
+    because the server sends it in the middle of a script.
     """
     return (
         len(tail) < MAX_COMPLETE_FLUSH_BYTES

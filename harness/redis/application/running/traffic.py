@@ -50,10 +50,11 @@ POLL_S: Final = 0.05  # The interval between two polls of the primaries.
 # The number of TIME commands for measuring the clock offset. The fastest reply has the smallest
 # error, and is used.
 CLOCK_SAMPLES: Final = 5
-# The wait between healing and the final read. After this time, reads at a new primary certainly
-# count as primary reads; see `recording.roles`.
+# The wait between healing the faults and reading back the keys. After this time, a read at a new
+# primary is no longer excused as a possibly stale replica read; see `recording.roles`.
 SETTLE_S: Final = 1.2
-# Smaller recordings skip the streaming check, and keep every operation in the history.
+# Recordings with at least this many commands are verified in one pass while they are read. Smaller
+# recordings keep every operation in the history.
 MIN_STREAMED_COMMANDS: Final = 20_000
 # The number of allocations between garbage collections while a recording is read.
 GC_THRESHOLD: Final = 100_000
@@ -97,7 +98,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
 
 
 async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
-    """Poll for changes of the primaries, and route the application's fixed address to the primary.
+    """Poll for changes of the primaries, and point the application's proxy port at the primary.
 
     In other workloads the history recorder checks the primaries on each write, but an application's
     writes are processed only after the run.
@@ -214,9 +215,10 @@ def _reduce_gc_frequency() -> Iterator[None]:
 
 
 def _may_sample(spec: Spec) -> bool:
-    """Return whether the history may omit most operations that the streaming check verified.
+    """Return whether the history may omit most operations that were verified while reading.
 
-    Bounds on latency and outages, and the comparison with a driver's calls, need every operation.
+    Bounds on latency and outages, and the comparison with a client library's calls, need every
+    operation.
     """
     bounds = spec.max_p99_s, spec.max_unavailable_s, spec.max_recovery_s, spec.driver
     return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
@@ -258,7 +260,7 @@ def widen_by_clock_jump(ops: Iterable[Op], moved_ms: int) -> Iterator[Op]:
 
 
 def _register_keys(run: RunContext, ops: Iterable[Op]) -> Iterator[Op]:
-    """Yield operations, and register their keys for the queries at the end of the run."""
+    """Yield operations, and note their keys in the run, which queries those keys at its end."""
     for op in ops:
         if op.type == "invoke":
             run.keys_of(op)
