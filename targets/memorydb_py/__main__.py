@@ -56,7 +56,10 @@ def resource_usage() -> ResourceUsage:
 
 
 class ServerProcessHost(RealHost):
-    """The real host, with optional TLS. Exits with a one-line message if it cannot listen."""
+    """A server's access to the real network, disk and clocks, with optional TLS.
+
+    Exits with a one-line message if it cannot listen.
+    """
 
     tls: ssl.SSLContext | None = None
 
@@ -88,7 +91,7 @@ def ensure_directory(option: str, folder: Path, *, writes: bool) -> None:
 
 
 def main(parts: Parts | None = None) -> None:
-    """Run a process, with components created by `parts`."""
+    """Run one server process. `parts` is the factory for its engine, log and node."""
     given = parse_arguments()
     parts = parts or Parts()
     parts.secret = given.secret.encode(errors="surrogateescape")
@@ -143,7 +146,10 @@ async def run_node(
 
 
 def run(main: Coroutine[Any, Any, None], dials: tuple[int, int] | None) -> None:
-    """Run a server like `run_real`, without asyncio's traceback when a task exits the process."""
+    """Run a server's main coroutine on this machine, as `run_real` does.
+
+    Suppresses asyncio's traceback when a task exits the process.
+    """
 
     def handle_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if not isinstance(context.get("exception"), SystemExit):

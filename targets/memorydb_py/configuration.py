@@ -1,4 +1,4 @@
-"""The `--option` values of the reference: node settings, snapshots and shards."""
+"""The `--option` values of the reference MemoryDB: settings, snapshots and shards."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ class Configuration(NamedTuple):
 def parse_configuration(
     options: TargetOptions, *, nodes: int, snapshots: int = DEFAULT_SNAPSHOT_INTERVAL_ENTRIES
 ) -> Configuration:
-    """Parse the options; `snapshots` is the default interval. Raises `UsageError`."""
+    """Parse the options; raise `UsageError` if one is invalid.
+
+    `snapshots` is the default number of log entries between snapshots.
+    """
     given = dict(options.options)
     if "requirepass" in given:
         raise UsageError(

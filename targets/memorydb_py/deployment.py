@@ -138,8 +138,8 @@ class ProcessSpecs:
     def _az_spec(self, name: str) -> ProcessSpec:
         """Return how to start an AZ. Only its first start passes `--create`.
 
-        A wiped AZ that restarted as an original member would vote without the entries that it had
-        acknowledged, and those entries could be lost.
+        An AZ that lost its disk and restarted with `--create` would vote without the entries that
+        it had acknowledged, and those entries could be lost.
         """
         create, logs = name not in self._started_azs, list(self._logs)
         self._started_azs.setdefault(name)
@@ -166,7 +166,8 @@ class ProcessSpecs:
         context = NodeContext(
             nodes=nodes, shard=shard.name, slots=slots,
             objects=None if objects is None else ShardObjectStore(objects, shard.name),
-            # The harness must find deliberate bugs from outside, so the server's own check is off.
+            # The harness must find deliberate bugs from outside, so with such a bug the server does
+            # not check its own replies for uncommitted data.
             checks_replies=self._env.simulated and not self._module_and_bug[1],
         )  # fmt: skip
 

@@ -1,8 +1,8 @@
 """The entries of a shard's log, and the checks that run while they are replayed.
 
-An entry with effects is a list of commands, each a list of bytes, which are applied together. The
-other entries record leadership changes and slot migrations; in the log they are lists that begin
-with a number.
+A data entry is a list of replicated write commands ("effects"), each a list of bytes, which are
+applied together. The other entries record leadership changes and slot migrations; in the log they
+are lists that begin with a number.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ class Release(NamedTuple):
     """A lease release: the primary has stopped serving.
 
     Attributes:
-        successor: The node that may campaign without waiting for its backoff, or None.
+        successor: The node that may campaign at once, without waiting for the lease to expire, or
+            None.
     """
 
     successor: str | None
@@ -105,7 +106,7 @@ class Import(NamedTuple):
 class Received(NamedTuple):
     """Target shard: keys and writes received from the source's log, up to position `upto`.
 
-    `parts` is the result of `encode_parts`.
+    `parts` holds those keys and writes, encoded by `encode_parts`.
     """
 
     move: str
@@ -126,8 +127,8 @@ class Drop(NamedTuple):
 
 
 Effects = Sequence[Sequence[bytes]]
-# A piece of migrated data: (whether the effects recreate copied keys, the effects). Effects that do
-# not recreate keys are forwarded writes.
+# A piece of migrated data: (whether the commands recreate copied keys, the commands). Commands that
+# do not recreate keys are clients' writes, forwarded from the source shard.
 MigratedPart = tuple[bool, Effects]
 LeadershipEntry = Leader | Renew | Release
 MigrationEntry = Export | Copied | Commit | Abort | Closed | Import | Received | Own | Drop
@@ -148,17 +149,21 @@ class UndecodableBatch(Exception):
 
 
 def encode(entries: Sequence[Sequence[Any]]) -> bytes:
-    """Encode a batch. Each entry is a list of effects or the result of `control_fields`."""
+    """Encode a batch of log entries.
+
+    Each entry is a list of write commands, or a leadership or migration entry as `control_fields`
+    returns it.
+    """
     return _encoder.encode(entries)
 
 
 def control_fields(entry: ControlEntry) -> list[Any]:
-    """Return the log representation of a control entry: its type number, then its fields."""
+    """Return a leadership or migration entry as a list: type number, then fields."""
     return [_CONTROL_TYPES.index(type(entry)), *entry]
 
 
 def encode_control(entry: ControlEntry) -> bytes:
-    """Encode a batch that consists of one control entry."""
+    """Encode a batch that consists of one leadership or migration entry."""
     return _encoder.encode([control_fields(entry)])
 
 

@@ -1,7 +1,7 @@
 """Administrative operations: restarts, upgrades, planned failover, migration and membership.
 
-Each operation sends a command over the control path. The log decides the outcome, so the operation
-then polls the nodes until they show the result.
+Each operation sends a command over the harness's admin connections, which bypass network faults.
+The log decides the outcome, so the operation then polls the nodes until they show the result.
 """
 
 from __future__ import annotations

@@ -105,7 +105,8 @@ class MemoryDB(OperatorCommands):
             )
         options = _with_password_if_remote(options, env)
         super().__init__(env, options)
-        self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
+        # None if attached to running processes
+        self.starter = env if isinstance(env, CanStart) else None
         self.parts = copy.copy(self.parts)  # a copy per run, because it holds the run's secret
         self._active_bug = ActiveBug(BUGS, options.bug, simulated=env.simulated)
         self.control = ControlPath(env, options.credentials, keep=True)
@@ -279,7 +280,8 @@ class MemoryDB(OperatorCommands):
     # --- the logs
 
     async def readmitted(self, process: str) -> bool:
-        # Readmission needs both other AZs, so they must have every log.
+        # An AZ that lost its disk needs both other AZs to become a voter again, so they must have
+        # every shard's log.
         await self.new_logs.retry_pending()
         return await self.auditor.is_voter_in_all(process, self.shards.by_name)
 

@@ -1,8 +1,8 @@
 """The harness's view of the topology: the shards, their primaries, and slot ownership.
 
 The log decides which node is the primary; this module polls the nodes to find out. A deposed
-primary may still claim the role for a while. The node whose claim started last is taken as the
-primary, because the other node's lease has expired by then.
+primary may still claim the role for a while. The node that most recently began to report itself as
+primary is taken as the primary, because the other node's lease has expired by then.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class ShardRoles:
         self.primary: str | None = None
         self.answers = False
         self._stale_primary: str | None = None
-        self._claims: list[str] = []  # nodes that claim to be the primary, in order of their claims
+        self._claims: list[str] = []  # nodes that report the primary role, earliest first
         self._cached_shard = Shard(name=shard, slots=slots, nodes=list(nodes), primary=None)
 
     def update_from_replies(self, roles: Mapping[str, list[Any] | None]) -> None:

@@ -107,7 +107,7 @@ class ScriptInterpretation(Call):
         unordered: The command whose reply the script returns, if the server chooses its order.
         informed: The script has read stored data, so a difference from the recording indicates
             different data.
-        diverged: The script has issued a command that the trace does not have at that position.
+        diverged: The script has issued a different command than MONITOR showed at that position.
         executed: The commands that were executed.
     """
 
@@ -206,7 +206,10 @@ class ScriptInterpretation(Call):
         self._stop("an error in a script")
 
     def _on_refusal(self, command: Command, site: CallSite) -> Error | None:
-        """Return the result of a command that the model lacks, or that the server may refuse."""
+        """Stop at a command that the model lacks, or that the server may refuse.
+
+        The return value is what the script receives as the command's result.
+        """
         self._stop(f"{command[0].decode('latin-1').upper()} in a script")
         return _STOPPED
 
@@ -252,6 +255,7 @@ class ScriptInterpretation(Call):
         return _PCALL_AROUND_COMMANDS.search(self._program.text) is not None
 
     def _is_next_in_trace(self, command: Command) -> bool:
+        """Return whether a command is the next that MONITOR showed for this script call."""
         position = len(self.executed)
         return _matches_traced_command(
             command, (self._trace or ())[position : position + 1], _are_formats_of_same_number
@@ -318,8 +322,11 @@ def command_keys_or_none(
 def writable_keys(
     source: ScriptAnalysis, first_site: int, table: Table, declared: Sequence[bytes]
 ) -> set[bytes] | None:
-    """Return the keys that a script may write from a call site onwards; None if it may write
-    any."""
+    """Return the keys that a script may write from one `redis.call` onwards.
+
+    `first_site` is the number of that call in the source. Returns None if the script may write any
+    key.
+    """
     found: set[bytes] = set()
     for site in source.sites[first_site:]:
         for argument in _keys_written_at_site(site, table):
@@ -341,7 +348,7 @@ def _resolve_argument(argument: Argument, declared: Sequence[bytes]) -> bytes | 
 
 
 def _keys_written_at_site(site: CallSite, table: Table) -> Iterator[Any]:
-    """Yield the arguments of a site that are keys it may write, and None for unknown keys."""
+    """Yield the keys that one `redis.call` in a script may write; None for unknown keys."""
     name = site.arguments[0]
     entry = table.get(name.upper()) if isinstance(name, bytes) else None
     if entry is not None and not entry.write and not entry.container:
@@ -382,9 +389,10 @@ def _shared_interpreter() -> Interpreter:
 
 @lru_cache(1000)
 def _compile_with_site_markers(program: Program, version: Version) -> Script | None:
-    """Compile a program with marked call sites.
+    """Compile a script so that each command carries the number of its `redis.call`.
 
-    Returns None if it does not compile, or if its commands may depend on more than the stored data.
+    Returns None if the script does not compile, or if its commands may depend on more than the
+    stored data.
     """
     interpreter, source = _shared_interpreter(), analyse_script(program.text)
     if b"_VERSION" in program.text:  # the model does not know the patch level
@@ -413,7 +421,7 @@ def _keeps_state(interpreter: Interpreter, body: Any, source: ScriptAnalysis) ->
 
 
 def _split_site_marker(command: Command) -> tuple[int | None, Command]:
-    """Return the number of the site that has issued a command, and the command itself."""
+    """Return the number of the `redis.call` that issued a command, and the plain command."""
     parts = command[0].split(SITE_MARK, 2)
     if len(parts) < 3 or parts[0] or not parts[1].isdigit():
         return None, command

@@ -1,10 +1,11 @@
-"""Reproduces a traced script with possible values for the results that the server chooses.
+"""Reruns a recorded script, guessing the results that the server chooses freely.
 
 The interpretation of a script stops at the first result that the data does not determine, because a
 wrong guess would be a false positive. Here the script continues with a value that a correct server
 could have returned: a time during the call, some order of a set, the engine's reply to any command.
-If the script then issues exactly the traced commands and returns the recorded reply, the model's
-data explains everything that it did. A failure proves nothing, and the model's keys do not change.
+If the script then issues exactly the commands that MONITOR showed and returns the recorded reply,
+the model's data explains everything that it did. A failure proves nothing, and the model's keys do
+not change.
 """
 
 from __future__ import annotations
@@ -41,12 +42,12 @@ def can_reproduce_script(
     *,
     known: bool,
 ) -> bool:
-    """Return whether a script can issue the commands of its trace and return its recorded reply.
+    """Return whether a rerun of a script can issue the recorded commands and reply.
 
     Args:
         scratch: Returns a new copy of the keys before the script.
         program: The script.
-        trace: The commands that it executed.
+        trace: The commands that it executed, as MONITOR showed them.
         value: The call, its reply, and the Unix times in ms of the request and the reply.
         known: Whether the reply was recorded.
     """
@@ -85,7 +86,9 @@ def _candidate_times_us(text: str, interval_us: range) -> Iterator[int]:
 
 
 class _ScriptReproduction(ScriptInterpretation):
-    """An interpretation that stops only where the model knows no possible result.
+    """A rerun of a script that uses possible values for nondeterministic results.
+
+    It stops only where the model knows no possible result.
 
     Attributes:
         time_us: The Unix time that TIME returns.
@@ -95,7 +98,7 @@ class _ScriptReproduction(ScriptInterpretation):
     has_read_time = False
 
     def _on_unspecified(self, what: str) -> None:
-        """Continue with the choice of this implementation of Lua."""
+        """Continue where Lua's result is unspecified, using this interpreter's result."""
 
     def _on_error(self, error: Error) -> None:
         self.reply = error
@@ -133,8 +136,9 @@ class _ScriptReproduction(ScriptInterpretation):
         keyspace.apply(command, self._times)
         if keyspace.guessed:
             reply = keyspace.guessed[-1]
-        # A result that implies an effect, such as that of SPOP, is usable only if the model has
-        # applied the same effect, against which later commands are checked.
+        # The result of a write such as SPOP says what it changed. The script may use that result
+        # only if the model has made the same change, because later commands are checked against the
+        # model.
         if entry.write and not keyspace.unknown.isdisjoint(keys):
             is_possible = False
         if name in _STORING and reply == "OK" and keyspace.unknown.isdisjoint(keys):

@@ -83,7 +83,7 @@ def _predict_results(
 
     Args:
         scratch: A copy of the keys before the script. The commands change it.
-        commands: The script's trace.
+        commands: The commands that the script executed, as MONITOR showed them.
         text: The script's source, which shows the results that it does not use; None if it was not
             recorded.
         time_ms: When the script was called.

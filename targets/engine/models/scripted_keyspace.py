@@ -2,8 +2,9 @@
 
 A script is interpreted for as long as the model determines the results that it reads (see
 `script_interpretation`). This detects a stale read or a lost write: the script then issues a
-command that differs from its trace, or returns a different reply. The rest of the script is taken
-from its trace. Without a trace, every key that the rest can write becomes unknown.
+command that differs from its trace (the commands that MONITOR showed), or returns a different
+reply. The rest of the script is taken from its trace. Without a trace, every key that the rest can
+write becomes unknown.
 """
 
 from __future__ import annotations
@@ -57,8 +58,8 @@ class RecordedScripts:
         """Index a recording's scripts.
 
         Args:
-            scripts: The source of each script by SHA-1, and the details of each call by `#number`,
-                as in `TrafficSeen.scripts`.
+            scripts: The source of each script by SHA-1, and the details of each call under the key
+                `#<call number>`, as in `TrafficSeen.scripts`.
         """
         self.table = table
         self._scripts = scripts
@@ -67,8 +68,11 @@ class RecordedScripts:
         self._traces: dict[int, Trace] = {}
 
     def call(self, words: Sequence[Any]) -> ScriptCall | None:
-        """Return the recorded details of a script call, or None if the command has no call
-        number."""
+        """Return the recorded details of a script call, such as the commands that it ran.
+
+        The history marks a call with `#<call number>` to link it to its details. Returns None for a
+        command without that mark.
+        """
         number = call_number(words)
         if number is not None and number not in self._calls:
             self._calls[number] = decoded_call(self._scripts.get(f"#{number}", ""))
@@ -113,14 +117,16 @@ class ScriptedKeyspace(Keyspace):
     """A keyspace in which scripts and functions run.
 
     Attributes:
-        programs, transfers: Set by the model that creates the keyspace.
+        programs: The recorded scripts. Set by the model that creates the keyspace.
+        transfers: The values that move between databases. Also set by that model.
         unbounded: A script may have written any key, including keys that this keyspace lacks.
     """
 
     programs: RecordedScripts
     transfers: Transfers
     unbounded = False
-    _operation_keys: Sequence[bytes] = ()  # the keys of the running script's operation
+    # The keys that the running script's recorded commands name, or else the keys that it declares.
+    _operation_keys: Sequence[bytes] = ()
 
     def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
         name = words[0].upper() if type(words[0]) is str else ""
@@ -170,9 +176,10 @@ class ScriptedKeyspace(Keyspace):
             script = PartialScript(self, value, program, trace, before, known=known)
             if self.partial_scripts is not None:
                 self.partial_scripts.append(script)
-        # In guessing mode, reject two executions that explain nothing. An unanswered script may not
-        # have run at all. A script that departs from its trace after `pcall` has more likely read
-        # different data than caught a refusal.
+        # When the model guesses the server's choices, reject two executions that explain nothing. A
+        # script without a reply may not have run at all. A script that departs from the commands
+        # that MONITOR showed after `pcall` has more likely read different data than caught a
+        # refusal.
         is_unfollowed = is_partial and trace is None and times[1] is None
         is_off_trace = (
             interpretation is not None
@@ -193,7 +200,8 @@ class ScriptedKeyspace(Keyspace):
             self._forget_writable_keys(
                 interpretation.remaining_writable_keys(self._operation_keys), interpretation.stopped
             )
-        # A guess must also explain what the script did with the result.
+        # If the model guessed a write's result, as for SPOP, the guess must also explain what the
+        # script did with that result.
         return script is None or len(self.guessed) == guessed_before or script.is_reproducible
 
     def _was_refused(
@@ -201,8 +209,8 @@ class ScriptedKeyspace(Keyspace):
     ) -> bool:
         """Return whether a script's error reply is a refusal by the server, so that it is not run.
 
-        A script can also return such an error itself, after writing. If that is possible and there
-        is no trace, the keys that it may write become unknown.
+        A script can also return such an error itself, after writing. If that is possible and
+        MONITOR did not record the script's commands, the keys that it may write become unknown.
         """
         if not is_error(seen) or seen[0][1] not in _REFUSED:
             return False
@@ -227,8 +235,9 @@ class ScriptedKeyspace(Keyspace):
         *,
         traced: bool,
     ) -> bool:
-        """Return whether the model's data cannot explain a script's trace or reply."""
-        # The script read no data, so any difference comes from the implementations of Lua.
+        """Return whether the model's data cannot explain a script's commands or reply."""
+        # The script read no data, so any difference from the recording comes from the model's Lua
+        # interpreter differing from the server's.
         if traced and not interpretation.informed:
             return False
         if interpretation.diverged or interpretation.stopped is not None or not known:

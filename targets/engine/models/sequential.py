@@ -1,12 +1,14 @@
 """A sequential model of Redis and Valkey for arbitrary commands on one group of keys.
 
-The command engine executes each step as one server version would. A second implementation of some
-200 commands would add its own bugs, and the engine is already compared with real servers. The
-drawback is that a server built on the engine shares its bugs with the checker (`SAME_ENGINE`).
+The command engine (this project's Python implementation of Redis) executes each operation as one
+server version would. A second implementation of some 200 commands would add its own bugs, and the
+engine is already compared with real servers. The drawback is that a server built on the engine
+shares its bugs with the checker (`SAME_ENGINE`).
 
 To avoid false positives, the model allows for nondeterminism:
 
-- The reply to SPOP identifies the removed members. Without a reply, the state is an `AnyOf`.
+- The reply to SPOP identifies the removed members. Without a reply, the model keeps every possible
+  state (`AnyOf`).
 - An expiry time is an interval, as a command takes effect between its call and its return.
 - `replies.py` normalizes set order, error messages and similar details.
 - Commands that depend on more than the data and the time are not generated (`can_check`).
@@ -137,7 +139,7 @@ class CommandModel(EngineModel):
     @slack_ms.setter
     def slack_ms(self, slack_ms: int) -> None:
         self._slack_ms = slack_ms
-        self.step.cache_clear()  # cached states have expiry intervals with the old slack
+        self.step.cache_clear()  # cached states have expiry intervals for the old clock tolerance
 
     @property
     def is_too_old(self) -> bool:
@@ -251,7 +253,10 @@ class CommandModel(EngineModel):
         return named.intersection(self._execute_on_copy(state, args, (time_ms,)).reads)
 
     def is_possible_reply_kind(self, args: Sequence[Any], observed: Any) -> bool:
-        """Return whether the command produces this reply type or error code in any sample state."""
+        """Return whether a command can produce this reply type or error code.
+
+        The command is tried on absent keys and on example values of every data type.
+        """
         if args[0] == WATCH:
             args, observed = args[2], observed[0]
         command = command_bytes(args)
@@ -515,7 +520,8 @@ class CommandModel(EngineModel):
         return recorded_reply(args, reply, shortest=self._shortest)
 
     def _run_command(self, state: State, command: tuple[bytes, ...], time_ms: int) -> Any:
-        # The generator is never used, because commands that depend on chance are excluded.
+        # The random number generator is never used, because commands that depend on chance are
+        # excluded.
         return Call(state, self._commands, Context(time_ms, UNUSED_RNG)).run(command)
 
     def _empty_state(self) -> State:
@@ -524,7 +530,7 @@ class CommandModel(EngineModel):
     def _sample_states(
         self, keys: Sequence[bytes], words: Sequence[bytes] = (), *, more: bool = False
     ) -> Iterator[State]:
-        """Yield sample states for checking a command's syntax and reply types.
+        """Yield states with example values, for checking a command's syntax and reply types.
 
         Some commands validate their syntax only if the key exists. The sample collections contain
         the command's arguments so that lookups succeed.
@@ -578,7 +584,7 @@ def _expire_key(state: Any, key: str, earliest: int) -> Any:
 
 
 def _expiry_uncertainty_ms(items: Sequence[FrozenEntry]) -> int:
-    """Return the width of the widest expiry interval among the keys."""
+    """Return the largest gap between a key's earliest and latest possible expiry time."""
     ends = [item.deadline for item in items if item.deadline is not None]
     return max((latest - earliest for earliest, latest in ends), default=0) if ends else 0
 

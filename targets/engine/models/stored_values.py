@@ -41,7 +41,7 @@ StoredValues = tuple[bytes | None, Sequence[str] | None]
 def values_stored_by(
     f: str, args: Sequence[Any], use_of: KeyAccessLookup
 ) -> Iterator[StoredValues]:
-    """Yield (key, values in reply form) that an operation may store.
+    """Yield (key, values) that an operation may store, as replies would show them.
 
     A key of None means any key, and values of None mean any value. `use_of` returns whether a
     command may write, and its keys.

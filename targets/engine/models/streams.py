@@ -67,11 +67,14 @@ class _ContradictionError(Exception):
 
 
 class _UndecidedError(Exception):
-    """The command depends on an uncertain part of the stream."""
+    """The command depends on something that the model does not know about the stream.
+
+    Examples are an id that no reply has shown, and how far approximate trimming went.
+    """
 
 
 def _with_uncertainty_handling(rule: Rule) -> Rule:
-    """Wrap a stream rule so that it handles the uncertain parts of streams.
+    """Wrap a stream command's check to handle streams that the model knows only partly.
 
     A `_ContradictionError` becomes an incorrect reply, and an `_UndecidedError` makes the command
     unchecked.
@@ -79,7 +82,7 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
 
     def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         values = keyspace.state.values
-        if is_error(sent.seen):  # NOGROUP and the like do not depend on uncertain parts
+        if is_error(sent.seen):  # errors such as NOGROUP do not depend on unknown ids or trimming
             return keyspace.check(sent, time_ms=0)
         before = {key: values[key] for key in sent.keys if is_uncertain(values.get(key))}
         if not sent.entry.write:  # callers do not expect a read to change values in place
@@ -116,7 +119,11 @@ def _stream_or_empty(keyspace: Keyspace, key: bytes) -> Stream:
 def _check_with_placeholders(
     keyspace: Keyspace, sent: SentCommand, matches: Callable[[Any, Any], bool] | None = None
 ) -> bool:
-    """Check a command, accepting any later id where the model has only a placeholder id."""
+    """Check a command on streams that may have entries whose real id is unknown.
+
+    The model gives such an entry the smallest possible id as a placeholder, so any later id is
+    accepted in its place.
+    """
     unseen = [s.unseen for key in sent.keys if (s := _stream_or_empty(keyspace, key)).unseen]
     if matches is None and unseen:
         return keyspace.check(
@@ -234,7 +241,8 @@ def _check_xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
         ):
             id_arg = id_text(entry_id)
     elif not sent.known and parsed.id is None:
-        # The placeholder must compare with the groups' positions and MINID as the real id does.
+        # The new id is unknown, so the entry gets the smallest possible id as a placeholder. That
+        # works only if it compares with the groups' positions and MINID as the real id does.
         ahead = any(group.last_id > stream.last_id for group in stream.groups.values())
         if ahead or (parsed.least > stream.last_id and not parsed.approximate):
             raise _UndecidedError
@@ -308,10 +316,10 @@ class _RequestedRange(NamedTuple):
 def _observe_range(
     stream: Stream, requested: _RequestedRange, seen: Sequence[StreamId] | None
 ) -> None:
-    """Narrow a stream's uncertainty with the ids that a range read returned.
+    """Refine the model's stream with the ids that a range read returned.
 
-    The ids show how far the stream was trimmed, and reveal the real ids of placeholders. `seen` is
-    None if there was no reply.
+    The ids show how far the stream was trimmed, and reveal the ids of entries whose XADD had no
+    reply. `seen` is None if there was no reply.
     """
     first, last, most, reverse = requested
     if stream.trimmable != FIRST_ID and first <= stream.trimmable:
@@ -351,7 +359,8 @@ def _check_xrange(keyspace: Keyspace, sent: SentCommand) -> bool:
         if len(command) > 4 and not most:
             raise _UndecidedError
         requested = _RequestedRange(interval_start(low), interval_end(high), most, reverse)
-        # A bound just below a placeholder, as in "(last seen id", precedes the real id, too.
+        # An entry of unknown id has the smallest possible id as a placeholder. A bound just below
+        # it, as in "(last seen id", precedes the real id, too.
         below = parse_stream_id(low[1:]) if low[:1] == b"(" else requested.first
         _require_unambiguous(stream, [below, requested.last])
         _observe_range(stream, requested, _reply_ids(sent.seen))
@@ -506,7 +515,7 @@ def _observe_pending_read(
     requested: _RequestedRange,
     entries: Sequence[Any] | None,
 ) -> None:
-    """Narrow a stream's uncertainty with a consumer's read of its own pending entries.
+    """Refine the model's stream with a consumer's read of its own pending entries.
 
     The read returns the entries after `requested.first`. `entries` is None if there was no reply.
     """
@@ -526,8 +535,10 @@ def _observe_pending_read(
 
 
 def _resolve_placeholder_ids(stream: Stream, entries: Sequence[Any]) -> None:
-    """Replace placeholders with the real ids in a reply, matching entries by position and
-    fields."""
+    """Learn from a reply the real ids of entries whose XADD had no reply.
+
+    Entries are matched by position and fields, and their placeholder ids are replaced.
+    """
     for entry_id, entry in zip(_reply_ids(entries), entries, strict=True):
         if not is_ambiguous(stream, entry_id):
             continue
@@ -553,7 +564,7 @@ def _resolve_placeholder_ids(stream: Stream, entries: Sequence[Any]) -> None:
 def _check_consumer_command(
     keyspace: Keyspace, sent: SentCommand, groups: Mapping[bytes, ConsumerGroup], name: bytes
 ) -> bool:
-    """Check a command that a consumer sends, and record whether the consumer is durable.
+    """Check a consumer's command, and record whether the consumer must survive a failover.
 
     Versions differ in whether they create a consumer that gets no entries, and in whether they
     replicate its creation.
@@ -615,7 +626,7 @@ def _check_claim(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _claim_candidates(stream: Stream, group: ConsumerGroup, sent: SentCommand) -> list[StreamId]:
-    """Return the ids that a claim may examine."""
+    """Return the ids that XCLAIM or XAUTOCLAIM may examine."""
     command = sent.command
     if sent.entry.name == "XAUTOCLAIM":
         start = interval_start(command[5])
@@ -684,7 +695,7 @@ def _check_xidmprecord(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _count_idempotency_record(keyspace: Keyspace, key: bytes) -> None:
-    """Record that a stream may have gained an idempotency record.
+    """Count the record that a stream may have stored to deduplicate an idempotent XADD.
 
     No command reads the records, but XINFO STREAM counts them. The model's count is an upper bound,
     so it serves only as a guess.
@@ -762,7 +773,7 @@ def _check_xinfo_stream(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _check_xinfo_consumers(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Check the consumers' pending counts, and that no durable consumer is missing.
+    """Check the consumers' pending counts, and that no replicated consumer is missing.
 
     The server may list more consumers: a blocked XREADGROUP creates its consumer long before the
     read takes effect.

@@ -9,9 +9,9 @@ that shows the entry replaces the placeholder. For example, after the entry 5-0 
 Approximate trimming. `MAXLEN ~` and `MINID ~` remove a prefix of the server's choice. The model
 keeps the entries, and `Stream.trimmable` is the last id that may be gone.
 
-Consumer groups. A pending entry's consumer is `UNKNOWN_OWNER` after an unanswered claim that
-depended on idle times. In `Group.consumers`, `DURABLE` marks the consumers whose creation was
-replicated; a failover may legitimately forget the others.
+Consumer groups. A pending entry's consumer is `UNKNOWN_OWNER` after an unanswered XCLAIM or
+XAUTOCLAIM that depended on idle times. In `Group.consumers`, `DURABLE` marks the consumers whose
+creation was replicated; a failover may legitimately forget the others.
 """
 
 from __future__ import annotations
@@ -23,11 +23,16 @@ from targets.engine.datatypes.streams import new_block, remove_entry, successor_
 from targets.engine.values import FIRST_ID, LAST_ID, Stream, StreamId, Value
 
 UNKNOWN_OWNER: Final = b"\0(unknown consumer)"
-DURABLE: Final = 1  # stored in `consumers` in place of a consumer's seen-time
+# Marks a consumer whose creation was replicated. It is stored in `consumers` in place of the
+# consumer's seen-time.
+DURABLE: Final = 1
 
 
 def is_uncertain(value: Value | None) -> bool:
-    """Return whether a value is a stream with an uncertain part."""
+    """Return whether a value is a stream that the model knows only partly.
+
+    An entry's id, the extent of trimming or the owner of a pending entry may be unknown.
+    """
     return type(value) is Stream and (
         bool(value.unseen)
         or value.trimmable != FIRST_ID
@@ -36,7 +41,7 @@ def is_uncertain(value: Value | None) -> bool:
 
 
 def is_ambiguous(stream: Stream, entry_id: StreamId) -> bool:
-    """Return whether a placeholder's real id may be less than, equal to or greater than an id."""
+    """Return whether an entry of unknown id may lie before, at or after `entry_id`."""
     if not stream.unseen or entry_id == LAST_ID:
         return False
     return next(stream.entries.irange(None, entry_id, reverse=True), None) in stream.unseen
@@ -60,10 +65,10 @@ def note_present(stream: Stream, entry_id: StreamId) -> None:
 
 
 def prune_uncertainty(stream: Stream) -> bool:
-    """Drop the uncertainty about entries that have been removed.
+    """Forget the unknown ids, trimming and owners that concerned only removed entries.
 
-    Returns False if the stream still refers to the placeholder of a removed entry, which no reply
-    can resolve any more.
+    Returns False if the stream still refers to the unknown id of a removed entry, which no reply
+    can reveal any more.
     """
     if not stream.entries or stream.trimmable < stream.first_id:
         stream.trimmable = FIRST_ID
@@ -79,12 +84,13 @@ def prune_uncertainty(stream: Stream) -> bool:
 
 
 def replace_placeholder_ids(stream: Stream, real: Mapping[StreamId, StreamId]) -> bool:
-    """Replace placeholders with real ids; return False if the entries would be out of order."""
+    """Give entries of unknown id their real ids; return False if that breaks their order."""
     moved: dict[StreamId, StreamId] = {}
     previous, last = FIRST_ID, max(real)
     for old in stream.entries.irange(min(real)):
         new = real.get(old, old)
-        # A later placeholder moves up, so that it stays above the id that was just revealed.
+        # A later entry of unknown id gets a higher placeholder id, so that it stays above the id
+        # that was just revealed.
         if old not in real and old in stream.unseen:
             new = max(old, successor_id(previous) or LAST_ID)
         if new <= previous or new < old:
@@ -101,7 +107,7 @@ def replace_placeholder_ids(stream: Stream, real: Mapping[StreamId, StreamId]) -
         group.last_id = moved.get(group.last_id, group.last_id)
     stream.last_id = moved.get(stream.last_id, stream.last_id)
     stream.trimmable = moved.get(stream.trimmable, stream.trimmable)
-    block = new_block(FIRST_ID, ())  # the model does not depend on the bounds of blocks
+    block = new_block(FIRST_ID, ())  # the model ignores how entries are split into listpacks
     block.live, block.last = len(stream), stream.top_id
     stream.blocks = [block]
     return True

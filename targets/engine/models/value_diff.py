@@ -14,8 +14,8 @@ from targets.engine.values import Hash, Set, SortedSet, Value
 
 Differences = dict[Hashable, Any]
 _EMPTY_LIST: Final[deque[bytes]] = deque()
-# The kinds of part that a value has besides its elements. Such a part is identified by its kind
-# alone, or by a tuple that begins with its kind.
+# Labels for what a value has besides its elements, such as its expiry time. In a diff, such an item
+# is identified by its label alone, or by a tuple that begins with its label.
 _DEADLINE: Final = "deadline"
 _GROUP: Final = "group"  # a consumer group's position, or one of its consumers
 _PENDING: Final = "pending"  # a pending entry of a consumer group
@@ -26,11 +26,11 @@ _COUNTERS: Final = "counters"  # the stream metadata that XSETID sets
 def differences(
     before: Value | None, after: Value | None, ends: tuple[int | None, int | None]
 ) -> Differences:
-    """Return the differences between two values, by part.
+    """Return the differences between two values, by element, field, member or entry.
 
-    A list element maps to the change in its count. Other parts map to (old, new), with None for
-    absent. The part None is a list's order, if only the order differs. `ends` holds the old and new
-    expiry times.
+    A list element maps to the change in its count. Everything else maps to (old, new), with None
+    for absent. The key None stands for a list's order, if only the order differs. `ends` holds the
+    old and new expiry times.
     """
     old, new = _split_into_parts(before), _split_into_parts(after)
     found: Differences = {}
@@ -49,7 +49,10 @@ def differences(
 
 
 def _split_into_parts(value: Value | None) -> Mapping[Any, Hashable]:
-    """Return the separately comparable parts of a value. A list has none; see `differences`."""
+    """Split a value into its fields, members, entries and metadata, to compare each.
+
+    A list gives an empty result; see `differences`.
+    """
     if value is None or isinstance(value, deque):
         return {}
     if isinstance(value, bytes):

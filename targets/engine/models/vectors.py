@@ -194,7 +194,10 @@ def _check_attributes(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _check_vector_write(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Check a vector set write without invalidating WATCHes, since that is up to the module."""
+    """Check a vector set write without invalidating WATCHes.
+
+    Vector sets are a Redis module, which decides for itself whether a write invalidates a WATCH.
+    """
     return keyspace.check(sent, may_change_nothing=True)
 
 

@@ -41,7 +41,10 @@ def _canonical_items(value: Value) -> list[bytes]:
 
 
 def _stream_items(stream: Stream) -> Iterator[bytes]:
-    """Yield a stream's data, except consumers' last-seen times, which not all effects carry."""
+    """Yield a stream's data, except consumers' last-seen times.
+
+    Not all replicated commands carry those times.
+    """
     yield b"%r" % [stream.last_id, stream.max_deleted, stream.added]
     for entry_id, fields in stream.entries.items():
         yield b"%r" % [entry_id]

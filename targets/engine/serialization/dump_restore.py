@@ -37,7 +37,7 @@ def _restore(call: Call, cmd: Command) -> Any:
     args = cmd
     if end_ms and not absolute:
         end_ms += call.time_ms
-        if end_ms >= INT64:  # does not fit the effect's 64-bit ABSTTL
+        if end_ms >= INT64:  # too large for the 64-bit ABSTTL that replicas receive
             raise Error("ERR Invalid TTL value, must be >= 0")
         # Propagate an absolute expiry time, since replicas apply the effect later.
         args = (*cmd[:2], b"%d" % end_ms, *cmd[3:], b"ABSTTL")

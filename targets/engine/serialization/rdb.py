@@ -116,8 +116,8 @@ def _encode_stream(stream: Stream) -> bytes:
     parts = [encode_length(len(stream.blocks))]
     for block in stream.blocks:
         block_entries = [next(entries) for _ in range(block.live)]
-        # The block's original first entry may be deleted, so the written block starts at its first
-        # live entry.
+        # The first entry of this listpack node may have been deleted, so the written node starts at
+        # its first live entry.
         parts += [
             encode_string(_encode_stream_id(block_entries[0][0])),
             encode_string(_encode_stream_block(block_entries)),

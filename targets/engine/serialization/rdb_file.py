@@ -39,7 +39,10 @@ def body_chunks(state: State) -> Iterator[bytes]:
 
 
 def has_functions(body: bytes) -> bool:
-    """Return whether an RDB body contains function libraries."""
+    """Return whether an RDB file contains function libraries.
+
+    `body` is the file without its header, auxiliary fields and checksum.
+    """
     # Libraries are written first, so the first opcode decides.
     return body[0] == functions.RDB_OPCODE
 

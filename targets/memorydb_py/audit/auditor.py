@@ -1,4 +1,4 @@
-"""Compares the replicas of a log with its nodes and snapshots, and builds the audit's record.
+"""Compares the replicas of a log with its nodes and snapshots, and reports the result.
 
 Nodes may still be applying the last entries, and keys expire, so the auditor polls until all
 digests agree. Only if they never agree does it read keys to find the differences.
@@ -40,13 +40,14 @@ from targets.memorydb_py.snapshots.snapshot import (
     snapshots_newest_first,
 )
 
-# Limits that keep the record within one line of the history:
+# Limits that keep the audit's result within one line of the history:
 MAX_REPORTED_SNAPSHOTS = 15
 MAX_REPORTED_MIGRATIONS = 3
 MAX_REPORTED_KEYS = 3  # per node and per snapshot
-# Also the limit on all listed snapshots once keys are reported.
+# Maximum number of snapshots whose keys are compared. If the result lists differing keys, it also
+# lists no more snapshots than this.
 MAX_DIFFED_SNAPSHOTS = 5
-# Size of the JSON record up to which example keys are added.
+# Examples of differing keys are added to the audit's result until its JSON has this size.
 MAX_AUDIT_RECORD_BYTES = 3000
 MAX_REASON_CHARS = 80  # length of the error that explains why a node's keys are unreadable
 
@@ -144,7 +145,10 @@ def build_audit_record(
 
 
 def _add_differing_keys(record: Digests, differing: Mapping[str, DifferingKeys]) -> Digests:
-    """Add the counts of differing keys, and as many examples as fit, taken round-robin."""
+    """Add to an audit's result how many keys differ on each node and snapshot.
+
+    Also add as many example keys as fit, taken from each in turn.
+    """
     record = replace(
         record,
         snapshots=dict(list(record.snapshots.items())[:MAX_DIFFED_SNAPSHOTS]),

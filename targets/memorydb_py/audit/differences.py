@@ -103,7 +103,7 @@ class KeyDiffer:
         )
 
     def _single_key_engine(self, effect: Command) -> AuditableEngine:
-        """Return an engine that contains only the key that `effect` creates; empty for a DEL."""
+        """Return an engine with only the key that the command `effect` creates; empty for DEL."""
         engine = self._new_engine()
         engine.apply([effect])
         return engine
@@ -120,7 +120,7 @@ class KeyDiffer:
         kind = _execute_read(engine, (b"TYPE", key))
         name, *arguments = READ_COMMAND_BY_TYPE.get(kind, (b"GET",))
         value = _execute_read(engine, (name, key, *arguments))
-        if isinstance(value, Error):  # a reduced engine may lack the read command
+        if isinstance(value, Error):  # a custom engine may lack the read command
             return f"digest {self._key_digest(effect)}"
         expires_at_ms = _execute_read(engine, (b"PEXPIRETIME", key))
         expiry_text = (

@@ -1,4 +1,4 @@
-"""Replays a log to obtain its effects, its final data, and digests of its slot migrations."""
+"""Replays a log to obtain its writes, its final data, and digests of slot migrations."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ class Replayed:
     """The result of replaying a log.
 
     Attributes:
-        effects: (position, commands) of every entry with effects.
+        effects: (position, commands) of every entry that contains writes.
         digest: The digest of the final data.
         digests: The digests at the requested positions.
         given: For each outgoing migration, a digest of the copied keys and forwarded writes; None
             if it was aborted.
         taken: The corresponding digest for each incoming migration.
-        spared: The incoming migrations whose staged keys survived a FLUSHALL.
+        spared: The incoming migrations whose received but not yet served keys survived a FLUSHALL.
     """
 
     effects: list[tuple[int, list[list[str]]]] = field(default_factory=list)
@@ -92,7 +92,7 @@ class _MigrationDigests:
         self._hashes: dict[str, hashlib._Hash] = {}  # the running hash of each migration
 
     def record_write(self, entry: entries.Effects) -> None:
-        """Hash the effects that outgoing migrations forward. Call before applying the entry."""
+        """Hash the writes that outgoing migrations forward. Call before applying the entry."""
         if self._moves.incoming and any(effect[0].upper() in FLUSHES for effect in entry):
             self._result.spared.update(self._moves.incoming)
         for move, out in self._moves.outgoing.items():

@@ -1,4 +1,4 @@
-"""The scenarios and settings with which `harness hunt` and `selftest` fuzz the reference."""
+"""The scenarios with which `harness hunt` and `selftest` fuzz the reference MemoryDB."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 LONG_FAULTS = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 # With such long leases, a disk can be delayed for longer than a reconnect takes.
 LONG_LEASES = {"lease-ms": "4000", "backoff-ms": "7000"}
-# A rate so low that the multi-connection scenarios that need a long lease span several cycles.
+# A rate so low that the multi-connection scenarios of the `dialogues` workload that need an
+# extended lease span several fault cycles.
 SPARSE_DIALOGUES = {
     "rate": 9.0,
     "concurrency": 20,
@@ -290,7 +291,8 @@ HUNTING = Hunting(
             workloads=COUNTER * 2,
             paced={**FEW_CLIENTS, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
         ),
-        # Lists no workloads, so it is only sampled later. The first runs include `damage-behind`.
+        # Without `workloads`, a hunt does not start with this scenario and only picks it at random
+        # later. The first runs cover disk damage with the fault `damage-behind`.
         HuntScenario(nemesis="damage"),
     ),
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},

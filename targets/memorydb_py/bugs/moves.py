@@ -95,9 +95,10 @@ def _receive_dropping_effects(
     parts: Sequence[entries.MigratedPart],
     lost: Any,
 ) -> None:
-    """Receive forwarded writes, dropping each effect for which `lost(index, effect)` is true.
+    """Receive forwarded writes, dropping each command for which `lost` is true.
 
-    `index` is the effect's position within its entry. Copied keys are never dropped.
+    `lost` takes the command's index within its log entry, and the command. Copied keys are never
+    dropped.
     """
     filtered_parts = []
     for recreates, effects in parts:
@@ -221,7 +222,11 @@ def aborted_moves_taken_over(
 
 
 def _force_ownership_if(hit: Hit, owns: bool | None, *, wrong: bool) -> bool | None:
-    """Return True and count a hit if `wrong` is set; otherwise return the correct `owns`."""
+    """Return the decision whether the destination shard takes ownership of the slots.
+
+    If `wrong` is set, return True and count the bug as triggered. Otherwise return the correct
+    `owns`.
+    """
     if wrong:
         hit()
     return wrong or owns
