@@ -9,8 +9,8 @@ before the next. While `meta` exists, some segments may already be renamed, and 
 resumes from there. Reading the old names in place would burden every later release with both
 layouts, and copying would double the disk usage.
 
-Release 0.2 did not detect format 1. An AZ that it started on such files counted as wiped and was
-never readmitted, so its term is still 0. That empty store is removed.
+Release 0.2 did not detect format 1. An AZ that it started on such files counted as having lost its
+disk and never became a voter again, so its term is still 0. That empty store is removed.
 
 Release 0.1 erases all files in a directory without `meta`. The upgrade therefore leaves the `meta`
 of a wiped AZ behind, which makes release 0.1 wait for the other AZs and erase nothing.
@@ -54,7 +54,8 @@ async def _upgrade_format_1(host: Host, logs: Sequence[str], old: list[str]) -> 
     disk, first_log_disk = host.disk, LogScopedHost(host, FIRST_SHARD).disk
     newer = [name for name in first_log_disk.names() if name == META or "damaged-" in name]
     if newer and not _is_unused_wiped_store(first_log_disk):
-        # An unused format 1 store is only the placeholder that an upgrade leaves behind.
+        # A format 1 store that has never been used is only the placeholder that an upgrade leaves
+        # behind to stop release 0.1 from erasing files.
         if _is_unused_wiped_store(disk):
             return
         host.log(
@@ -96,7 +97,7 @@ async def _upgrade_format_1(host: Host, logs: Sequence[str], old: list[str]) -> 
 
 
 def _is_unused_wiped_store(disk: Disk) -> bool:
-    """Return whether a store belongs to a wiped AZ that no leader has ever contacted."""
+    """Return whether a store was created after a disk wipe and has never seen a leader."""
     if any(SEGMENT.fullmatch(name) or "damaged-" in name for name in disk.names()):
         return False
     try:

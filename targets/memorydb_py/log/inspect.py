@@ -96,7 +96,7 @@ async def is_member(
 
 
 async def create_log(name: str, address: Address, secret: bytes, log: str) -> None:
-    """Create a log on an AZ, with that AZ as an original member.
+    """Create a log on an AZ, with that AZ as a voting member from the start.
 
     Raises OSError, TimeoutError or IncompleteReadError.
     """
@@ -182,7 +182,7 @@ class LogCreator:
 
     `retry_pending` repeats the request on AZs that did not respond. The request must not be
     repeated on an AZ that has lost its disk: that AZ is restarted with the log's name instead, and
-    joins as a wiped member.
+    joins without a vote until it has caught up.
     """
 
     def __init__(

@@ -15,7 +15,7 @@ class Id(NamedTuple):
     """The id of a log entry.
 
     Attributes:
-        epoch: The position of the leadership entry that this entry was written under.
+        epoch: The position of the entry with which this entry's writer became the primary.
         n: The entry's own position. Positions are consecutive and start at 1.
     """
 
@@ -30,10 +30,11 @@ ZERO = Id(0, 0)  # the id that precedes the first entry of a log
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """The entries `first` to `last` of one epoch, which commit atomically.
+    """The entries `first` to `last` of one primary, which commit atomically.
 
-    `payload` contains the entries as their writer encoded them. A batch whose `epoch` equals
-    `first` is a leadership entry.
+    `payload` contains the entries as their writer encoded them. `epoch` is the position of the
+    leadership entry with which the writer became the primary, so a batch whose `epoch` equals
+    `first` is that leadership entry.
     """
 
     epoch: int
@@ -48,13 +49,13 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NodeInfo(msgspec.Struct, frozen=True, array_like=True):
-    """The announcement that a node sends to the nodes of all shards.
+    """A node's address and view of its shard, which it announces to all other nodes.
 
     Attributes:
         host, port: The node's address for clients.
         epoch, n: The entry of the shard's log as of which the following fields are valid.
         leader: The shard's primary, or None.
-        slots: The shard's slot ranges, as (first, last, number of migrations).
+        slots: The shard's slot ranges, as (first, last, times that the range has migrated).
         exports: Outgoing slot migrations in progress, as (name, target shard, slots as text,
             position of the `Export` entry).
         version: The engine version. Only the primary sets it.

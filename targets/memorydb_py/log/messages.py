@@ -32,10 +32,11 @@ class LogBase(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         epoch, last: The id of the last trimmed entry.
-        named: The index of the last members record up to the base.
-        members: The incarnation of each AZ, according to that members record.
-        generation: The number in the names of the segment files. It increases whenever a base from
-            the leader replaces all segments.
+        named: The index of the last membership record up to this record.
+        members: Each AZ's incarnation, an id that changes when its disk is wiped, according to that
+            membership record.
+        generation: The number in the names of the segment files. It increases whenever the leader
+            makes this AZ discard all segments.
     """
 
     index: int = 0
@@ -95,7 +96,8 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Raft's AppendEntries; a heartbeat if it has no records.
 
     Attributes:
-        round: The heartbeat round; see `Leader.start_heartbeat_round`.
+        round: The number of the heartbeat round, by which the leader confirms that it still leads;
+            see `Leader.start_heartbeat_round`.
         patience_ms: How much to extend the election timeout, while large records keep the leader
             busy.
         answer: Whether the leader wants a reply even if the logs match.
@@ -127,9 +129,10 @@ class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class InstallBase(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """Raft's InstallSnapshot without data: the follower must restart its log after the base.
+    """Raft's InstallSnapshot without data: the follower must restart its log after `base`.
 
-    Sent when the follower lacks records that the leader has trimmed. The response is `AppendReply`.
+    `base` is the leader's last trimmed record. Sent when the follower lacks records that the leader
+    has trimmed. The response is `AppendReply`.
     """
 
     term: int
@@ -153,7 +156,9 @@ class LeadershipStatus(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """A request to append a batch after entry `first` - 1, which must have `after_epoch`.
+    """A request to append a batch after entry `first` - 1, if that is the last entry.
+
+    That entry must also have the epoch `after_epoch`, which identifies the primary that wrote it.
 
     `number` identifies the request, and `term` is the Raft term of the leader that it is meant for.
     """
@@ -267,13 +272,16 @@ class WatchPositions(msgspec.Struct, frozen=True, array_like=True, tag=21):
 
 
 class Announce(msgspec.Struct, frozen=True, array_like=True, tag=29):
-    """A node's announcement of itself, sent on connecting and on every change."""
+    """A node's address and its shard's primary and slots, sent on connect and on change."""
 
     node: NodeInfo
 
 
 class Announcements(msgspec.Struct, frozen=True, array_like=True, tag=30):
-    """Announcements of other nodes. `gone` names the nodes that disconnected from this AZ."""
+    """The addresses, primaries and slots that other nodes have announced.
+
+    `gone` names the nodes that disconnected from this AZ.
+    """
 
     nodes: list[NodeInfo]
     gone: list[str] = []
@@ -289,7 +297,8 @@ class PubSubRelay(msgspec.Struct, frozen=True, array_like=True, tag=31):
 
 
 class Create(msgspec.Struct, frozen=True, array_like=True, tag=32):
-    """A request to create a log with this AZ as an original member. The response is `Status`."""
+    """A request to create a log with this AZ as a voter from the start. The response is
+    `Status`."""
 
     log: str
 
@@ -304,7 +313,7 @@ class Status(msgspec.Struct, frozen=True, array_like=True, tag=20):
     """The status of one log on one AZ.
 
     Attributes:
-        member: Whether the AZ is a voting member that needs no repair.
+        member: Whether the AZ is a voting member that has lost no records to corruption.
         commit: The position of the last entry known to be committed.
         trimmed: The position of the last trimmed entry.
     """

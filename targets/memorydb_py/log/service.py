@@ -58,7 +58,8 @@ class AzSettings:
     Attributes:
         azs: All three AZs, including this one.
         logs: The names of the logs, one per shard.
-        create: Whether an empty store becomes an original member instead of a wiped one.
+        create: Whether an AZ with an empty disk votes from the start. Otherwise it is assumed to
+            have lost its data, and must catch up first.
         secret: The shared secret that other AZs and nodes must know.
         folder: The data directory, for error messages.
     """
@@ -333,7 +334,8 @@ class LogService:
             before = now
             was_fresh, fresh = fresh, self._replica.terms.is_fresh
             for connection in (*self._nodes, *self._peers):
-                # Any other message also serves as a heartbeat, but does not carry `fresh`.
+                # Any other message also serves as a heartbeat, but only `Heartbeat` reports whether
+                # this AZ is in contact with the leader.
                 if connection.idle or fresh != was_fresh:
                     connection.send(Heartbeat(fresh))
                 connection.idle = True

@@ -1,9 +1,9 @@
 """The durable state of an AZ: the log's records, its term and its vote.
 
 Appends use group commit: one fsync covers all records written during the previous fsync. Corrupt
-records are fetched again from a leader. If corruption hides which records existed, the whole store
-is set aside and the AZ counts as wiped. A store removes and renames only its own files, because
-other stores may share the directory.
+records are fetched again from a leader. If corruption hides which records existed, the store's
+files are renamed to `damaged-…` and the AZ is treated as if it had lost its disk. A store removes
+and renames only its own files, because other stores may share the directory.
 
 The parts are in `storage/`.
 """
@@ -38,6 +38,8 @@ SEGMENT_BYTES = 16 << 20
 
 class Store:
     """The Raft log of an AZ: the records after `base`, up to and including `last`.
+
+    `base` is the last trimmed record.
 
     Attributes:
         durable: The index of the last fsynced record.
@@ -87,8 +89,8 @@ class Store:
     async def open(self, *, create: bool) -> None:
         """Load the store, or create it if there is none. Raises `UnreadableStore` and OSError.
 
-        A new store is an original member only if `create` is set and no damaged files exist.
-        Otherwise the AZ counts as wiped.
+        A new store may vote from the start only if `create` is set and no damaged files exist.
+        Otherwise the AZ is treated as if it had lost its disk.
         """
         try:
             is_complete = await self._load()
@@ -134,8 +136,8 @@ class Store:
         segments = []
         for name in found:
             generation, first = parse_segment_name(name)
-            # A crash can leave old segments behind, because a new base is saved before they are
-            # removed.
+            # A crash can leave trimmed segments behind, because the log's new start is saved before
+            # they are removed.
             if generation != base.generation or first <= base.index:
                 self._disk.remove(name)
                 self._host.log(f"log: {name} is obsolete: it is from before the base")
@@ -158,7 +160,7 @@ class Store:
 
     def _check_not_empty(self) -> None:
         if not self.last and not self.meta.incarnation and not any(self.meta.lost):
-            raise DamagedData("all records are missing")  # an original member always has record 1
+            raise DamagedData("all records are missing")  # a founding voter always has record 1
 
     def _own_file_names(self) -> list[str]:
         return [name for name in self._disk.names() if is_store_file(name)]
@@ -168,13 +170,13 @@ class Store:
         return Record(1, 0, MEMBERS, 0, 1, 0, members)
 
     async def _create_empty(self, create: bool) -> None:
-        """Create a new store: as an original member if `create` is set, otherwise as a wiped AZ."""
+        """Create an empty store. It may vote from the start only if `create` is set."""
         for name in self._own_file_names():
             self._disk.remove(name)
         self._segments.detach_oldest(len(self._segments))
         self.index.reset_to_base(LogBase())
-        # A random, nonzero incarnation matches no members record, so the AZ cannot vote until it is
-        # readmitted.
+        # The incarnation identifies this store in the Raft membership. A random, nonzero value
+        # matches no membership record, so the AZ cannot vote until the leader adds it again.
         incarnation = 0 if create else self._host.rng.getrandbits(62) + 1
         if create:
             self.append([self._initial_members_record()])
@@ -186,7 +188,7 @@ class Store:
     # --- records
 
     def read_record(self, index: int) -> Record:
-        """Return the record with a Raft index after the base.
+        """Return the record with a Raft index, which must not have been trimmed.
 
         If the record is corrupt, the process exits, and recovery runs at the next startup.
         """
@@ -279,14 +281,15 @@ class Store:
             names = self._advance_base(n, commit)
             base = self.base
         if base is not before:
-            # Save the base first. After a crash in between, the next startup removes the segments.
+            # Save the log's new start first. After a crash in between, the next startup removes the
+            # segments.
             await self.file.save(base=base)
             await self._segments.delete_obsolete(names)
             sometimes("the log was trimmed")
             self._host.log(f"log: begins after {Id(base.epoch, base.last)}")
 
     def _advance_base(self, n: int, commit: int) -> list[str]:
-        """Advance the base in memory; return the segments that are now obsolete."""
+        """Advance the log's start in memory; return the segments that are now obsolete."""
         index, segments = self.index, self._segments
         upto = min(index.index_of_entry(n + 1) - 1, self.durable, commit)
         if upto <= self.base.index:
@@ -306,10 +309,10 @@ class Store:
         return segments.detach_oldest(first)
 
     async def install_base(self, base: LogBase) -> None:
-        """Durably discard all records, and restart the log after a base from the leader."""
+        """Durably discard all records, and restart after the leader's last trimmed record."""
         async with self._segments_lock:
-            # A new generation keeps leftover segments from being mistaken for new ones after a
-            # crash.
+            # A new generation number in the file names keeps leftover segments from being mistaken
+            # for new ones after a crash.
             base = msgspec.structs.replace(base, generation=self.base.generation + 1)
             names = self._segments.detach_oldest(len(self._segments))
             self.index.reset_to_base(base)
@@ -321,7 +324,7 @@ class Store:
 
 
 def is_store_file(name: str) -> bool:
-    """Return whether a file name belongs to a store. Files that were set aside do not."""
+    """Return whether a file name belongs to a store. Quarantined `damaged-` files do not."""
     return (
         name in (META, NEW_META, PROBE_FILE)
         or bool(SEGMENT.fullmatch(name))

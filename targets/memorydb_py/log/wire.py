@@ -38,12 +38,12 @@ class MessageReceiver(Protocol):
 
 
 def client_proof(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
-    """Return the connecting side's proof, which is valid only for the process `name`."""
+    """Return the connecting side's authentication digest, valid only for process `name`."""
     return Proof(_keyed_digest(secret, "opens", name, challenge, nonce), nonce)
 
 
 def server_proof(secret: bytes, name: str, challenge: bytes, nonce: bytes) -> Proof:
-    """Return the proof of the process `name`, which accepted the connection."""
+    """Return the authentication digest of process `name`, which accepted the connection."""
     return Proof(_keyed_digest(secret, "accepts", name, challenge, nonce))
 
 

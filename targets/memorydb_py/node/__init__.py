@@ -2,10 +2,10 @@
 
 Nodes neither replicate to each other nor vote. The log alone determines which node is the primary
 and which writes happened (sections 3 and 4.1 of the MemoryDB paper, SIGMOD 2024). The primary
-executes a command immediately, appends its effects, and holds the reply until they are committed.
-The log contains effects rather than commands, because SPOP or a script would behave differently on
-each replica. A command must therefore execute before it can commit, and the primary's memory runs
-ahead of the log.
+executes a command immediately, appends its effects (the deterministic writes that reproduce it),
+and holds the reply until they are committed. The log contains effects rather than commands, because
+SPOP or a script would behave differently on each replica. A command must therefore execute before
+it can commit, and the primary's memory runs ahead of the log.
 
 Clients must never observe uncommitted data. Suppose only the writer waited: A's SET executes, B
 reads the value, the primary crashes, and its successor never had the write. A reply therefore also

@@ -136,7 +136,8 @@ ENGINE_TOO_OLD = Error(
 )
 _NO_AUTH_COMMANDS = ("AUTH", "HELLO", "QUIT", "RESET")
 LARGE_REQUEST_BYTES = 1 << 20  # larger requests take the log noticeably longer
-BYTES_PER_ELEMENT = 100  # for a large request, the bytes that count as one element of work
+# when estimating a large request's work, the bytes that count as one element
+BYTES_PER_ELEMENT = 100
 
 
 class AdmissionNode(Protocol):
@@ -230,7 +231,8 @@ class AdmissionControl:
     def admits_fast_path_batch(self, count: int, size: int) -> bool:
         """Return whether `count` single-key commands of up to `size` bytes may execute now.
 
-        They must fit in one log entry, and within `max_waiting`.
+        They must fit in one log entry, and within the limit on replies that wait for the log
+        (`max_waiting`).
         """
         settings = self._node.settings
         waiting = max(self._node.count_waiting_replies(), self._tracker.waiting)

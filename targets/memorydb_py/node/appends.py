@@ -30,10 +30,11 @@ from targets.memorydb_py.node.tracker import LogProgress, Tracker
 
 BATCH_BYTES_MAX = 4 << 20
 BATCH_DELAY_S = 0.001  # how long new entries accumulate while a batch is in flight
-COMMIT_DELAY_MIN_CLIENTS = 64  # number of waiting clients from which the commit delay applies
+# With at least this many clients waiting, a batch is delayed to collect more of their writes.
+COMMIT_DELAY_MIN_CLIENTS = 64
 MAX_COMMIT_DELAY_NS = 10_000_000  # the longest that a batch waits for more clients
 MAX_BATCHES_IN_FLIGHT = 4  # beyond this, later entries accumulate into one batch
-ENTRY_OVERHEAD_BYTES = 100  # the log's overhead per entry, counted against the window
+ENTRY_OVERHEAD_BYTES = 100  # the log's overhead per entry, counted as bytes in flight
 INITIAL_WINDOW_BYTES = 128 << 10  # used until the log's speed has been measured
 MIN_WINDOW_BYTES = 32 << 10
 
@@ -114,10 +115,10 @@ class AppendPipeline:
         self._peak_waiters = 0  # recent peak of concurrently waiting clients
         # The number of clients with a write in the unsent batch, and when the first of them wrote.
         self._batch_clients = self._batch_started_ns = 0
-        self._sent_bytes = 0  # the part of `under_way` that has been sent
+        self._sent_bytes = 0  # bytes that are sent but not yet committed
         self._batches_in_flight = 0  # batches in flight
         self._flush_scheduled = False
-        self._window_waiters: list[Callable[[], None]] = []  # callbacks waiting for window space
+        self._window_waiters: list[Callable[[], None]] = []  # called when fewer bytes are in flight
 
     def reset(self) -> None:
         """Reset the pipeline when this node gains or loses the primary role."""
@@ -130,7 +131,9 @@ class AppendPipeline:
     # --- entries
 
     def append_effects(self, effects: Sequence[Any], keys: Collection[bytes], size: int = 0) -> int:
-        """Append the effects of a write to `keys`; return the position that replies wait for.
+        """Append the replicated commands of a write to `keys`, as one log entry.
+
+        Returns the position that replies wait for.
 
         `size` is the entry's size in bytes, if the caller knows it.
         """
@@ -160,7 +163,9 @@ class AppendPipeline:
     async def append_leadership_entry(
         self, entry: Callable[[int], entries.LeadershipEntry]
     ) -> bool:
-        """Append a leadership entry after all pending entries; return whether it committed.
+        """Append a lease renewal or release after all pending entries.
+
+        Returns whether it committed.
 
         `entry` builds it from the running checksum of all earlier batches.
         """
@@ -179,11 +184,14 @@ class AppendPipeline:
 
     @property
     def is_full(self) -> bool:
-        """Whether the window is full, so that new writes should wait."""
+        """Whether the uncommitted bytes are at their limit, so that new writes should wait."""
         return self.under_way >= self._window.size
 
     def call_when_window_opens(self, then: Callable[[], None]) -> None:
-        """Call `then` when the window is half empty or this node is no longer the primary."""
+        """Call `then` when the uncommitted bytes are down to half of their limit.
+
+        It is also called when this node is no longer the primary.
+        """
         sometimes("a command waited until the log had taken more")
         self._window_waiters.append(then)
 
@@ -195,7 +203,7 @@ class AppendPipeline:
     # --- batches
 
     def record_waiting_clients(self, clients: int, waiting: int) -> None:
-        """Record fast-path clients for the commit delay.
+        """Count the native fast path's clients, to decide whether a batch waits for more.
 
         Args:
             clients: How many clients have just sent one command each.
@@ -212,7 +220,7 @@ class AppendPipeline:
 
     @property
     def has_many_waiters(self) -> bool:
-        """Whether enough clients are waiting for the commit delay to apply."""
+        """Whether so many clients are waiting that a batch is delayed to collect more writes."""
         return self._peak_waiters >= COMMIT_DELAY_MIN_CLIENTS
 
     def _should_delay_commit(self) -> bool:
@@ -245,7 +253,8 @@ class AppendPipeline:
                 self._flush_scheduled = True
                 self._loop.call_later(BATCH_DELAY_S, self._on_flush_timer)
             return
-        # The peak decays with each batch, so that it follows a falling number of clients.
+        # The recorded peak of waiting clients decays with each batch, so that it follows a falling
+        # number of clients.
         self._peak_waiters, self._batch_clients = self._peak_waiters - self._peak_waiters // 16, 0
         unsent, self._unsent = self._unsent, []
         size, self._sent_bytes = self.under_way - self._sent_bytes, self.under_way
@@ -267,7 +276,7 @@ class AppendPipeline:
         )
 
     def _append_batch(self, batch: Batch, size: int = 0) -> Awaitable[None]:
-        """Append a batch that accounts for `size` bytes of `under_way`."""
+        """Append a batch that accounts for `size` of the uncommitted bytes."""
         self._progress.extend_checksum(batch)
         self._batches_in_flight += 1
         under_way, sent = self.under_way, self._host.lease_ns()

@@ -34,7 +34,7 @@ from targets.memorydb_py.log.store import Store
 
 ELECTION_TIMEOUT_S = 0.1  # for the first AZ; each further AZ adds ELECTION_STAGGER_S
 ELECTION_STAGGER_S = 0.04
-# Silence after which a leader steps down and a follower is not fresh.
+# Silence after which a leader steps down, and a follower reports that it has lost the leader.
 CONTACT_TIMEOUT_S = 0.15
 VOTE_SAVES_PER_ELECTION = 4  # time allowed for an election, in multiples of one vote's save time
 
@@ -139,8 +139,8 @@ class ElectionState:
             return False
         if not vote.granted or self._pending_vote_request != (vote.pre, vote.term):
             return False
-        # A wiped AZ has an incarnation that the membership does not list, so its vote does not
-        # count.
+        # An AZ that lost its disk has a new incarnation (store id), which the membership does not
+        # list, so its vote does not count.
         if not self._members.is_voting_member(name, vote.incarnation):
             return False
         self._votes[name] = None

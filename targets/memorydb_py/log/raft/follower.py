@@ -53,7 +53,10 @@ class RaftFollower:
         self._pending_ack: _PendingAppendReply | None = None
 
     async def install_base(self, install: InstallBase, reply: SendReply) -> None:
-        """Handle `InstallBase`: keep the log if it contains the base, else replace it."""
+        """Handle the leader's last trimmed record, as Raft handles InstallSnapshot.
+
+        Keep the log if it contains that record. Otherwise restart the log after it.
+        """
         if install.term != self._terms.current_term and not await self._accept_term(
             install.term, reply
         ):
@@ -83,7 +86,7 @@ class RaftFollower:
         self._terms.patience_s = min(append.patience_ms, MAX_TIMEOUT_EXTENSION_MS) / 1000
         store, index = self._store, self._store.index
         previous, records = append.previous_index, append.records
-        if previous < index.base.index:  # the base is committed, so the logs match up to the base
+        if previous < index.base.index:  # trimmed records are committed, so they match
             records = [r for r in records if r.index > index.base.index]
             previous = index.base.index
         elif previous > index.last or index.term_at(previous) != append.previous_term:

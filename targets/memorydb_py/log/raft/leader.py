@@ -26,12 +26,12 @@ from targets.memorydb_py.log.raft.replication import (
 from targets.memorydb_py.log.store import Store
 
 HEARTBEAT_INTERVAL_S = 0.03
-# How far a wiped AZ may lag and still count as caught up.
+# How far an AZ that lost its disk may lag and still become a voter again.
 MAX_READMISSION_LAG_RECORDS = 64
 
 
 class Leader:
-    """The leader role of an AZ, active while `terms.leads` is true."""
+    """The Raft leader role of an AZ, active while `terms.is_leader` is true."""
 
     def __init__(
         self,
@@ -172,7 +172,7 @@ class Leader:
         return self._members.is_voting_member(name, progress.incarnation)
 
     def _readmit_if_caught_up(self, name: str, progress: FollowerProgress) -> None:
-        """Make a wiped AZ that has caught up a voting member again."""
+        """Make an AZ that lost its disk a voting member again, once it has caught up."""
         if self._is_voter(name, progress) or not self.commit_is_complete:
             return
         last = self._store.index.last
@@ -197,7 +197,7 @@ class Leader:
         return self._replication.round
 
     def is_round_confirmed(self, round: int) -> bool:
-        """Return whether this AZ still leads and a quorum has replied to a round."""
+        """Return whether this AZ still leads and a quorum has replied to a heartbeat round."""
         agreed = 1 + sum(p.round >= round and self._is_voter(name, p)
                          for name, p in self._replication.progress.items())  # fmt: skip
         return self._terms.is_leader and agreed >= self._quorum

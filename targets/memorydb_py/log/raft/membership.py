@@ -3,7 +3,7 @@
 Raft is safe because any two majorities share a member that remembers its log. A wiped disk breaks
 that assumption. Suppose that AZ1 and AZ2 have stored an entry and AZ1 is then wiped: AZ1 and AZ3
 both lack the entry and could elect a leader. Every store therefore has an incarnation number, and a
-new store counts only once a committed members record lists its incarnation. Raft itself uses the
+new store counts only once a committed membership record lists its incarnation. Raft itself uses the
 last membership in the log, committed or not; with that rule, the wiped AZ and an outdated AZ could
 readmit the wiped AZ by themselves.
 
@@ -50,7 +50,7 @@ class CommitIndex:
 
     @property
     def index(self) -> int:
-        """The index of the last record known to be committed. The log's base always is."""
+        """The index of the last record known to be committed. Trimmed records always are."""
         base = self._store.index.base.index
         return self._known if self._known > base else base
 
@@ -62,8 +62,8 @@ class CommitIndex:
     def advance(self, index: int) -> None:
         """Mark the records up to an index as committed.
 
-        The index of the last committed members record is saved, because that record determines who
-        may vote after a restart.
+        The index of the last committed membership record is saved, because that record determines
+        who may vote after a restart.
         """
         if index < self.index:
             raise InvariantViolation(f"the commit index decreased from {self.index} to {index}")
@@ -76,22 +76,26 @@ class CommitIndex:
 
 
 class Membership:
-    """The AZs that may vote, according to the last members record known to be committed."""
+    """The AZs that may vote, by the last membership record known to be committed."""
 
     def __init__(self, store: Store, commit: CommitIndex) -> None:
         self._store = store
         self._commit = commit
 
     def is_voting_member(self, name: str, incarnation: int) -> bool:
-        """Return whether an AZ with this incarnation is a voting member."""
-        # The commit index is lost in a restart, so `meta.agreed` may be later.
+        """Return whether an AZ is a voting member.
+
+        `incarnation` identifies the AZ's store, and changes when its disk is wiped.
+        """
+        # The commit index is lost in a restart, so the saved index of the last committed membership
+        # record may be later.
         agreed = max(self._commit.index, self._store.meta.agreed)
         return self._store.index.members_at(agreed).get(name) == incarnation
 
     def readmission_payload(self, name: str, incarnation: int) -> bytes | None:
-        """Return the payload of a members record that readmits a wiped AZ.
+        """Return a membership record's payload that lets an AZ vote again after a wipe.
 
-        Return None while another members record is uncommitted.
+        Return None while another membership record is uncommitted.
         """
         commit = self._commit.index
         if any(index > commit for index, _ in self._store.index.members):

@@ -32,7 +32,7 @@ COMMIT_PIGGYBACK_DELAY_S = 0.001  # how long a new commit index waits to piggyba
 # longer delay for a record to piggyback on.
 HEAVY_LOAD_RECORD_BYTES, HEAVY_LOAD_DELAY_S = 8 << 10, 0.008
 MAX_SINGLE_FOLLOWER_S = 0.02  # how long only the fastest follower gets records under load
-UNKNOWN_INCARNATION = -1  # a follower's incarnation until it first replies to this leader
+UNKNOWN_INCARNATION = -1  # a follower's store id until it first replies to this leader
 
 
 class FollowerProgress:
@@ -157,7 +157,8 @@ class Replication:
         """
         progress, store, term = self.progress[other], self._store, self._terms.current_term
         index = store.index
-        # If the next record has been trimmed, the follower must restart its log after the base.
+        # If the next record has been trimmed, the follower must restart its log after the last
+        # trimmed record.
         if progress.next <= index.base.index:
             progress.next = index.base.index + 1
             self._peers.send(other, InstallBase(term, self._name, index.base, self.round))

@@ -69,7 +69,7 @@ class EntryFeeds:
         store, commit = self._store, self._commit.index
         while feed.next <= commit and connection.writable:
             base = store.base
-            if feed.next <= base.index:  # the base has advanced since the stream started
+            if feed.next <= base.index:  # the log was trimmed after the stream started
                 if feed.after < base.last:
                     self._end_as_trimmed(connection, feed)
                     return

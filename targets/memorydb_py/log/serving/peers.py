@@ -1,6 +1,7 @@
-"""Information that an AZ relays between nodes: their announcements and applied positions.
+"""Information that an AZ relays between nodes: topology and applied log positions.
 
-A primary uses the positions to reply to WAIT.
+Each node announces its address and its shard's primary and slots. A primary uses the positions to
+reply to WAIT.
 """
 
 from __future__ import annotations

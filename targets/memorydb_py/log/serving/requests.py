@@ -53,8 +53,9 @@ class ConditionalAppends:
             return  # the node knows, or is about to learn, that this AZ does not lead
         last = self._store.index.last_id
         if proposal.first > last.n + 1:
-            # A gap is expected after a conflicting proposal. If that proposal is refused, the
-            # client fails the later ones itself.
+            # After a conflicting proposal, the node's later pipelined proposals are expected to
+            # start beyond the end of the log. If that proposal is refused, the client fails the
+            # later ones itself.
             if all(conflict.connection is not connection for conflict in self._conflicts):
                 sometimes("an append came before the one that it follows")
                 connection.send(Gap(proposal.number))
@@ -130,7 +131,8 @@ class ConditionalAppends:
 def may_follow(proposal: Propose, epoch: int) -> bool:
     """Return whether a proposal may follow an entry of `epoch`.
 
-    It must have the same epoch, or be a leadership entry, which starts a new epoch.
+    An epoch is one primary's tenure. The proposal must have the same epoch, or be a new primary's
+    leadership entry, which starts a new epoch.
     """
     return proposal.epoch == epoch or proposal.epoch == proposal.first == proposal.last
 
@@ -141,7 +143,10 @@ def may_follow(proposal: Propose, epoch: int) -> bool:
 
 
 class PendingTailRead(NamedTuple):
-    """A pending tail read. `round` is the heartbeat round that confirms it, 0 if not started."""
+    """A request for the last committed entry, waiting for confirmation of leadership.
+
+    `round` is the heartbeat round that confirms it, 0 if not started.
+    """
 
     round: int
     number: int
@@ -149,7 +154,7 @@ class PendingTailRead(NamedTuple):
 
 
 class TailReads:
-    """The pending tail reads on this AZ, while it is the leader."""
+    """The pending requests for the log's last committed entry, while this AZ leads."""
 
     def __init__(self, replica: RaftReplica) -> None:
         self._replica = replica
@@ -162,12 +167,12 @@ class TailReads:
             self._pending_reads.append(PendingTailRead(round, number, connection))
 
     def reply_to_confirmed(self) -> None:
-        """Reply to the tail reads whose heartbeat round is confirmed."""
+        """Reply to the reads for which a quorum has confirmed this AZ's leadership."""
         leader = self._replica.leader
         if not self._pending_reads or not leader.commit_is_complete:
             return
-        # Reads that arrived before the leader's first commit have no round yet, and share a new
-        # one.
+        # Reads that arrived before the leader's first commit have no heartbeat round yet to confirm
+        # the leadership, and share a new one.
         round = (
             leader.start_heartbeat_round() if any(q.round == 0 for q in self._pending_reads) else 0
         )

@@ -88,7 +88,10 @@ class AzConnections:
         await keep_connected(self._host, az.name, self, opened, IDLE_TIMEOUT_S, self._secret)
 
     async def _monitor_azs_forever(self) -> None:
-        """Periodically switch away from a stale AZ, and log a long absence of a leader once."""
+        """Periodically stop streaming from an AZ that is disconnected or has no leader.
+
+        Also log a long absence of a leader, once.
+        """
         leaderless_checks = 0
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)

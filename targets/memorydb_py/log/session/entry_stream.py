@@ -73,7 +73,7 @@ class EntryStream:
 
     def on_freshness_report(self, az: RemoteAz, fresh: bool) -> None:
         recovered, az.fresh = fresh and not az.fresh, fresh
-        # When an AZ becomes fresh again, it may be nearer than the current AZ.
+        # An AZ that has regained contact with the leader may be nearer than the current AZ.
         if recovered or self.az is None:
             self.choose_az()
 

@@ -126,7 +126,10 @@ class PendingRequests:
                     other.future.set_exception(Refused(tail))
 
     def is_leader_stale(self, az: RemoteAz, gap: Gap) -> bool:
-        """Return whether a `Gap` shows that the supposed leader lacks acknowledged entries."""
+        """Return whether a rejected append shows that the leader lacks acknowledged entries.
+
+        `gap` reports that the append starts beyond the end of that AZ's log.
+        """
         return az is self.leader and gap.number in self._proposals
 
 

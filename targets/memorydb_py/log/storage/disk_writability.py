@@ -32,7 +32,7 @@ class DiskWritability:
             try:
                 try:
                     self._disk.append(PROBE_FILE, bytes(_PROBE_BYTES))
-                finally:  # a partial probe would take the space that `meta` needs
+                finally:  # a partly written probe file would take the space that `meta` needs
                     self._disk.remove(PROBE_FILE)
             except OSError:
                 return False

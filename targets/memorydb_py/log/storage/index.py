@@ -60,11 +60,11 @@ class RecordCache:
 
 
 class LogIndex:
-    """The index of the records after `base`, up to and including `last`.
+    """The index of the records after `base`, the last trimmed record, through `last`.
 
     Attributes:
-        members: (Raft index, incarnation of each AZ) for each members record, in order. If the log
-            was trimmed, the first item comes from the base.
+        members: (Raft index, store id of each voting AZ) for each membership record, in order. If
+            the log was trimmed, the first item comes from `base`.
     """
 
     def __init__(self) -> None:
@@ -107,7 +107,7 @@ class LogIndex:
         return self.base.index + bisect_left(self._last_positions, n) + 1
 
     def members_at(self, index: int) -> Mapping[str, int]:
-        """Return each AZ's incarnation, from the last members record at or before an index."""
+        """Return the Raft membership at an index, as the store id (incarnation) of each AZ."""
         for at, members in reversed(self.members):
             if at <= index:
                 return members
@@ -148,14 +148,14 @@ class LogIndex:
         self.last = last
 
     def base_before_segment(self, segment: int) -> LogBase:
-        """Return the base that the log would have if all earlier segments were trimmed."""
+        """Describe the last record before a segment, after which a trimmed log would start."""
         index = self.base.index + bisect_left(self._segments, segment)
         at, members = next(m for m in reversed(self.members) if m[0] <= index)
         return LogBase(index, self.term_at(index), *self.id_at(index), at, members,
                     self.base.generation)  # fmt: skip
 
     def trim_to_base(self, base: LogBase, segments: int) -> None:
-        """Drop the records up to a later base. They filled the first `segments` segments."""
+        """Drop the records up to and including `base`. They filled `segments` segments."""
         count = base.index - self.base.index
         for column in self._columns():
             del column[:count]

@@ -1,8 +1,9 @@
 """The `meta` file: the persistent state that other AZs rely on.
 
 It contains Raft's term and vote. Because a store can be wiped, it also contains the store's
-incarnation and the index of the last members record known to be committed. The log's base is stored
-here too, so that a single rename moves it atomically.
+incarnation (an id that changes with each wipe) and the index of the last membership record known to
+be committed. The last trimmed record is noted here too, so that a single rename moves the log's
+start atomically.
 
 The file is a list with the format number at the same position in every release, so that a release
 can refuse a newer format. In formats 1 and 2 the fields precede the number. In format 3 the fields
@@ -40,8 +41,9 @@ class Meta(msgspec.Struct, array_like=True, frozen=True):
     """The contents of the `meta` file.
 
     Attributes:
-        incarnation: 0 for an original member, a random number for a store created after a wipe.
-        agreed: The index of the last members record known to be committed.
+        incarnation: The store's id: 0 if it has existed since the log was created, a random number
+            if it was created after a disk wipe.
+        agreed: The index of the last membership record known to be committed.
         format: The format of the segments.
         lost: (term, index) of the newest record that this AZ may have acknowledged and then lost to
             corruption.
@@ -108,7 +110,7 @@ class MetaFile:
         self.now = self.saved = read_meta(self._host.disk)
 
     def save_soon(self, *, term: int | None = None, agreed: int | None = None) -> None:
-        """Save a later term, or the index of a committed members record, in the background."""
+        """Save a later term, or a committed membership record's index, in the background."""
         task = asyncio.get_running_loop().create_task(self.save(term=term, agreed=agreed))
         self._tasks = [t for t in self._tasks if not t.done()] + [task]
 
@@ -120,7 +122,9 @@ class MetaFile:
         agreed: int | None = None,
         base: LogBase | None = None,
     ) -> None:
-        """Save a later term, a vote in it, the index of a committed members record, or a new base.
+        """Save a later term, a vote in it, or a new `agreed` or `base`.
+
+        `agreed` is the index of a committed membership record, and `base` the last trimmed record.
 
         `now` changes immediately, because a new term takes effect at once, and is durable when the
         call returns. The call retries for as long as the disk rejects writes. A new term starts

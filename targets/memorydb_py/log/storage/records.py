@@ -107,5 +107,5 @@ def has_later_intact_record(data: bytes, offset: int) -> bool:
 
 
 def decode_members(record: Record) -> dict[str, int]:
-    """Return the incarnation of each AZ, as listed in a members record."""
+    """Return the store id (incarnation) of each voting AZ in a membership record."""
     return _members_decoder.decode(record.payload)

@@ -199,7 +199,7 @@ class Segments:
         return names
 
     async def delete_obsolete(self, names: Sequence[str]) -> None:
-        """Delete segments that precede the saved base.
+        """Delete segments that precede the log's start, as saved in `meta`.
 
         A failed deletion is retried by the next call or at the next startup.
         """
