@@ -23,9 +23,10 @@ from harness.registry import load
 REFERENCE = "memorydb"
 NAMES = (REFERENCE, "redis", "valkey")
 STARTUP_TIMEOUT_S = 20.0
-# Without replicas, the reference MemoryDB needs no short lease, and a long lease survives a busy
-# machine. The node starts serving after a backoff. All processes share one clock here, so the
-# backoff only needs to exceed the lease slightly.
+# Without replicas, the reference MemoryDB needs no short leadership lease, and a long lease
+# survives a busy machine. A node starts serving only after a backoff, in which any earlier lease
+# expires. All processes share one clock here, so the backoff only needs to exceed the lease
+# slightly.
 LEASE = {"lease-ms": "8000", "backoff-ms": "8200", "drift-percent": "1"}
 
 

@@ -1,4 +1,4 @@
-"""The Redis binding of `bank`. The accounts of a bank are in one hash slot."""
+"""Redis commands for the workload `bank`. The accounts of a bank are in one hash slot."""
 
 from __future__ import annotations
 

@@ -19,16 +19,17 @@ from harness.redis.client import RedisConnection, WrongReply, replies, with_role
 from harness.workloads.base import WorkloadOptions
 
 DEFAULT_KEYS = 1000
-# The approximate limit on the total size of the cold keys, unless --keys is set.
+# The approximate limit on the total size of the write-once (cold) keys, unless --keys is set.
 DEFAULT_MAX_BYTES = 10**7
 MIN_KEYS_PER_BATCH = 50
 MAX_BATCHES = 200
-# The key of the first batch in the history. Ordinary registers have smaller keys.
+# The history treats each batch of keys as one register. This is the first batch's register number;
+# ordinary registers have smaller numbers.
 FIRST_BATCH = 2 * 10**9
-WRITERS = 2  # The number of workers that write the batches.
+WRITERS = 2  # The number of workers that write the batches of cold keys at the start of a run.
 READ_CHANCE_BITS = 10
 READS_PER_1024_OPS = 10
-# The register value of a batch whose keys all exist.
+# The value that the history records for a batch of cold keys if all of them exist.
 COMPLETE = 1
 
 
@@ -70,7 +71,10 @@ class WithBatchOps(msgspec.Struct, frozen=True):
 
 
 class ColdKeys:
-    """The cold keys of a run: their names, the generator of their batches, and their commands."""
+    """Keys that are written once, in batches, at the start of a run and read until its end.
+
+    Provides their names, the generator of their operations, and their commands.
+    """
 
     def __init__(self, options: WorkloadOptions) -> None:
         self._values = options.values
@@ -85,7 +89,7 @@ class ColdKeys:
         self._batches = -(-count // self._batch_size)
 
     def mix_into(self, inner: Generator) -> Generator:
-        """Return a generator that mixes operations on the batches into `inner`."""
+        """Return a generator that adds writes and reads of the cold keys to those of `inner`."""
         return WithBatchOps(inner, self._batches, (0,) * self._writers) if self._batches else inner
 
     def names(self, batch: int) -> list[str]:
@@ -96,7 +100,7 @@ class ColdKeys:
         ]
 
     def _values_of_batch(self, batch: int) -> Sequence[int]:
-        """Return the values of a batch's keys, which also number the keys."""
+        """Return the values of a batch's keys. Each value is also the number in its key's name."""
         first = (batch - FIRST_BATCH) * self._batch_size
         return range(first, first + self._batch_size)
 

@@ -1,4 +1,4 @@
-"""The Redis binding of `counter`."""
+"""Redis commands for the workload `counter`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Redis binding of `lock`."""
+"""Redis commands for the workload `lock`."""
 
 from __future__ import annotations
 

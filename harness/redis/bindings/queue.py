@@ -1,4 +1,4 @@
-"""The Redis binding of `queue`: lists with blocking pops.
+"""Redis commands for the workload `queue`: lists with blocking pops.
 
 BLMOVE puts its element into a second list, which is also read at the end. Otherwise a server could
 lose the element and still reply correctly to every pop.
@@ -41,16 +41,16 @@ from harness.workloads.queue import POPS_PERCENT, PushesAndPops, Queue, lineariz
 POP_TIMEOUT_S = 0.2
 MOVED = "the list of BLMOVE"  # The name of BLMOVE's destination list in messages.
 POLL_PERCENT = 8  # The percentage of the operations that poll CLIENT LIST for blocked clients.
-ABORTED = "EXECABORT"  # The variant of a push whose transaction is aborted by an invalid command.
-# The variants of pushes, used in turn. Each must wake blocked clients.
+ABORTED = "EXECABORT"  # Names the way of pushing in a transaction that an invalid command aborts.
+# The ways to push an element, used in turn. Each must wake blocked clients.
 PUSHES = ("RPUSH", "EXEC", "RPUSH", "EVAL", "RPUSH", "LMOVE",
           "RPUSH", "EXEC", "LMOVE", "EVAL", ABORTED)  # fmt: skip
-# The variant for a queue's first push. RENAMENX succeeds only if the queue does not exist yet.
+# The command for a queue's first push. RENAMENX succeeds only if the queue does not exist yet.
 FIRST_PUSH = "RENAMENX"
 # The variants of pushes that move the element from a temporary list.
 VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})
-# The client abandons one in this many blocking pops, but only in variants where the server retains
-# the popped element.
+# The client abandons one in this many blocking pops, but only with commands such as BLMOVE, after
+# which the server still has the popped element.
 ABANDON_EVERY = 8
 ABANDON_AFTER_S = 0.1
 WRONG_TYPE_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
@@ -118,7 +118,7 @@ class RedisQueue(Queue):
         )
 
     def ways(self) -> tuple[str, ...]:
-        """Return the variants of pops."""
+        """Return the names of the ways to pop an element, such as BLPOP or BLMOVE."""
         return tuple(self._pops)
 
     def final(self) -> Generator | None:
@@ -128,8 +128,8 @@ class RedisQueue(Queue):
         return phases(reads, final_reads(sorted(self.used), f="kept"))
 
     def holder(self, way: str) -> str | None:
-        """Return the name of the place that retains the elements popped by a variant; None if none
-        does."""
+        """Describe where the server keeps an element popped by the command `way`; None if
+        nowhere."""
         return MOVED if way == "BLMOVE" else None
 
     def claims(self) -> dict[str, Checker]:
@@ -225,9 +225,10 @@ class RedisQueue(Queue):
     # --- pops
 
     async def _call_blocking(self, connection: RedisConnection, op: Op, *command: Any) -> Any:
-        """Send a blocking command under a client name that `_blocked_operations` recognizes.
+        """Send a blocking command under a client name that identifies its operation in CLIENT LIST.
 
-        Some clients time out early, but only in variants where the server retains the element.
+        Some clients time out early, but only with commands such as BLMOVE, after which the server
+        still has the element.
         """
         abandons = op.index % ABANDON_EVERY == 0 and self.holder(op.how or "") is not None
         async with asyncio.timeout(
@@ -286,12 +287,14 @@ class RedisQueue(Queue):
         return results_by_variant(recorded, "pop")
 
     def effects(self, op: Op) -> list[Effect]:
+        """Return the write commands that an operation leaves in the transaction log."""
         if op.f == "push" and op.how in VIA_TEMPORARY_LIST:
             name = self._queue_key(op.value[0])
             return [(op.how or "", self._temporary_list(name, element_of(op)), name)]
         return super().effects(op)
 
     def shown(self, op: Op) -> list[Effect]:
+        """Return the logged write commands whose results an operation observed."""
         return [effect for effect in super().shown(op) if not self._may_be_moved(int(effect[2]))]
 
     def _may_be_moved(self, element: int) -> bool:

@@ -1,4 +1,7 @@
-"""The Redis binding of `register`. It adds compare-and-set by WATCH, and batches of cold keys."""
+"""Redis commands for the workload `register`.
+
+They add compare-and-set by WATCH, and batches of keys that are written only once (`cold_keys`).
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,10 @@ class RedisRegister(Register):
         return bool(self.effects(op))
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return the SET of an operation; a compare-and-set that saw another value has none."""
+        """Return the SET that an operation leaves in the transaction log, as a list.
+
+        The list is empty for a read, and for a compare-and-set that saw another value.
+        """
         key, value = op.value
         if key >= cold_keys.FIRST_BATCH:
             return [] if op.f == "read" else [self._cold_keys.last_write(key)]
@@ -56,6 +62,7 @@ class RedisRegister(Register):
         return [("SET", f"{self.options.prefix}r{key}", str(written))]
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the logged SET whose value an operation observed, if any, as a list."""
         key, value = op.value
         if key >= cold_keys.FIRST_BATCH:
             return [self._cold_keys.last_write(key)] if op.f == "read" and value is not None else []

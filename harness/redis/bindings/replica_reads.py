@@ -1,4 +1,4 @@
-"""The Redis binding of `replica-reads`.
+"""Redis commands for the workload `replica-reads`.
 
 One transaction appends an element to a list and also stores it under a second key, and another
 transaction reads both keys. If the list's last element differs from the second key, a node has
@@ -42,6 +42,7 @@ class RedisReplicaReads(ReplicaReads):
         return [name, f"{name}last"]
 
     def effects(self, op: Op) -> list[Effect]:
+        """Return the write commands that an operation leaves in the transaction log."""
         if op.f != "append":
             return []
         return [*super().effects(op), ("SET", self.keys_of(op)[1], str(element_of(op)))]

@@ -1,7 +1,7 @@
-"""The Redis binding of `sessions`.
+"""Redis commands for the workload `sessions`.
 
-A third of the appends are followed by WAIT. They are sent in several variants, because WAIT must
-cover a write however it was sent.
+A third of the appends are followed by WAIT. They are sent in several ways, such as in MULTI or in a
+script, because WAIT must cover a write however it was sent.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from harness.redis.client import (
 from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
 from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
 
-# This offset is added to the elements that BLMOVE moves from a temporary list, which identifies
-# them.
+# Elements that are appended by BLMOVE from a temporary list have this offset added, so that their
+# value shows how they were appended.
 MOVED_ELEMENT_OFFSET = 300_000_000
 
 

@@ -1,4 +1,4 @@
-"""The Redis binding of `set`.
+"""Redis commands for the workload `set`.
 
 The operation `contains` is an SMOVE of the element from the set to itself. That changes nothing,
 and tests that the reply to a write command reveals only data that a read may reveal.

@@ -15,12 +15,13 @@ from harness.workloads.values import Values
 # Each written number encodes the command that writes it, so that a read shows which command to
 # expect in the log. RENAME, COPY and LMOVE first put the value in a temporary key.
 
-VALUE_RANGE: Final = 100_000_000  # value // VALUE_RANGE identifies the command
+VALUE_RANGE: Final = 100_000_000  # value // VALUE_RANGE tells which command wrote it
 SET, RENAME, COPY, MSET = range(4)
 RPUSH, LMOVE = range(2)
 REGISTER_WRITES: Final = (SET, SET, SET, SET, SET, RENAME, COPY, MSET)
 LIST_WRITES: Final = (RPUSH, RPUSH, RPUSH, RPUSH, RPUSH, LMOVE)
-FORBIDDEN_VALUES: Final = 9 * VALUE_RANGE  # values from here on must never be written
+# Values from here on are sent only in abandoned transactions, so no read may return them.
+FORBIDDEN_VALUES: Final = 9 * VALUE_RANGE
 
 
 class WriteCommands:
@@ -63,7 +64,8 @@ class WriteCommands:
 # --- WATCH
 
 ABORTED: Final = "WATCH abort"
-# How long keys are watched before MULTI. A pipeline sends all commands in one write.
+# The ways to send a transaction with WATCH: all commands in one pipeline, or one by one with a
+# pause between WATCH and MULTI.
 PIPELINE: Final = "in one pipeline"
 WATCH_HOLD_S: Final[Mapping[str, float]] = {
     "one by one": 0.0, "held for 20 ms": 0.02, "held for 100 ms": 0.1, "held for 1 s": 1.0,

@@ -24,7 +24,7 @@ FAILING_ENDINGS: Final[Mapping[str, tuple[str, str]]] = {
 PCALL: Final = "redis.pcall"  # a command in the middle fails, and the script continues
 FUNCTION: Final = "FCALL"
 FAILING_FUNCTION: Final = "FCALL, redis.call"
-# Half of the scripts are plain (None): none of their commands fails.
+# The kinds of script to choose from. Half are plain (None): none of their commands fails.
 VARIANTS: Final = (None, None, None, None, *FAILING_ENDINGS, PCALL)
 VARIANTS_WITH_FUNCTIONS: Final = (*VARIANTS, FUNCTION, FAILING_FUNCTION)
 # The function's arguments are "fail" or "", then for each command its length and its arguments.

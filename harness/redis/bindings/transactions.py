@@ -1,4 +1,4 @@
-"""The Redis bindings of `rw-register` and `list-append`.
+"""Redis commands for the workloads `rw-register` and `list-append`.
 
 Besides MULTI and EXEC (`txn`), transactions are sent as Lua scripts (`script`) and with WATCH
 (`watched`), each in several variants. Registers are also read by MGET (`mget`).
@@ -54,15 +54,17 @@ EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, I
 SLOW_ONE_IN = 6  # one in this many write transactions pauses before EXEC
 PAUSE_S = 0.05
 VERSIONS_WITHOUT_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # COPY and LMOVE were added in 6.2
-# The error of a script that the client did not send. See `RedisTransactions._supports`.
+# The error recorded for a script that the client did not send, because the server may not support
+# its commands.
 UNTRIED = "not sent before its commands have succeeded in a transaction"
 
 
 class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
-    """Generates the transactions of one key group, including the variants specific to Redis.
+    """Generates transactions on one group of keys, sent by MULTI, by WATCH or as Lua scripts.
 
     Attributes:
-        scripts: The variants from which each `script` operation is chosen.
+        scripts: The kinds of script to choose from, such as a script that fails after it has
+            written.
     """
 
     scripts: Sequence[str | None] = transaction_scripts.VARIANTS
@@ -96,7 +98,7 @@ def _random_reads(ctx: Context, least: int) -> list[Any]:
 
 
 class RedisTransactions(TransactionWorkload):
-    """Sends transactions to Redis; the base of the `rw-register` and `list-append` bindings."""
+    """Sends transactions to Redis, for the workloads `rw-register` and `list-append`."""
 
     reads = frozenset({"read", "mget"})
     blind: frozenset[str] = frozenset()
@@ -111,8 +113,9 @@ class RedisTransactions(TransactionWorkload):
         self._scripts = transaction_scripts.ScriptRunner()
         self._writes = WriteCommands(options.values, appends=self.writes == "append")
         # A script would stop halfway at a missing or forbidden command. If MULTI is forbidden, the
-        # write of an abandoned transaction would be executed. So on an unknown server, those
-        # variants are used only after their commands have succeeded in a plain transaction.
+        # write of an abandoned transaction would be executed. So on an unknown server, scripts and
+        # abandoned transactions are used only after their commands have succeeded in a plain
+        # transaction.
         self._supports_all = options.owned and not VERSIONS_WITHOUT_COPY.match(options.server)
         self._succeeded_commands: set[str] = set()
         self._other_keys: dict[str, None] = {}
@@ -143,7 +146,7 @@ class RedisTransactions(TransactionWorkload):
             return op.completed("ok", value=[group, read], role=role)
         parts = [self._commands_for_step(group, step) for step in steps]
         commands = [command for part in parts for command in part]
-        # A step with two commands starts by writing a temporary key.
+        # A write that takes two commands, as with RENAME, starts by writing a temporary key.
         self._other_keys |= {part[0][1]: None for part in parts if len(part) > 1}
         how, role, result = op.how, None, None
         if op.f == "script":
@@ -193,8 +196,8 @@ class RedisTransactions(TransactionWorkload):
             self._key_name(group, steps[0][1]),
         )
         if op.how == WITH_ERROR:
-            # HSET fails with WRONGTYPE, because the first step has just made the key a string or
-            # list.
+            # HSET fails with WRONGTYPE, because the transaction's first write has just made the key
+            # a string or list.
             error_index = first_step_length
             commands = [
                 *commands[:first_step_length],
@@ -228,7 +231,10 @@ class RedisTransactions(TransactionWorkload):
         return (("LRANGE", name, 0, -1) if self.writes == "append" else ("GET", name),)
 
     def _step_value(self, kind: str, value: Any, command: str, reply: Any) -> Any:
-        """Return the value of a step, from the reply to its last command. Raises `WrongReply`."""
+        """Return the value that one read or write of a transaction saw or wrote.
+
+        `reply` is the reply to its last command. Raises `WrongReply`.
+        """
         if kind != "r":
             self._writes.check(value, command, reply)
             return value
@@ -265,6 +271,7 @@ class RedisListAppend(ListAppend, RedisTransactions):
     append_action = "RPUSH"
 
     def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
+        """Return a read's result without the elements that the logged writes `effects` appended."""
         group, steps = op.value
         filtered = [
             [kind, k, [v for v in seen if self._effect(group, k, v) not in effects]]

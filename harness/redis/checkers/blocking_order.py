@@ -48,7 +48,7 @@ class BlockedSample(NamedTuple):
 
 
 def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
-    """Return the usable replies to `waiting`, in order.
+    """Return the usable polls of the nodes' blocked clients (the operation `waiting`), in order.
 
     Replies during a write pause are dropped. A paused server also lists clients whose command it
     has not started, each under the name of its previous pop.
@@ -84,7 +84,7 @@ def pop_end_indices(recorded: Recorded) -> dict[int, int]:
     A pop has ended once a node that listed it no longer does, even if its client got no reply.
     """
     end_indices: dict[int, int] = {}
-    # By node: each listed pop, and when it was last listed.
+    # By node: each pop that it listed as blocked, and when it last did.
     listed_by_node: dict[str | None, dict[int, int]] = {}
     for sample in blocked_samples(recorded):
         last_listed = listed_by_node.setdefault(sample.node, {})
@@ -253,7 +253,8 @@ class _QueueHistory:
                 if p.value[1] is not None
                 and p.invoke.index < last_completion
                 and p.invoke.index not in sample.blocked
-                # The pop was invoked after this sample, or first listed in a later one.
+                # The pop was invoked after this poll of the blocked clients, or first listed in a
+                # later poll.
                 and max(p.invoke.index, last_listed_at.get((sample.node, p.invoke.index), 0))
                 > sample.ret
             ]

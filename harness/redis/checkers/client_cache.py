@@ -140,6 +140,7 @@ class _DriverProgress:
         self._earliest_return = [*reversed([*accumulate(returned, min)]), NEVER]
 
     def next_completion_after(self, time: int) -> int:
+        """Return the earliest time at which a call that began after `time` returned."""
         return self._earliest_return[bisect_right(self._called, time)]
 
 

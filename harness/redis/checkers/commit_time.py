@@ -8,7 +8,8 @@ from harness.history.recorded import Recorded
 from harness.violations import TYPES
 
 VISIBLE_BEFORE_DURABLE: Final = TYPES["visible-before-durable"]
-FSYNC_DELAY_FIELD: Final = "fsync_ms"  # the detail field of a fault that slows fsync on all disks
+# The field in a fault's recorded details that has the delay of fsync on all disks.
+FSYNC_DELAY_FIELD: Final = "fsync_ms"
 
 
 class SlowFsyncIntervals:
@@ -28,7 +29,8 @@ class SlowFsyncIntervals:
             if began.happened and began.ended is not None and FSYNC_DELAY_FIELD in began.what.did
         ]
         self.faults = {began.what.number for began, _ in slow}
-        # The start or end of any such fault resets all disks, and so ends the current interval.
+        # The start or end of any slow-fsync fault resets the delay on all disks, and so ends the
+        # current interval of slow fsync.
         resets = sorted((each.index, each.time) for both in slow for each in both if each)
         self._intervals = [
             (

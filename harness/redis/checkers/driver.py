@@ -58,7 +58,10 @@ def _format_call(call: DriverCall) -> str:
 
 
 class AtMostOnceChecker:
-    """Checks that each call took effect at most once, and returned a server's actual reply."""
+    """Checks that each call to a client library took effect at most once.
+
+    The call must also have returned a reply that a server really sent.
+    """
 
     def __init__(self, analyzer: Analyzer, repeatable: Collection[str] = ()) -> None:
         """Configure the check.
@@ -106,10 +109,11 @@ class AtMostOnceChecker:
         return _at_most_once_verdict(findings, counts, suspect, complete=complete)
 
     def _effect_inference_by_key(self, recorded: Recorded) -> dict[str, EffectInference]:
-        """Return, for each key, the inference of which commands on that key took effect."""
+        """Return, for each key, an object that infers which commands on that key took effect."""
         found = self._analyzer.of(recorded).found
         uncertain_until: dict[str, int] = {}
-        for lost in found.lost:  # the key's state proves nothing until the loss was observed
+        # After a lost write, the key's state proves nothing until a read revealed the loss.
+        for lost in found.lost:
             key = lost.write.pair.invoke.value[0]
             uncertain_until[key] = max(uncertain_until.get(key, -1), lost.shown.pair.invoke.index)
         unclear_keys = [done.pair.invoke.value[0] for done in found.wrong]

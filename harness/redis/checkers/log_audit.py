@@ -22,7 +22,8 @@ from harness.models.transactions import in_group
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
 from harness.violations import TYPES, ViolationType
 
-EFFECT_ID_LENGTH = 3  # leading arguments that identify an effect: command, key, value
+# The number of leading arguments that identify a write in the log: command, key, value.
+EFFECT_ID_LENGTH = 3
 
 MAX_EXAMPLES: Final = 20
 UNLOGGED: Final = TYPES["write-not-logged"]
@@ -35,10 +36,11 @@ STATE_DIFFERS: Final = TYPES["state-differs-from-log"]
 
 @runtime_checkable
 class HasAccompanyingEffects(Protocol):
-    """A workload whose operations have non-unique effects in addition to a unique effect."""
+    """A workload whose operations log further write commands besides the one that is unique."""
 
     def beside(self, op: Op) -> list[Effect]:
-        """Return the effects that must share a log entry with the operation's first effect."""
+        """Return the write commands that must share a log entry with the operation's first
+        write."""
         ...
 
 
@@ -121,7 +123,7 @@ class LogAudit:
             f"the outcomes that clients saw for {format_count(checked, 'write')} agree with the "
             f"{format_count(evidence['entries'], 'entry', 'entries')} of the transaction log"
         )
-        if not checked:  # the workload declares no effects
+        if not checked:  # the workload does not say which writes to expect in the log
             agree = (
                 f"the transaction log has {format_count(evidence['entries'], 'entry', 'entries')}"
             )
@@ -193,7 +195,7 @@ class LogAudit:
     def _check_atomicity(
         self, findings: Findings, ledger: Ledger, entries: Sequence[Sequence[Effect]]
     ) -> list[dict[str, Any]]:
-        """Report operations whose effects span log entries; return them as evidence examples."""
+        """Report operations whose writes span log entries; return them as evidence examples."""
         examples = []
         entry_of = {effect: n for n, effects in enumerate(entries) for effect in effects}
         members = [set(effects) for effects in entries]
@@ -251,14 +253,14 @@ def _is_keyed(value: Any) -> bool:
 
 
 def _evidence_example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
-    """Return an item of the evidence's `examples`, a stable format since release 0.1."""
+    """Return one entry of the `examples` in a verdict's evidence; stable since release 0.1."""
     return {"what": type.kind, "index": op.index, "effect": list(effect)}
 
 
 def _report_operation(
     findings: Findings, type: ViolationType, pair: Pair, write: Pair | None = None, **fields: Any
 ) -> None:
-    """Report a violation. `write` is the operation whose effect the reply of `pair` reflects."""
+    """Report a violation. `write` is the operation whose data the reply of `pair` reflects."""
     pairs = [pair] if write is None or write is pair else [write, pair]
     findings.report(
         type,

@@ -68,7 +68,8 @@ class LinearizableScenarios:
         self._closes = closes
         self._logged = logged
         self.unexplained: Findings | None = None
-        # How many scenarios pass only if the keys of unexplained writes are no longer checked.
+        # How many scenarios pass only if keys are no longer checked after a write with a reply that
+        # the model never returns.
         self.unchecked = 0
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -131,10 +132,9 @@ class LinearizableScenarios:
 
 
 class UnexplainedScenarioReplies:
-    """Reports the replies that `LinearizableScenarios` ignored as unexplained.
+    """Reports the replies that their commands return in no state of the model.
 
-    Their commands return such a reply in no state of the model. They are not violations, because
-    the model may be wrong.
+    `LinearizableScenarios` ignores them. They are not violations, because the model may be wrong.
     """
 
     def __init__(self, dialogues: LinearizableScenarios) -> None:
@@ -211,12 +211,12 @@ class _SharedRunContext(NamedTuple):
 
 
 class _CompletedScenario:
-    """Checks the replies of one completed scenario.
+    """Checks the replies of one completed multi-connection scenario.
 
     Attributes:
         answered: The indices of the steps that got a reply, in order of reply.
-        is_excused: The scenario passes only if keys are not checked after unexplained writes to
-            them.
+        is_excused: The scenario passes only if keys are not checked after a write to them whose
+            reply the model never returns.
     """
 
     def __init__(self, model: Any, pair: Pair, run: _SharedRunContext) -> None:
@@ -263,8 +263,8 @@ class _CompletedScenario:
             self._report(findings, CONTRADICTION, e.step, required=e.expected)
             return False
         is_linearizable, unexplained_steps = search.finds_linearization(), search.unexplained
-        # A write with an unexplained reply may have done anything to its keys. Search again without
-        # checking those keys after the write.
+        # A write with a reply that the model never returns may have done anything to its keys.
+        # Search again without checking those keys after the write.
         if not is_linearizable and search.unexplained_writes:
             self._tainting_writes = list(search.unexplained_writes)
             search = self._build_search(len(self.answered))
@@ -325,7 +325,10 @@ class _CompletedScenario:
         )
 
     def _earliest_durable_us(self, sent: int) -> int:
-        """Return the earliest time at which a write can be durable; both times are scenario µs."""
+        """Return the earliest time at which a write sent at `sent` can be durable.
+
+        Both times are in µs since the start of the scenario.
+        """
         if self._syncs is None:
             return sent
         return max(

@@ -118,11 +118,11 @@ def resolve_indeterminate_pops(
 
 
 def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> list[Pair]:
-    """Resolve the indeterminate pops of one queue.
+    """Decide which elements the indeterminate pops of one queue took.
 
-    Elements are held in the order in which they were popped. If any choice of a holder's pops can
-    have taken its elements, then the earliest invoked pops can, one element each. The remaining
-    pops took nothing.
+    A processing list or consumer holds its elements in the order in which they were popped. If any
+    choice of its pops can have taken those elements, then the earliest invoked pops can, one
+    element each. The remaining pops took nothing.
     """
     queue_ops = [p for p in pairs if p.invoke.f in ("push", "pop", "read")]
     read = next((p for p in reversed(pairs) if p.invoke.f == "kept" and p.type == "ok"), None)
@@ -130,7 +130,7 @@ def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> li
         return queue_ops
     ends = (p.done.index for p in queue_ops if p.done is not None and p.type == "ok")
     if max([*ends, *(p.invoke.index for p in queue_ops)], default=0) > read.invoke.index:
-        return queue_ops  # the read may not reflect these operations
+        return queue_ops  # the final read may not reflect all operations on the queue
     taken = {p.value[1] for p in queue_ops if p.invoke.f == "pop" and p.type == "ok"}
     handled = {p.invoke.value[1] for p in pairs if p.invoke.f == "ack"} | _claimed_elements(pairs)
     if not handled <= taken:
@@ -163,10 +163,11 @@ def _format_holder(holder: str) -> str:
 
 
 class _QueueHistory:
-    """Checks the pops and acknowledgements of one queue against the elements held at the end.
+    """Checks one queue's pops and acknowledgements against what is unacknowledged at the end.
 
     Args:
-        read: The last successful read of the held elements (the operation `held`).
+        read: The last successful read of the processing lists or pending entries (the operation
+            `kept`).
         pop_ends: The history index by which each indeterminate pop had ended, where that is known.
     """
 
@@ -295,8 +296,9 @@ class _QueueHistory:
         return 0 if push is None else push.invoke.index
 
     def _check_order(self) -> None:
-        """Report held elements that are in a different order than their pops."""
-        last: dict[str, tuple[Any, Pair]] = {}  # by holder: the element with the latest pop
+        """Report unacknowledged elements that are listed in a different order than their pops."""
+        # By processing list or consumer: the element with the latest pop.
+        last: dict[str, tuple[Any, Pair]] = {}
         for element, owner in self.held:
             pops = self._pops_by_element.get(element, [])
             if len(pops) != 1:

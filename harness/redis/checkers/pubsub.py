@@ -34,7 +34,8 @@ OUTLIVED_SLOT: Final = TYPES["subscription-outlived-slot"]
 MISSED: Final = TYPES["message-missed"]
 REDELIVERED: Final = TYPES["message-redelivered"]
 
-# each key has one channel per letter; each message goes to one of the channels
+# The suffixes of the Pub/Sub channels that belong to one workload key. Each message goes to one of
+# these channels.
 CHANNELS: Final = "ab"
 ALL_CHANNELS: Final = "*"  # the pattern for all channels of a key
 PUBLISH_COMMAND_FOR: Final = {
@@ -47,7 +48,7 @@ ABORTED_PUBLISH: Final = "publish-in-vain"
 
 
 def channel_of(number: int) -> str:
-    """Return which of its key's channels the message `number` is published to."""
+    """Return the suffix of the channel to which the message `number` is published."""
     return CHANNELS[number % len(CHANNELS)]
 
 
@@ -204,7 +205,8 @@ class MessageDelivery:
     ) -> None:
         """Check the messages of one subscription in isolation."""
         seen: set[int] = set()
-        # The latest message of each group whose delivery order is guaranteed.
+        # The latest message of each sequence, such as one publisher's, whose delivery order is
+        # guaranteed.
         last: dict[Any, _PublishedMessage] = {}
         for number in subscription.what.heard:
             message = messages.get(number)
@@ -250,7 +252,10 @@ def _precedes(a: Pair, b: Pair) -> bool:
 
 
 def _list_positions(recorded: Recorded) -> dict[int, int]:
-    """Return the position of each message's element in the final read of its key's list."""
+    """Return each message's position in the list to which it was appended when it was published.
+
+    The positions come from the final read.
+    """
     final = recorded.final_values or {}
     return {
         number: position
@@ -289,9 +294,10 @@ class _ShardMap:
         )
 
     def ordering_domain(self, message: _PublishedMessage, node: str, *, logged: bool) -> Any:
-        """Return a group key: `node` must deliver the messages of a group in publication order.
+        """Return an id of the sequence of messages that `node` must deliver in publication order.
 
-        Returns None if no order is guaranteed for the message.
+        The sequence is the one that contains `message`. Returns None if no order is guaranteed for
+        the message.
         """
         if logged:
             return self.shard_of(node) if self.reaches(message, node) else None
@@ -307,7 +313,11 @@ def _check_against_log_order(
     order: Mapping[int, int],
     shards: _ShardMap,
 ) -> None:
-    """Check the messages of each subscription against the final lists, which are in log order."""
+    """Check the messages of each subscription against the order of the transaction log.
+
+    That order is known for the messages that were also appended to a list, from the list's final
+    read.
+    """
     with_list_element = [
         m for m in messages.values() if m.pair.invoke.f in PUBLISHES_WITH_LIST_ELEMENT
     ]
@@ -353,8 +363,8 @@ class _DeliveryTimes:
         """Check all deliveries.
 
         Args:
-            order: The position in the final list of each message that was published with a list
-                element.
+            order: For each message that was also appended to a list, its position in that list at
+                the end.
         """
         by_key: dict[Any, list[_PublishedMessage]] = {}
         for message in messages.values():

@@ -68,7 +68,7 @@ def _flushes_in_scenario(pair: Pair) -> Iterator[Flush]:
             yield Flush(pair.invoke.index, pair.invoke.time)
             continue
         transcript = transcript_of(pair.value)
-        # A flush that is queued in a transaction runs at EXEC, so use the times of that step.
+        # A flush that is queued in a transaction runs at EXEC, so use the times of the EXEC.
         step_result = transcript.heard[
             next(n for n in range(at, len(steps)) if not _is_queued(steps, n))
         ]

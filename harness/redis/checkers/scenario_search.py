@@ -280,7 +280,8 @@ class LinearizationSearch:
     def _reads_any_key(
         self, state: SearchState, action: Action, args: Any, items: set[Any]
     ) -> bool:
-        """Return whether the command `args` reads the key of any of the model entries `items`."""
+        """Return whether the command `args` reads any of the keys in `items`, a part of the
+        state."""
         keys = {item.key for item in items.intersection(state.data)} - state.tainted
         if not keys:
             return False
@@ -372,7 +373,7 @@ class LinearizationSearch:
     def _state_after_unknown_effect(
         self, state: SearchState, action: Action, args: Any
     ) -> SearchState | None:
-        """Return the state after a command whose effect is unknown, or None for other commands."""
+        """Return the state after a command whose effect the model does not know; otherwise None."""
         # The model names no keys for a command with a wrong number of arguments.
         named = self._model.keys_of(args) or [w for w in args[1:] if isinstance(w, str)]
         keys = {key.encode() for key in named}
@@ -417,7 +418,10 @@ def _with_watch_state(state: SearchState, connection: int, watch_state: WatchSta
 def _with_data(
     state: SearchState, data: Any, keys: set[bytes], mark: int = MODIFIED
 ) -> SearchState:
-    """Return a state with new data, in which watchers of `keys` have at least the state `mark`."""
+    """Return a state with new data, in which the WATCHes on `keys` count as modified.
+
+    With `mark` set to `MAYBE_MODIFIED`, they count as at least possibly modified.
+    """
     guards = tuple(
         watch_state._replace(state=mark)
         if watch_state.state < mark and watch_state.keys & keys

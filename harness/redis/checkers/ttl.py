@@ -143,7 +143,9 @@ class ExpiryTimes:
         assert query.done is not None
         key, left_ms = query.done.value
         if left_ms is None or written is None or written.type == "fail":
-            return False  # the checks of ordinary reads already cover these cases
+            # The checks of ordinary reads already cover a missing key, and a key that was never
+            # set.
+            return False
         deadline = _expiry_interval_for(query, written, clocks, query)
         earliest, latest = _implied_expiry(query)
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):

@@ -36,7 +36,7 @@ def without_tainted(
         writes: Returns whether an operation may write, and so spread the taint to all its keys.
     """
     tainted_at = {}  # by key: the history index from which its state is unknown
-    # Latest first, so that the earliest source of each key is stored last.
+    # Latest first, so that each key ends up with its earliest write of unknown effect.
     for source in sorted(sources, key=lambda p: -p.invoke.index):
         tainted_at.update(dict.fromkeys(keys_of(source), source.invoke.index))
     keyed = [(p, list(keys_of(p))) for p in pairs if p.type != "fail"]

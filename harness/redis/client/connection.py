@@ -301,9 +301,9 @@ async def with_roles(
     """Return the replies to commands, with errors as exceptions, and the node's role afterwards.
 
     The role is None if ROLE is not permitted. Everything is sent in one write, so the server
-    executes the commands consecutively. On a fenced connection the role is `replica` only if the
-    node was not the primary just before the commands either, because a primary may be demoted after
-    it has executed them.
+    executes the commands consecutively. If the target guarantees that replicas refuse such commands
+    (`connection.fenced`), the role is `replica` only if the node was not the primary just before
+    the commands either, because a primary may be demoted after it has executed them.
     """
     if not connection.fenced:
         *results, after = await connection.calls(*commands, ("ROLE",))
