@@ -169,7 +169,7 @@ class Blocking:
                         self.time_out(*late)
                     continue
                 read = node.shard.tracker.wait_position(outcome.reads)
-                # If the client disconnected during the retry, the command's effects must still be
+                # If the client disconnected during the retry, the command's writes must still be
                 # logged.
                 if self.remove(session) is None:
                     execution.log_outcome(None, outcome)

@@ -56,7 +56,7 @@ class TrackingTable:
         self._node = node
         self._authority = authority
         self._last_authority: Hashable = (
-            None  # the token that was current when clients read their keys
+            None  # the value of `authority()` when clients read their keys
         )
 
     def enable_tracking(self, session: Connection, tracking: TrackingState) -> None:
@@ -98,8 +98,10 @@ class TrackingTable:
                 self._send_invalidation(session, keys)
 
     def check(self) -> None:
-        """Invalidate all cached keys if the node may miss writes; evict keys if the table is
-        full."""
+        """Invalidate all cached keys if another node may have started to accept writes.
+
+        Also evict keys if the tracking table is full.
+        """
         if not self.clients:
             return
         if self._authority() != self._last_authority:

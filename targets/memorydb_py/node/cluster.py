@@ -1,9 +1,9 @@
 """A node's view of the cluster: the nodes, their addresses, and slot ownership.
 
 The logs decide who owns a slot. Nodes only announce what their logs say, and announcements can be
-late or reordered. For each shard, the announcement with the highest log position therefore wins. If
-several shards claim a slot, the claim with the highest migration count wins. Going by arrival time
-would let a former owner take a slot back.
+late or reordered. For each shard, the announcement with the highest log position therefore wins.
+Each slot carries a count of its migrations. If several shards announce a slot, the highest count
+wins. Going by arrival time would let a former owner take a slot back.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class ClusterView:
         # Disjoint ranges that cover all slots, in slot order.
         self._spans = [_SlotSpan(0, SLOTS - 1, None, asyncio.get_running_loop().time())]
         self._owners: list[str | None] = [None] * SLOTS  # the owning shard of each slot
-        self._migration_counts = [NEVER_SEEN] * SLOTS  # the migration count of each slot
+        self._migration_counts = [NEVER_SEEN] * SLOTS  # how often each slot has migrated
 
     def record_announcements(
         self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None
@@ -105,7 +105,10 @@ class ClusterView:
                 del self.shards[shard]
 
     def _recompute_slot_owners(self) -> None:
-        """Recompute each slot's owner. The claim with the highest migration count wins."""
+        """Recompute each slot's owner from the slots that the shards have announced.
+
+        If several shards announce a slot, the shard that reports the most migrations of it wins.
+        """
         self._owners, self._migration_counts = [None] * SLOTS, [NEVER_SEEN] * SLOTS
         claims = [
             (moves, node.shard, first, last)
@@ -113,8 +116,8 @@ class ClusterView:
             for first, last, moves in node.slots
         ]
         edges = {SLOTS}
-        # Claims are applied in order of migration count, so the latest claim overwrites earlier
-        # ones.
+        # Ranges that have migrated more often are applied later, so the latest owner overwrites
+        # earlier ones.
         for moves, shard, first, last in sorted(claims):
             self._owners[first : last + 1] = [shard] * (last + 1 - first)
             self._migration_counts[first : last + 1] = [moves] * (last + 1 - first)
@@ -163,8 +166,8 @@ class ClusterView:
     def have_migrated_since(self, slots: Sequence[Range]) -> bool:
         """Return whether every given slot has migrated again.
 
-        Each range is (first, last, migration count). A slot has migrated if its owner reports a
-        higher count.
+        Each range is (first, last, number of migrations so far). A slot has migrated if its owner
+        reports a higher count.
         """
         return all(
             min(self._migration_counts[first : last + 1]) > moves for first, last, moves in slots

@@ -68,7 +68,7 @@ class Connection(Session):
         self.subscriptions: dict[tuple[bytes, bytes], None] = {}
         self.since = asyncio.get_running_loop().time()
         self.last_command = "NULL"
-        self.has_waited = False  # whether backpressure already delayed the current command
+        self.has_waited = False  # whether a backlog in the log already delayed the current command
 
     @property
     def trusted(self) -> bool:

@@ -1,9 +1,9 @@
 """Primary election: when and how a replica tries to become the primary.
 
-There are no votes: of all leadership entries that name the same predecessor, the log accepts one. A
-replica only has to ensure that no lease is still valid and that it has applied every committed
-entry. It cannot read another machine's clock, so it counts its backoff from the moment that it
-observes a renewal.
+There are no votes: a candidate appends a leadership entry to the log, and of all such entries that
+name the same predecessor, the log accepts one. A replica only has to ensure that no lease is still
+valid and that it has applied every committed entry. It cannot read another machine's clock, so it
+counts its backoff (the wait before it may campaign) from the moment that it observes a renewal.
 
 Example, with a 600 ms lease and a 1000 ms backoff: primary n1 sends renewal 41 at time 0 and may
 serve until 600 ms. Replicas n2 and n3 observe it at 10 ms, and n1 crashes. After 1010 ms, plus
@@ -42,7 +42,10 @@ class ElectionWin(NamedTuple):
 
 
 class PrimaryElection:
-    """A node's backoff timer and campaigns. `leader` is the last known primary."""
+    """Decides when a replica tries to become the primary, and makes the attempt.
+
+    `leader` is the last known primary.
+    """
 
     def __init__(
         self, host: Host, log: TransactionLog, progress: LogProgress, settings: Settings
@@ -54,7 +57,7 @@ class PrimaryElection:
         self._settings = settings
         self._observed = host.lease_ns()
         self._jitter = self._random_jitter()
-        self._backoff_waived = False  # whether the backoff may be skipped
+        self._backoff_waived = False  # whether the node may campaign without waiting
         self._observed_lease_ms = settings.lease_ms  # duration of the last observed lease
 
     def _random_jitter(self) -> int:
@@ -63,7 +66,10 @@ class PrimaryElection:
     # --- the backoff
 
     def restart_backoff(self) -> None:
-        """Restart the backoff for a rebuild, because another node may have just got a lease."""
+        """Restart the wait before a campaign when the node rebuilds its data.
+
+        Another node may have just got a lease.
+        """
         self._observed, self._backoff_waived = self._host.lease_ns(), False
 
     def assume_longest_lease(self) -> None:
@@ -71,7 +77,7 @@ class PrimaryElection:
         self._observed_lease_ms = MAX_LONG_WORK_MS + LONG_LEASE_MARGIN_MS
 
     def observe_leadership_entry(self, entry: entries.LeadershipEntry) -> None:
-        """Restart the backoff on observing a leadership entry."""
+        """Restart the wait before a campaign, on a log entry about the primary's lease."""
         self._observed, self._backoff_waived = self._host.lease_ns(), False
         self._jitter = self._random_jitter()
         self._observed_lease_ms = self._settings.lease_ms
@@ -86,12 +92,12 @@ class PrimaryElection:
                 self._backoff_waived = successor == self._host.name
 
     def waive_backoff(self) -> None:
-        """Skip the backoff. The caller guarantees that no node holds a lease."""
+        """Allow a campaign without waiting. The caller guarantees that no node holds a lease."""
         self._backoff_waived = True
 
     @property
     def has_recent_primary(self) -> bool:
-        """Whether another node was observed as the primary within the backoff."""
+        """Whether another node was observed as the primary within the election backoff."""
         age = self._host.lease_ns() - self._observed
         backoff_ns = self._settings.backoff_for_lease(self._observed_lease_ms) * NS_PER_MS
         return self.leader not in (None, self._host.name) and age < backoff_ns
@@ -123,8 +129,8 @@ class PrimaryElection:
         except TimeoutError:
             sometimes("a replica campaigned while nobody led the log")
             return None
-        # The position must not have changed during the read either: a new entry may be a renewal,
-        # which restarts the backoff.
+        # This node's log position must not have changed during the read either: a new entry may be
+        # a lease renewal, which restarts the wait before a campaign.
         if tail != progress.id or applied != tail or progress.generation != generation:
             sometimes("a replica campaigned before it had applied the last entries")
             return None  # apply the new entries first
@@ -134,7 +140,8 @@ class PrimaryElection:
         version, lease_ms = self._settings.engine_version, self._settings.lease_ms
         entry = entries.Leader(self._host.name, nonce, version, lease_ms, first_slots)
         payload = entries.encode_control(entry)
-        # A leadership entry starts a new epoch, whose number is the entry's own position.
+        # The entry that elects a primary starts a new epoch, whose number is the entry's own
+        # position.
         batch = Batch(tail.n + 1, tail.n + 1, tail.n + 1, payload)
         sometimes("a replica asked the log to make it the primary")
         try:

@@ -202,7 +202,7 @@ class Execution:
         generation = progress.generation
         outcome = yield pending_outcome
         if progress.generation != generation:
-            session.abort()  # the data is being rebuilt, so its effects are lost
+            session.abort()  # the data is being rebuilt, so the command's writes are lost
             return
         self.record_command(session, command, spec, began, outcome)
         self._reply_or_block(session, spec, outcome)
@@ -224,11 +224,12 @@ class Execution:
             self._node.caches.send_deferred_invalidations(session)
 
     def log_outcome(self, session: Connection | None, outcome: Outcome) -> int:
-        """Append a command's effects to the log; return the position its reply waits for."""
+        """Append a command's writes to the log; return the position its reply waits for."""
         if outcome.effects:
             effects: Sequence[Command] = outcome.effects
             if len(effects) > 1:
-                # A log entry is atomic by itself, so it needs no MULTI and EXEC around the effects.
+                # A log entry is atomic by itself, so it needs no MULTI and EXEC around the
+                # commands.
                 effects = [e for e in effects if e[0] not in (b"MULTI", b"EXEC")]
             # The new entry is the last in the log, so waiting for it also covers every key that was
             # read.
@@ -261,7 +262,7 @@ class Execution:
         return position
 
     def _send_keyspace_events(self, outcome: Outcome, position: int) -> None:
-        """Send the keyspace notifications of an outcome when a position is committed."""
+        """Send a command's keyspace notifications when the log commits `position`."""
         node = self._node
         messages = keyspace_notifications(outcome.events, node.settings.notify_keyspace_events)
         if position:

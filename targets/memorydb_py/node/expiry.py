@@ -36,7 +36,10 @@ CYCLE_BUDGET_NS = 3_500_000  # time that one expiry cycle may spend deleting key
 
 
 def _retry_later() -> None:
-    """Do nothing when a long lease is granted, because the next expiry cycle retries anyway."""
+    """Do nothing when the lease has been extended for deleting a big key.
+
+    The next expiry cycle retries anyway.
+    """
 
 
 class ExpiryNode(Protocol):
@@ -120,7 +123,7 @@ class ExpiryCron:
     def _next_expired_keys(self) -> list[bytes]:
         """Return the expired keys for the next log entry.
 
-        The list is empty if a big key must wait for a longer lease.
+        The list is empty if the lease must first be extended to outlast the deletion of a big key.
         """
         node = self._node
         keys: list[bytes] = []

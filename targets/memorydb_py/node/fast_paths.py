@@ -1,9 +1,9 @@
-"""A node's fast paths: GETs of strings, and the requests of the native (C++) I/O core.
+"""A node's fast paths: GETs of strings, and requests read by the C++ socket code.
 
 `NodeFastPath` handles requests for `targets.servers.fast_path`. Short single-key commands from idle
 connections are admitted as a batch, and executed without the scheduling and queues of their
-connections. `Execution.log_outcome` decides what each reply waits for, as usual, and the native
-core holds the reply. Simulated nodes have no native core, so tests compare the two paths on real
+connections. `Execution.log_outcome` decides what each reply waits for, as usual, and the C++ code
+holds the reply. Simulated nodes do not use that code, so tests compare the two paths on real
 processes.
 """
 
@@ -110,7 +110,7 @@ class FastPathNode(Protocol):
 
 
 class NodeFastPath:
-    """Executes the requests that the native I/O core has parsed; a `FastPathHandler`."""
+    """Executes the requests that the C++ socket code has parsed; a `FastPathHandler`."""
 
     def __init__(self, node: FastPathNode, lane: EngineWorkQueue) -> None:
         self._node = node
@@ -136,7 +136,8 @@ class NodeFastPath:
             # Execute the collected requests first, to keep the order of arrival.
             self._admit_and_execute(requests, replies)
             requests = []
-            # The normal path may change the node's state, and other clients' sessions.
+            # Handling an event outside the fast path may change the node's state, and other
+            # clients' sessions.
             _native_transport(session).deliver_event(command)
         self._admit_and_execute(requests, replies)
         writes = len(requests) == len(news) and all(request[2].write for request in requests)
@@ -198,7 +199,8 @@ class NodeFastPath:
         keys_and_values = chain.from_iterable(map(itemgetter(1, 2), commands))
         outcome: Any = node.engine.execute((b"MSET", *keys_and_values), context)
         node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
-        # Log the original SETs instead of the MSET. Earlier effects are deletions of expired keys.
+        # Log the original SETs instead of the MSET. The commands before it are deletions of expired
+        # keys.
         outcome.effects[-1:] = commands
         position, hold = node.execution.log_outcome(None, outcome), replies.hold
         for session, _, _, _ in requests:
@@ -214,7 +216,7 @@ def _hold_or_send_reply(
 ) -> None:
     """Send a reply once `position` commits.
 
-    The native core holds small replies. Large replies go through the session, which counts them
+    The C++ socket code holds small replies. Large replies go through the session, which counts them
     towards the client's output limit.
     """
     if len(reply) <= LIMIT_EXEMPT_BYTES:

@@ -1,7 +1,8 @@
 """The replica role: restore a snapshot, then apply the log entries that follow it.
 
-A snapshot is trusted only after a running checksum in the log confirms it. That checksum covers
-everything that the primary wrote, so it also verifies that this node applied the same entries.
+A snapshot is trusted only after it matches the running checksum, which the primary writes to the
+log with each lease renewal. That checksum covers everything that the primary wrote, so it also
+verifies that this node applied the same entries.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class Follower:
         self._unconfirmed_snapshot: str | None = None
         self._rejected_snapshots: dict[str, None] = {}
         self._catch_up_position = 0  # the log's tail when the rebuild began; 0 if not known yet
-        # The last entry whose messages were delivered or skipped; None if not known yet.
+        # The last entry whose pub/sub messages were delivered or skipped; None if not known yet.
         self._messages_delivered_upto: int | None = None
         self._loop = asyncio.get_running_loop()
         self._tasks: list[asyncio.Task[None]] = []
@@ -112,8 +113,8 @@ class Follower:
         progress.generation += 1
         generation = progress.generation
         self.ready, self._catch_up_position = False, 0
-        # Messages up to the old commit position were already delivered. The replay must not repeat
-        # them.
+        # Pub/sub messages up to the old commit position were already delivered. The replay must not
+        # repeat them.
         if self._messages_delivered_upto is not None:
             self._messages_delivered_upto = max(
                 self._messages_delivered_upto, self._tracker.committed
@@ -148,7 +149,7 @@ class Follower:
             self._messages_delivered_upto = max(tail.n, progress.n)
             if (
                 self._messages_delivered_upto
-            ):  # current subscribers may have missed some of these messages
+            ):  # current subscribers may have missed pub/sub messages in these entries
                 self._listener.on_messages_skipped()
         self._become_ready_if_caught_up(tail_known=True)
 
@@ -278,7 +279,11 @@ class Follower:
             self._listener.on_topology_change()
 
     def _handle_inapplicable_entry(self, batch: Batch, error: InapplicableEntry) -> None:
-        """Handle an inapplicable entry: reject the unconfirmed snapshot, or else exit."""
+        """Handle a log entry that cannot be applied to the data.
+
+        If no checksum in the log has confirmed the restored snapshot yet, reject the snapshot.
+        Otherwise exit.
+        """
         if self._unconfirmed_snapshot is None:
             raise SystemExit(f"log: at {batch.id} {error}") from error
         self._reject_snapshot(f"at {batch.id} {error}")
@@ -292,7 +297,7 @@ class Follower:
             raise SystemExit(f"log: at {batch.id} {e}") from e
 
     def _apply_leadership_entry(self, batch: Batch, entry: entries.LeadershipEntry) -> bool:
-        """Apply a leadership entry; return whether this node may continue."""
+        """Apply an election, lease renewal or release; return whether the node may continue."""
         self._election.observe_leadership_entry(entry)
         match entry:
             case entries.Leader(version=version, slots=slots):
@@ -323,7 +328,7 @@ class Follower:
     def _verify_checksum(self, batch: Batch, wanted: int) -> bool:
         """Return whether this node's running checksum equals the primary's, `wanted`.
 
-        On a mismatch, reject the snapshot if it is still unconfirmed; otherwise exit.
+        On a mismatch, reject the snapshot if no earlier checksum has confirmed it; otherwise exit.
         """
         checksum = self._progress.checksum
         if wanted == checksum:

@@ -21,13 +21,18 @@ from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.node.settings import Settings
 
 NS_PER_MS = 1_000_000
-LONG_WORK_ELEMENTS = 10_000  # work on at least this many elements needs a long lease
-MIN_LONG_WORK_MS = 5000  # the least time that a long lease allows for slow work
+# Work on at least this many elements blocks the event loop for so long that the lease is extended
+# first.
+LONG_WORK_ELEMENTS = 10_000
+MIN_LONG_WORK_MS = 5000  # the least time that an extended lease allows for slow work
 ELEMENTS_PER_MS = 100  # assumed worst-case speed on a busy machine
-MAX_LONG_WORK_MS = 30_000  # the most time allowed; also bounds the outage if the primary hangs
-LONG_LEASE_MARGIN_MS = 1000  # margin by which a long lease exceeds the work
-LONG_LEASES_MIN_VERSION = 2  # the first engine version that supports long leases
-LONG_RENEWAL_PERIOD_MS = 300  # how long renewals stay long after slow work is expected
+# The most time that an extended lease allows for slow work. It also bounds the outage if the
+# primary hangs.
+MAX_LONG_WORK_MS = 30_000
+LONG_LEASE_MARGIN_MS = 1000  # how much longer an extended lease is than the estimated work
+LONG_LEASES_MIN_VERSION = 2  # the first engine version that can extend leases for slow work
+# Once slow work is expected, renewals request an extended lease for this long.
+LONG_RENEWAL_PERIOD_MS = 300
 
 
 class Lease:
@@ -35,8 +40,8 @@ class Lease:
 
     Attributes:
         until: When the lease ends, by `Host.lease_ns`; 0 if there is none.
-        long_until: The time until which renewals request a long lease; 0 if none was needed since
-            this node became the primary.
+        long_until: The time until which renewals request a long lease, one that outlasts slow work;
+            0 if none was needed since this node became the primary.
     """
 
     def __init__(
@@ -58,9 +63,10 @@ class Lease:
         self._pending_expiries: deque[int] = deque()
         # Incremented whenever the lease is acquired or given up, to detect stale renewals.
         self._generation = 0
-        self._work_ms = 0  # the duration of work that a long lease must cover
+        self._work_ms = 0  # the duration of the slow work that the lease must outlast
         self._work_until = 0  # until this time, shorter work does not lower `_work_ms`
-        self._long_lease_waiters: list[Callable[[], None]] = []  # called when a long lease commits
+        # Called when a renewal that extends the lease for slow work commits.
+        self._long_lease_waiters: list[Callable[[], None]] = []
         self._doubt_waiters: list[Callable[[], None]] = []  # called when a late renewal is resolved
         self._task: asyncio.Task[None] | None = None
 
@@ -92,7 +98,7 @@ class Lease:
         return self.until > 0 and 0 <= late_ns < spare_ms * NS_PER_MS
 
     def call_when_renewed_or_lost(self, then: Callable[[], None]) -> None:
-        """Call `then` once the lease is no longer in doubt, whether renewed or lost."""
+        """Call `then` once an expired lease has been either renewed or lost for good."""
         sometimes("a command waited, as the lease had ended and might be renewed")
         self._doubt_waiters.append(then)
 
@@ -121,7 +127,7 @@ class Lease:
         If not, request a long lease, and call `then` when it is committed or the lease has ended.
         """
         if self._settings.engine_version < LONG_LEASES_MIN_VERSION:
-            return True  # replicas of that version would not wait for the end of a long lease
+            return True  # replicas of that version would not wait for an extended lease to end
         now = self._host.lease_ns()
         work_ms = min(max(MIN_LONG_WORK_MS, work // ELEMENTS_PER_MS), MAX_LONG_WORK_MS)
         self._request_long_leases(now, work_ms)
@@ -134,7 +140,7 @@ class Lease:
         return False
 
     def _request_long_leases(self, now: int, work_ms: int) -> None:
-        """Make renewals request a long lease for the next `LONG_RENEWAL_PERIOD_MS`."""
+        """Extend the lease for slow work in all renewals of the next `LONG_RENEWAL_PERIOD_MS`."""
         self.long_until = now + LONG_RENEWAL_PERIOD_MS * NS_PER_MS
         if work_ms >= self._work_ms or (now >= self._work_until and not self._long_lease_waiters):
             self._work_ms, self._work_until = work_ms, self.long_until
@@ -154,7 +160,8 @@ class Lease:
             sometimes("a renewal was due after the lease had ended")
             self._wake_long_lease_waiters()
             return
-        # While commands wait for a long lease, a short renewal would cancel the long one in flight.
+        # While slow commands wait for an extended lease, a renewal of normal length would cancel
+        # the extension in flight.
         long = requested_ns < self.long_until or len(self._long_lease_waiters) > 0
         long = long and self._settings.engine_version >= LONG_LEASES_MIN_VERSION
         lease_ms = max(self._settings.lease_ms, self._work_ms + LONG_LEASE_MARGIN_MS if long else 0)
@@ -185,7 +192,10 @@ class Lease:
         self.until = end
 
     def _wake_long_lease_waiters(self) -> None:
-        """Wake the commands that wait for a long lease, and keep renewals long until they start."""
+        """Wake the slow commands that wait for an extended lease.
+
+        Renewals keep requesting the extension until those commands start.
+        """
         waiting, self._long_lease_waiters = self._long_lease_waiters, []
         if waiting:
             self.long_until = self._work_until = (

@@ -118,7 +118,8 @@ class Node:
         self.cluster = ClusterView(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
-        # Rules may name restricted commands, so that one ACL file serves both kinds of node.
+        # ACL rules may name commands that `restricted-commands=1` removes, so that one ACL file
+        # serves nodes with and without that option.
         users = Users({**commands, **self.table}, settings.requirepass, context.users)
         self.guard = AclEnforcer(
             users, self.time_ms, lambda s: s.client_list_line(host.spent_ns()).encode()
@@ -157,7 +158,7 @@ class Node:
         )
 
     def apply_settings(self, settings: Settings) -> None:
-        """Apply new settings and the current `encodings`."""
+        """Apply new settings and the current encoding limits, such as the listpack sizes."""
         self.settings = settings
         self.activity.apply_settings(settings)
         letters = settings.notify_keyspace_events

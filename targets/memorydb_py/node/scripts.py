@@ -76,8 +76,8 @@ class RunningScript:
 
     Attributes:
         ended: The error with which the script must abort, or None.
-        position: The log position that the script's reply must wait for because of the node-level
-            commands that the script called.
+        position: The log position that the script's reply must wait for because the script called
+            commands that the node implements itself, outside the engine.
     """
 
     def __init__(
@@ -135,8 +135,8 @@ class RunningScript:
         if node.activity.monitors and reply is not READ_ONLY:  # MONITOR shows no refused command
             node.activity.feed_monitors("lua", spec, command)
         if session.tracking is not None and "readonly" in spec.flags:
-            # Before Redis 7.2, a read in a script also tracks all the keys that the script
-            # declared.
+            # Before Redis 7.2, a read in a script also makes CLIENT TRACKING track all the keys
+            # that the script declared.
             declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys
             node.caches.record_read(session, (*declared, *spec.keys_of(command)))
         return reply

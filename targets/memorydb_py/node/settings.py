@@ -16,7 +16,8 @@ from targets.servers.output_limits import (
     parse_output_limits,
 )
 
-ENGINE_VERSION = 4  # Increase this when effects change in a way that older nodes cannot apply.
+# Increase this when logged commands change in a way that older nodes cannot apply.
+ENGINE_VERSION = 4
 VERSIONS = {"redis-7.0": REFERENCE, "valkey-8.0": Version("valkey", (8, 0))}
 BACKOFF_MARGIN_MS = 20  # safety margin between the end of a lease and the earliest campaign
 
@@ -89,7 +90,7 @@ class Settings:
 
     @property
     def version(self) -> Version:
-        """The version of Redis or Valkey that `answers_as` names."""
+        """The version of Redis or Valkey that the node imitates (option `answers-as`)."""
         return VERSIONS[self.answers_as]
 
     def backoff_for_lease(self, lease_ms: int) -> int:

@@ -30,7 +30,7 @@ from targets.servers.engine_queue import EngineWorkQueue
 
 ROLE_CHECK_INTERVAL_S = 0.02
 LEADERSHIP_TRANSFER_TIMEOUT_S = 5.0
-# With more bytes in flight, renewals are slow to commit, so the primary requests a long lease.
+# With more bytes in flight, renewals are slow to commit, so the primary requests a longer lease.
 LONG_LEASE_BACKLOG_BYTES = 8 << 20
 
 Role = Literal["replica", "primary", "releasing"]
@@ -119,9 +119,11 @@ class Shard:
         self.log.unfollow()
         entry, progress = won.entry, self.progress
         if entry.first > 1:
-            # The harness waits for this exact text, as `MemoryDB.takeover_point`.
+            # The harness waits for this coverage mark by its exact text
+            # (`MemoryDB.takeover_point`).
             sometimes("a replica took over from an earlier primary")
-        # The follower may already have applied this node's own leadership entry.
+        # The node may already have applied the log entry that elected it, while it was still a
+        # replica.
         if progress.n < entry.last:
             progress.advance_past(entry)
         progress.generation += 1

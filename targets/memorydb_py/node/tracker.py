@@ -34,7 +34,8 @@ class LogProgress:
     """How far a node's data has advanced in the log.
 
     Attributes:
-        epoch, n: The last entry whose effects the engine has. On a primary it may be uncommitted.
+        epoch, n: The id of the last entry whose writes the engine has. On a primary it may be
+            uncommitted.
         checksum: The running checksum of all batches so far.
         generation: Incremented on every role change and rebuild. Asynchronous work compares it to
             detect that its result is stale.
@@ -63,7 +64,7 @@ class LogProgress:
         self.checksum = running_checksum(batch, self.checksum)
 
     def advance_past(self, batch: Batch) -> None:
-        """Advance past a batch whose effects have been applied."""
+        """Advance past a batch whose writes have been applied."""
         self.extend_checksum(batch)
         self.epoch, self.n = batch.id
 

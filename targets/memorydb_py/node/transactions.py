@@ -115,7 +115,7 @@ class TransactionExecutor:
             began = node.host.spent_ns()
             outcome = yield node.execution.run_in_engine(session, command, spec, context)
             if progress.generation != generation:
-                session.abort()  # the data is being rebuilt, so its effects are lost
+                session.abort()  # the data is being rebuilt, so the transaction's writes are lost
                 return
             node.execution.record_command(session, command, spec, began, outcome)
             replies.append(outcome.reply)

@@ -124,7 +124,8 @@ def _client_list_line(node: Node, session: Connection, executing: Command) -> st
             counts towards the query buffer (`qbuf`).
     """
     counts_in_query_buffer = executing and not node.settings.version.since(valkey=(8, 0))
-    # Not `session.blocked`, which also covers postponed commands that have not started.
+    # The flag `b` does not use `session.blocked`, which also covers postponed commands that have
+    # not started.
     flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.is_blocked(
         session
     )

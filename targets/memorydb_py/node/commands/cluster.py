@@ -90,7 +90,7 @@ def _reply_from_keys_in_slot(
         reply = build_reply(key for key in node.engine.keys if slot_of(key) == slot)
     except Error as e:
         reply = e
-    # The reply may reveal any uncommitted write, so it is parked until the latest commits.
+    # The reply may reveal any uncommitted write, so it is held until all of them commit.
     session.reply(reply, node.shard.tracker.last_uncommitted_position)
 
 

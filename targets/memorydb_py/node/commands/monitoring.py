@@ -27,7 +27,7 @@ add_container(COMMANDS, "LATENCY")
 @COMMANDS.command("MONITOR", 1, _ADMIN_FLAGS)
 @as_command_handler
 def _monitor_command(node: Node, session: Connection, command: Command) -> bytes:
-    # Replies are diverted only inside EXEC, which cannot stream commands.
+    # `diverted` is set only inside EXEC, where a client cannot receive MONITOR's stream.
     if session.diverted is not None:
         raise Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
     node.activity.monitors[session.number] = session

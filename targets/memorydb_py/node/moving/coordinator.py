@@ -57,7 +57,7 @@ class MigrationCoordinator:
         self._imports = None if logs is None else Imports(node, self._tasks, self.jobs, logs)
 
     def update_follower_positions(self, positions: Mapping[str, int]) -> None:
-        """Record how far the followers of this shard's log have received it."""
+        """Record how far each reader of this shard's log, such as a migration target, got."""
         self.exports.update_follower_positions(positions)
 
     def on_demotion(self) -> None:
@@ -90,7 +90,10 @@ class MigrationCoordinator:
                 node.news.announce_change()
 
     def _poll_migrations(self) -> None:
-        """Close or abort the exports of earlier primaries, and start announced imports."""
+        """Finish or abort earlier primaries' outgoing migrations, and start incoming ones.
+
+        An incoming migration starts when its source shard has announced it.
+        """
         node, moves = self._node, self._node.shard.moves
         for move, out in list(moves.outgoing.items()):
             if move in self._tasks:
@@ -117,7 +120,7 @@ class MigrationCoordinator:
         """Return whether to start importing a migration that another shard has announced.
 
         The announcement may be stale. It is ignored if the migration has already started or ended
-        here, or if this shard's earlier export of these slots is still open.
+        here, or if this shard's earlier migration of these slots to another shard is unfinished.
         """
         moves = self._node.shard.moves
         if move in moves.incoming or move in self._tasks or moves.slots.has_newer_migration(slots):

@@ -4,8 +4,8 @@ Three details are needed for correctness:
 
 - A write to a key that was not copied yet is followed by a copy of the key. Forwarded alone, an
   APPEND would create a new, shorter value on the target.
-- The slots are frozen before `Commit` is sent, not when it is acknowledged: the target may read the
-  entry and start serving before this node receives the acknowledgement.
+- The source stops serving the slots before `Commit` is sent, not when it is acknowledged: the
+  target may read the entry and start serving before this node receives the acknowledgement.
 - Big keys are copied and deleted only under a lease that outlasts the work, because the lease
   cannot be renewed meanwhile.
 
@@ -94,7 +94,7 @@ class Exports:
         self._positions_changed = asyncio.Event()
 
     def update_follower_positions(self, positions: Mapping[str, int]) -> None:
-        """Record how far the followers of this shard's log have received it."""
+        """Record how far each reader of this shard's log, such as a migration target, got."""
         self._follower_positions = positions
         self._positions_changed.set()
 
@@ -108,8 +108,8 @@ class Exports:
     def refusal_reason(self, target: str) -> str:
         """Return why slots cannot migrate to `target`, or "" if they can.
 
-        A target with an older engine version might not understand the forwarded effects. One check
-        suffices, because a shard's version never decreases.
+        A target with an older engine version might not understand the forwarded write commands. One
+        check suffices, because a shard's version never decreases.
         """
         version = self._node.settings.engine_version
         if not isinstance(self._node.engine, KeyMigrationEngine) or version < MIGRATION_MIN_VERSION:
@@ -154,7 +154,7 @@ class Exports:
         self._node.news.announce_change()
 
     async def _run_export(self, move: str, target: str, began: int, job: Job) -> None:
-        """Copy the slots' keys, freeze the slots, commit the migration and close it.
+        """Copy the slots' keys, stop serving the slots, then commit and finish the migration.
 
         Args:
             began: The log position of the migration's `Export` entry.
@@ -172,7 +172,8 @@ class Exports:
             return
         self._jobs.set_state(job, "failover-paused")
         sometimes("a primary began to hand over slots")
-        # Freeze before appending `Commit`: the target may serve as soon as it reads that entry.
+        # Stop serving the slots before appending `Commit`: the target may serve as soon as it reads
+        # that entry.
         node.routing.frozen += slots
         node.caches.check()
         del self.under_way[move]
@@ -189,7 +190,7 @@ class Exports:
         await self.close_migration(move, self._moves.outgoing[move])
 
     async def close_migration(self, move: str, out: OutgoingMigration) -> None:
-        """Close a committed migration once the target serves the slots."""
+        """Log that a committed migration is finished, once the target serves the slots."""
         job = self._jobs.find_by_name(move) or self._jobs.add_job(
             move, "EXPORT", out.slots, self._node.context.shard, out.target
         )
@@ -207,7 +208,7 @@ class Exports:
             out = self._moves.outgoing[move]
             _, missing = split_migrating_effects(effects, out.slots, out.copied, engine.commands)
             for key in [k for k in missing if estimate_elements(engine, k) >= LONG_WORK_ELEMENTS]:
-                if key not in out.copied:  # defer the copy until the lease is long enough
+                if key not in out.copied:  # defer the copy until the lease outlasts it
                     self._deferred_big_keys[key] = move
                     del missing[key]
             try:

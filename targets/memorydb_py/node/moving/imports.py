@@ -18,7 +18,7 @@ from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.migrations import IncomingMigration, split_migrating_effects
 
-MIN_BYTES_PER_ELEMENT = 20  # assumed minimum bytes per element, to estimate work
+MIN_BYTES_PER_ELEMENT = 20  # assumed minimum size of a collection's element, to estimate work
 
 
 class ImportNode(Protocol):
@@ -60,7 +60,7 @@ class Imports:
 
         Args:
             move: The migration's name.
-            its: The migration's state on this shard, including the staged keys.
+            its: The migration's state on this shard, including the keys received so far.
         """
         node = self._node
         log = self._open_log(its.source, move)
@@ -85,7 +85,7 @@ class Imports:
                 n = self._tasks.append(entries.Own(move))
                 slots = node.shard.moves.merge_staged_keys(move)
                 await self._tasks.wait_until_committed(n)
-                # Serve the slots only now that `Own` is committed.
+                # Serve the slots only now that the log entry that takes ownership is committed.
                 node.shard.slots.add(slots)
                 node.news.announce_change()
                 self._jobs.set_state(job, "success")

@@ -80,7 +80,7 @@ class Jobs:
                 self.set_state(job, "failed", "another node goes on, or aborts")
 
 
-RETRY_DELAY_S = 1.0  # retry delay after an inapplicable entry in the other shard's log
+RETRY_DELAY_S = 1.0  # retry delay if an entry in the other shard's log cannot be applied
 
 
 class MigrationTaskNode(Protocol):
@@ -95,7 +95,7 @@ class MigrationTaskNode(Protocol):
 
 
 class MigrationTasks:
-    """The primary's migration tasks, and helpers for them."""
+    """Runs the primary's slot migration tasks, and appends and waits on their behalf."""
 
     def __init__(self, node: MigrationTaskNode) -> None:
         self._node = node
@@ -148,7 +148,7 @@ class MigrationTasks:
             await done
 
     async def wait_for_backpressure(self) -> None:
-        """Wait once for backpressure to clear. A loop could be starved by client writes."""
+        """Wait once for the log's backlog to shrink. A loop could be starved by client writes."""
         appends = self._node.shard.appends
         if appends.is_full:
             window_opened = asyncio.Event()
