@@ -46,7 +46,8 @@ class RedisClient(Client):
 class RedisWorker(Worker):
     """Performs the operations of one client against a Redis-compatible database.
 
-    The database must have the method `open_to`, and `guide` if its clients discover the primaries.
+    The database must have the method `open_to`, which creates a connection. If its clients discover
+    the primaries themselves, it must also have `guide`, which returns their topology discovery.
     """
 
     _database: Any  # a `RedisDatabase`; importing that class here would be circular

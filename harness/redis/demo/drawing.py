@@ -69,7 +69,7 @@ class CommandBox:
 
     @property
     def remark_fits(self) -> bool:
-        """Whether the remark fits on the line of the reply."""
+        """Whether the reply's annotation, such as `stale`, fits on the line of the reply."""
         remark = text_metrics.width(self.command.remark) * (
             BOLD_WIDTH_FACTOR if "wrong" in self.kind else 1
         )
@@ -86,12 +86,12 @@ class CommandBox:
 
 @dataclass
 class Layout:
-    """A panel of the demo with the positions of its boxes and notices.
+    """A panel of the demo with the positions of its command boxes and fault notices.
 
     Attributes:
-        notices: Each notice with its y coordinate.
-        sections: The unstretched heights of the runs of commands before, between and after the
-            notices.
+        notices: Each notice of a fault or recovery, with its y coordinate.
+        sections: The natural heights of the sequences of commands before, between and after the
+            notices, before they are stretched to line up with another panel.
     """
 
     panel: Panel
@@ -101,8 +101,10 @@ class Layout:
     bottom: int = HEADER_HEIGHT
 
     def end_section(self, start: int, end: int, heights: Sequence[int]) -> int:
-        """Record a section's height; return its end after stretching it to the height in
-        `heights`."""
+        """Record the height of the commands between two fault notices; return where they end.
+
+        They are stretched to their entry in `heights`, so that adjacent panels line up.
+        """
         at = len(self.sections)
         self.sections.append(end - start)
         return max(end, start + (heights[at] if at < len(heights) else 0))
@@ -153,7 +155,7 @@ def _render_svg(
 
 
 def _align_layouts(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
-    """Return layouts whose sections are equally high, and the height of a panel."""
+    """Lay out panels with their faults at equal heights; return the layouts and their height."""
     natural = [_lay_out_panel(panel, []).sections for panel in panels]
     heights = [max(each) for each in zip_longest(*natural, fillvalue=0)]
     layouts = [_lay_out_panel(panel, heights) for panel in panels]
@@ -162,15 +164,15 @@ def _align_layouts(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
 
 
 def _lay_out_panel(panel: Panel, heights: Sequence[int]) -> Layout:
-    """Position the commands and notices of a panel, one below the other.
+    """Position the commands and the fault notices of a panel, one below the other.
 
     Args:
-        heights: The minimum height of each section between notices.
+        heights: The minimum height of each sequence of commands between notices.
     """
     layout, clients = Layout(panel), [*panel.view.clients]
     in_flight: dict[int, CommandBox] = {}
     y = start = HEADER_HEIGHT
-    # the top of the previous step, if that step was the reply to a blocked command
+    # The y coordinate of the item just drawn, if that item was the reply to a blocked command.
     row: int | None = None
     for step, ends in panel.outcome.transcript.steps(clients):
         if isinstance(step, Notice):

@@ -232,7 +232,7 @@ class StaleReplica(Script):
             story.remark(b, "up to date")
         if await _read_list(story, c, "replica") == [1]:
             story.remark(c, STALE)
-        # The log's message to the replica may not have reached the partition yet.
+        # Wait until the partition has held back a message from the transaction log to the replica.
         while not await held_bytes(env):  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 

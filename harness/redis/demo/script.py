@@ -138,7 +138,7 @@ class ScriptRecorder:
     # --- faults
 
     def announce(self, title: str, text: str, *, is_fault: bool = True) -> None:
-        """Add a notice to the transcript."""
+        """Add a notice of a fault or a recovery to the transcript that the demo shows."""
         self.transcript.notices.append(
             Notice(title=title, text=text, position=next(self._positions),
                    time_ns=self._context.now(), is_fault=is_fault)
@@ -221,5 +221,5 @@ class Script:
 
 
 async def held_bytes(env: CanPartition) -> int:
-    """Return how many bytes partitions have held back so far."""
+    """Return how many bytes of traffic the network partitions have held back so far."""
     return sum(flow["held_total"] for flow in (await env.network.stats()).values())

@@ -70,10 +70,10 @@ class Transcript(msgspec.Struct):
         return [each.reply for each in self.commands if each.client in clients]
 
     def steps(self, clients: Sequence[str]) -> Iterator[tuple[Command | Notice, bool]]:
-        """Yield the notices and the commands of `clients` in order, each with the flag False.
+        """Yield (command or fault notice, whether this is a delayed reply) in order.
 
-        A blocked command is yielded a second time, with the flag True, at the position of its
-        reply.
+        Only the commands of `clients` are included. A blocked command is yielded twice: with False
+        when it is sent, and with True at the position of its reply.
         """
         by_position: dict[int, tuple[Command | Notice, bool]] = {
             each.position: (each, False) for each in self.notices

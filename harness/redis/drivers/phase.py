@@ -33,7 +33,8 @@ from harness.running.context import RunContext
 
 DRIVER_FLAG: Final = "--driver"
 FIRST_REPLY_TIMEOUT_S: Final = 30.0
-RECOVERY_TIMEOUT_S: Final = 15.0  # how long every caller has to succeed again after healing
+# After the faults are healed, each concurrent caller must succeed again within this time.
+RECOVERY_TIMEOUT_S: Final = 15.0
 DRAIN_TIMEOUT_S: Final = 5.0  # how long to wait for the calls that are in flight at the end
 POLL_INTERVAL_S: Final = 0.1
 
@@ -88,10 +89,11 @@ class _Callers:
 
 
 async def run_driver_phase(run: RunContext) -> None:
-    """Run the workload through the driver while faults are injected."""
+    """Run the workload through a client library's driver program while faults are injected."""
     try:
         await _run_driver(run)
-    finally:  # the run owns only the keys with its prefix, even if the driver wrote others
+    # Only keys with the run's prefix belong to the run, even if the client library wrote others.
+    finally:
         prefix = key_prefix(run.env, run.folder.path)
         run.keys = {key: None for key in run.keys if key.startswith(prefix)}
         run.owns_keys = True

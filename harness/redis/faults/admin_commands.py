@@ -336,8 +336,8 @@ class ConfigSet(Definition):
         if key in system.borrowed:
             raise Skipped(f"another active fault has already changed {setting} on {node}")
         system.borrowed.add(key)
-        # Servers that the harness started stop with the run, so they need no guard process to
-        # restore the setting.
+        # A separate guard process restores the setting if the harness is killed. Servers that the
+        # harness started stop with the run, so they need none.
         guard = env.guard if isinstance(env, Guarded) and not isinstance(env, CanStart) else None
 
         async def heal() -> Effect:
@@ -361,7 +361,7 @@ class ConfigSet(Definition):
 def _restore_command(
     system: System[Environment, TakesCommands], node: str, setting: str, value: str
 ) -> list[str]:
-    """Return the command line with which the guard process restores a setting after a crash."""
+    """Return the command line that restores a setting if the harness is killed before healing."""
     credentials = system.target.options.credentials
     host, port = system.env.control_address(node)
     request = {

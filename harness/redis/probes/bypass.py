@@ -74,7 +74,7 @@ class BypassProbe:
 
     Args:
         open_to: Returns a connection to a node that no fault affects.
-        origins: Returns the source addresses from which the run's links reach the nodes.
+        origins: Returns the source addresses from which the run's own traffic reaches the nodes.
     """
 
     def __init__(
@@ -198,8 +198,8 @@ class BypassProbe:
         ]
         readers = [m for m in self._foreign_clients.values() if m not in writers and m.polls > 1]
         recorded = Counter(executed)
-        # Attribute surplus writes to the application's unanswered commands only if no foreign
-        # writer could have sent them.
+        # A node may have executed more writes than were recorded. Attribute those to the
+        # application's unanswered commands only if no other program could have sent them.
         if not writers:
             recorded += Counter(unanswered)
             surplus = {node: self._unrecorded_commands(node, recorded) for node in self._periods}
@@ -209,7 +209,8 @@ class BypassProbe:
             surplus_writes = {
                 name: n for name, n in calls.items() if name in write_commands - SCRIPT_COMMANDS
             }
-            # The statistics include commands inside scripts, which may be the application's own.
+            # A node's command statistics also count commands inside scripts, which may be the
+            # application's own.
             certain = {
                 name: n
                 for name, n in calls.items()

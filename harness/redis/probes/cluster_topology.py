@@ -43,7 +43,8 @@ class _NodeReport(NamedTuple):
     """
 
     id: str
-    views: Mapping[str, SlotView | None]  # by the command that reported the view
+    # The slot owners according to each command, such as CLUSTER SLOTS.
+    views: Mapping[str, SlotView | None]
     addresses: Sequence[tuple[str, tuple[str, int]]]  # (node id, address)
     role: Any
     info: Any
@@ -185,7 +186,7 @@ def _topology_problems(reports: Mapping[str, _NodeReport], *, all_replied: bool)
             for problem in _view_problems(view, by_id, primaries, owner, all_replied=all_replied):
                 yield f"{command} on {node} {problem}"
         node_at = {address: by_id.get(id) for id, address in report.addresses}
-        if node_at:  # otherwise addresses cannot be mapped to nodes
+        if node_at:  # Without node addresses, the target of a redirection cannot be identified.
             yield from _redirection_problems(node, report, node_at, owner)
         yield from _read_problems(node, report, by_id, owner)
         yield from _role_problems(node, report, node_at, primaries)

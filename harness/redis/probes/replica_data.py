@@ -47,7 +47,8 @@ POLL_S: Final = 0.02
 TIMEOUT_S: Final = 10.0  # per batch of commands
 BATCH_SIZE: Final = 200
 MAX_REPORTED_DIFFERENCES: Final = 4  # per shard
-TTL_TOLERANCE_MS: Final = 1000  # for expiry times that are derived from PTTL
+# The tolerated difference between nodes in expiry times that are derived from PTTL.
+TTL_TOLERANCE_MS: Final = 1000
 # how long a replica may return an expired key before the probe waits for its deletion
 EXPIRY_GRACE_MS: Final = 100
 MAX_SHOWN_CHARS: Final = 300  # the most characters that a report shows of one value
@@ -115,7 +116,8 @@ class _KeyState:
     def describe(self, other: _KeyState | None) -> str:
         """Describe the key. For a long value, show where it first differs from `other`."""
         text = self._full_text()
-        if len(text) > MAX_SHOWN_CHARS:  # the digest distinguishes values whose excerpts are equal
+        # Add a hash of the whole value, because different values may have equal excerpts.
+        if len(text) > MAX_SHOWN_CHARS:
             digest = hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:12]
             other_text = "" if other is None else other._full_text()
             mismatches = (
@@ -512,7 +514,7 @@ async def _compare_once(
 async def _lingering_expired_keys(
     replica: _NodeReader, key_states: dict[str, _KeyState]
 ) -> dict[str, _KeyState] | None:
-    """Return the expired keys that a replica still returns after `STABLE_ROUNDS` unchanged rounds.
+    """Return the expired keys that a replica keeps returning over `STABLE_ROUNDS` rereads.
 
     Returns None, without waiting, if no key has been expired for `EXPIRY_GRACE_MS`.
     """

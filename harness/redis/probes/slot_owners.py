@@ -48,8 +48,8 @@ async def wait_for_slot_agreement(
     primaries: dict[str, str] = {}  # by shard
     changes = 0
     while True:
-        # Query migrations before owners: otherwise a migration that ends in between would leave the
-        # views outdated.
+        # Query migrations before slot owners: otherwise a migration that ends in between would
+        # leave the reported owners outdated.
         harness_migrations = (
             target.unfinished_moves() if isinstance(target, HarnessDrivenMigration) else []
         )
@@ -70,7 +70,7 @@ async def wait_for_slot_agreement(
             else now() - last_harness_migration > SLOT_AGREEMENT_TIMEOUT_S * 1e9
         )
         if (agreed and not moving and not unowned) or timed_out:
-            target.topology()  # triggers a refresh of the clients' view
+            target.topology()  # refreshes the topology by which clients are routed
             await asyncio.sleep(POLL_INTERVAL_S)
             misplaced_keys = await _count_keys_in_foreign_slots(
                 target, views[0], used[:: len(used) // MAX_SAMPLED_SLOTS + 1]

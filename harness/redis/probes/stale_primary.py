@@ -1,10 +1,11 @@
 """Detects split brain by querying the old primary right after each failover.
 
-Two leases may overlap for only a few milliseconds. Clients observe that only if, within the
-overlap, one writes a key on the new primary and another reads it on the old primary. The guarantee
-is simpler to test directly: once the new primary has served a read, the old primary serves none. In
-a simulation the harness is notified of a takeover immediately (`harness.points`), and queries both
-nodes as a client. Polling all nodes continuously would take a quarter of a run's time.
+The leadership leases of two primaries may overlap for only a few milliseconds. Clients observe that
+only if, within the overlap, one writes a key on the new primary and another reads it on the old
+primary. The guarantee is simpler to test directly: once the new primary has served a read, the old
+primary serves none. In a simulation the harness is notified of a takeover immediately
+(`harness.points`), and queries both nodes as a client. Polling all nodes continuously would take a
+quarter of a run's time.
 """
 
 from __future__ import annotations
@@ -52,7 +53,8 @@ class StalePrimaryProbe:
         self._env, self._target, self._open_to, self._now = env, target, open_to, now
         self._takeover_point = target.features.takeover_point
         self._primary_by_shard = {shard.name: shard.primary for shard in target.topology().shards}
-        self._probes: dict[str, asyncio.Task[None]] = {}  # by the old primary
+        # The task that sends reads to each replaced primary.
+        self._probes: dict[str, asyncio.Task[None]] = {}
         self._takeovers = 0
         self._stale_reads: list[StalePrimaryRead] = []
         self._watching = asyncio.create_task(self._watch_takeovers())
@@ -77,7 +79,8 @@ class StalePrimaryProbe:
             new, _ = await self._env.next_point(lambda _: True, self._takeover_point)
             shard = self._target.topology().of_node(new)
             old = None if shard is None else self._primary_by_shard.get(shard.name)
-            for node in (new, old):  # the new primary is allowed to serve now
+            # Cancel any earlier probing of these nodes: the new primary is allowed to serve now.
+            for node in (new, old):
                 if node in self._probes:
                     self._probes.pop(node).cancel()
             if shard is not None and old is None:

@@ -127,11 +127,14 @@ class KeyPool:
         return self._contents_cache[name]
 
     def of(self, kind: str) -> Sequence[str]:
-        """Return the keys assigned to a kind of data."""
+        """Return the keys assigned to a kind of data, such as `number`, `list` or `geo`."""
         return self._by_kind[kind]
 
     def existing_keys(self, kind: str) -> Sequence[str]:
-        """Return the keys of a kind that currently have the kind's type, or else all its keys."""
+        """Return the keys for a kind of data, such as `list`, that now hold a value of its type.
+
+        If there are none, returns all keys for that kind.
+        """
         wanted = TYPE_BY_KIND.get(kind, kind)
         found = [k for k in self._by_kind[kind] if (c := self.contents_of(k)) and c.kind == wanted]
         return found or self._by_kind[kind]
@@ -139,7 +142,8 @@ class KeyPool:
     def keys_of_other_type(self, name: str) -> Sequence[str]:
         """Return the existing keys whose type differs from that of `name`.
 
-        Payload keys are excluded, because LCS on two large payloads would take minutes.
+        The keys for large values (`payload`) are excluded, because LCS on two large values would
+        take minutes.
         """
         contents = self.contents_of(name)
         return [
@@ -252,7 +256,10 @@ class ArgumentGenerator:
     # --- one method for each argument name in COMMAND DOCS; `draw` finds them by `getattr`
 
     def _longitude(self, contents: Contents | None, before: Sequence[Word]) -> Word:
-        """Choose a location's longitude. All differ, since servers order equal distances freely."""
+        """Choose a longitude from a fixed set of distinct locations.
+
+        The locations differ because servers may return members at equal distances in any order.
+        """
         return pick(self.rng, [longitude for longitude, _ in LOCATIONS.values()])
 
     def _member(self, contents: Contents | None, before: Sequence[Word]) -> Word:

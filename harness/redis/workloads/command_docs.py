@@ -176,7 +176,8 @@ class _CommandBuilder:
         self.counts: list[int] = []
         self.ends: dict[int, int] = {}
         self._arguments = arguments
-        self._pending_count_position: int | None = None  # a count argument whose items come next
+        # The position of an argument such as `numfields`, if the items that it counts come next.
+        self._pending_count_position: int | None = None
 
     def add(self, argument: Argument) -> None:
         """Append an argument, or randomly omit it if it is optional."""
@@ -203,7 +204,7 @@ class _CommandBuilder:
             return 1
         if argument.name == "weight" or (argument.name == "id" and "STREAMS" in self.argv):
             first = self.counts[-1] if self.counts else 0
-            return sum(key > first for key in self.keys)  # one for each key
+            return sum(key > first for key in self.keys)  # one weight or stream id for each key
         rng, command = self._arguments.rng, str(self.argv[0])
         if argument.name not in SOURCE_KEY_ARGUMENTS:
             percent = REPEAT_ADDED_PERCENT if command in ADDING_COMMANDS else REPEAT_PERCENT

@@ -25,24 +25,26 @@ from harness.redis.workloads.command_arguments import (
 from harness.redis.workloads.command_docs import CommandDoc, generate_command
 from harness.registry import load
 
-# Of this many sampled commands, the generator uses the one that has had the fewest effects so far.
+# Of this many randomly sampled commands, the generator uses the one that has least often changed or
+# returned data so far.
 CANDIDATE_COMMANDS: Final = 4
 # The ways to make a valid call invalid.
 OTHER_TYPE, ABSENT_KEY, TOO_FEW_ARGUMENTS, TOO_MANY_ARGUMENTS, INVALID_VALUE = INVALID_KINDS = (
     "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
 )  # fmt: skip
-# How often to try each way before giving up on it.
+# How often to try one way of making a call invalid before giving up on that way.
 CORRUPTION_ATTEMPTS: Final = 4
 KEY_PLACEHOLDER: Final = "a key"
-# How many random argument lists to try until the command has an effect.
+# How many random argument lists to try until the command changes or returns data.
 EFFECT_ATTEMPTS: Final = 8
 ADDING_PERCENT: Final = 30  # share of the writes that are chosen from the commands that add data
-# Share of the ineffective writes that are replaced by a command that adds data.
+# Share of the writes that would change nothing which are replaced by a command that adds data.
 REPLACE_INEFFECTIVE_PERCENT: Final = 80
 INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
-# share of the writes whose key is read next; invalid calls always are
+# Share of the writes whose key is read next. After an invalid call, it is always read.
 READ_BACK_PERCENT: Final = 25
-# The replies of these writes do not show what they stored, or where.
+# Writes whose key is always read next, because their replies do not show what they stored, or
+# where.
 ALWAYS_READ_BACK: Final = frozenset(
     {"LINSERT", "LREM", "LSET", "LTRIM", "SETRANGE", "ZADD", "GEOADD"}
 )
@@ -114,7 +116,7 @@ class GenerationContext(NamedTuple):
 
 
 class CandidateCall(NamedTuple):
-    """A command, the kind of keys that it uses, and whether the model predicts an effect."""
+    """A command, its kind of keys (such as `list`), and whether it would change or return data."""
 
     words: list[Word]
     kind: str
@@ -241,7 +243,7 @@ class CommandGenerator:
         return rarest_call
 
     def outcome(self, known: Any, args: Sequence[Word], time_ms: int) -> str:
-        """Return the name under which the outcome of an invalid call is counted."""
+        """Return a label for counting an invalid call: its command and its predicted error."""
         error = self._model.dry_run(known, args, time_ms).error
         return f"{self._model.name_of(args)}: {error or ACCEPTED}"
 
@@ -333,7 +335,7 @@ def name_of(command: CommandDoc) -> str:
 
 
 def key_kinds_for(command: CommandDoc) -> Sequence[str]:
-    """Return the kinds of keys that a command can use."""
+    """Return the kinds of data, such as `number` or `list`, whose keys a command can use."""
     name, group = command.words[0], command.group
     if group == "string":
         if name in NUMERIC_COMMANDS:

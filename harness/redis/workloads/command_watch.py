@@ -34,9 +34,10 @@ def generate_watched(
     rng: random.Random, key: str, read: Sequence[Word], change: Sequence[Word],
     write: Sequence[Word] | None, *, may_expire: bool,
 ) -> list[Any]:  # fmt: skip
-    """Return [WATCH, key, first command, command inside the transaction].
+    """Generate a WATCH scenario: [WATCH, key, first command, command inside MULTI/EXEC].
 
-    The first command is sent after WATCH, unless it sets a short TTL.
+    The first command reads or modifies the key, outside the transaction. It is sent after WATCH,
+    unless it sets a short TTL.
 
     Args:
         read: The command that reads the whole key.
@@ -59,10 +60,10 @@ def generate_watched(
 async def send_watched(
     connection: RedisConnection, steps: Sequence[Any], encode: Callable[[Word], bytes]
 ) -> tuple[list[Any], str | None]:
-    """Send the result of `generate_watched`, and return the replies and the node's role.
+    """Send WATCH, one command and a transaction; return the replies and the node's role.
 
-    The replies are those of the first command and of EXEC, with errors as exceptions. `encode`
-    converts an argument to bytes.
+    `steps` is the result of `generate_watched`. The replies are those of the command before the
+    transaction and of EXEC, with errors as exceptions. `encode` converts an argument to bytes.
     """
     _, key, first, queued_command = steps
     expires = first[0] == "PEXPIRE"
@@ -76,7 +77,8 @@ async def send_watched(
         else:
             ttl_ms = replies.integer("PTTL", await connection.call("PTTL", key))
             if first_replies[0] != 1 or not 0 < ttl_ms <= SHORT_TTL_MS:
-                # Before WATCH, the key expired, or another client created it or changed its TTL.
+                # The key lacks the short TTL that was just set: before WATCH, it expired, or
+                # another client created it or changed its TTL. Skip the transaction.
                 replies.ok("UNWATCH", await connection.call("UNWATCH"))
                 return [*first_replies, None], None
             await asyncio.sleep(EXPIRY_WAIT_S)
@@ -86,7 +88,8 @@ async def send_watched(
             raise queued if isinstance(queued, Exception) else exec_reply
     except (rx.RedisError, OSError, EOFError) as e:
         await connection.close()  # the connection may still be watching the key
-        if first_replies:  # the first command was executed, so the outcome is not `fail`
+        # The command before the transaction was executed, so the outcome is not `fail`.
+        if first_replies:
             raise rx.ConnectionError(f"in a transaction: {error_reason(e)}") from e
         raise
     return [

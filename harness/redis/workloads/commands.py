@@ -64,7 +64,8 @@ OPERATIONS_PER_FIELD_TTL_GROUP = (
     100  # The number of operations on a key group whose hash fields have short TTLs.
 )
 KEYS_PER_GROUP = sum(KEYS_PER_KIND.values())
-STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRING_KINDS)  # string keys come first in a group
+# The number of string keys, which come first in each group of keys.
+STRING_KEYS = sum(KEYS_PER_KIND[kind] for kind in STRING_KINDS)
 READS_PERCENT = 40
 SHORT_TTL_GROUP_PERIOD = 2  # one in this many key groups has short TTLs on its keys
 # One in this many key groups has short TTLs on hash fields, if the server supports them.
@@ -80,9 +81,10 @@ TTL_COPYING_COMMANDS = frozenset(
 CACHING_COMMAND = "PFCOUNT"
 SCRIPTS_PERCENT = 3
 WATCHED_PERCENT = 3
-STATE_READS_PERCENT = 60  # share of the operations after a failover that re-read the earlier state
+# After a failover, the share of operations that read the keys again to detect lost data.
+STATE_READS_PERCENT = 60
 IN_FLIGHT_PERCENT = 70  # chance of reading a key with a write in flight, if there is one
-FINAL_GROUPS = 4  # the keys of this many newest groups are read in full at the end
+FINAL_GROUPS = 4  # At the end of a run, this many of the newest groups of keys are read in full.
 # Each script reads the undeclared key ARGV[1]. COPY_SCRIPT also copies its value to KEYS[1].
 NO_STRING_REPLY = "nothing"
 COPY_SCRIPT = (
@@ -212,7 +214,7 @@ class CommandsWorkload(KeyedWorkload):
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
-        self._group_states: dict[int, Any] = {}  # the last state of each group
+        self._group_states: dict[int, Any] = {}  # The model's latest state of each group of keys.
         self._model = model_of(options.server)
         self._clock_offset_ms = 0.0  # the server's clock minus the event loop's
         self._scripts_percent = SCRIPTS_PERCENT
@@ -247,18 +249,19 @@ class CommandsWorkload(KeyedWorkload):
 
     @property
     def initial_state(self) -> Any:
-        """The initial state of a group."""
+        """The model's initial state for a group of keys."""
         return self._model.init()
 
     def state_after(self, known: Any, op: Op) -> Any:
-        """Return the inferred state of a group after a completed operation."""
+        """Return the model's state for a group of keys after a completed operation."""
         state = self._group_states[op.value[0]] = self._model.followed(
             known, op.f, freeze(op.value[1])
         )
         return state
 
     def full_state_reads(self, group: int, known: Any) -> list[list[Any]]:
-        """Return the commands that show the full state of a group's keys."""
+        """Return the commands that read everything about a group of keys, such as values and
+        TTLs."""
         if self.has_field_ttls(group):
             return []
         time_ms = self.time_ms()
@@ -280,13 +283,14 @@ class CommandsWorkload(KeyedWorkload):
         return invocation(ctx, f, [group, self.invocation_value(group, f, list(args))])
 
     def outcome_of(self, op: Op, before: Any, after: Any) -> tuple[str | None, int | None]:
-        """Return the name under which to count an outcome, and the index of a key to read back.
+        """Return a label for the statistics of outcomes, and the index of a key to read next.
 
-        Either may be None. A key is read back after an error.
+        The label is the name of a command that changed or returned data, or the name with the
+        error. Either result may be None. A key is read back after an error.
 
         Args:
-            before: The group's state before the operation.
-            after: The group's state after the operation.
+            before: The model's state of the operation's group of keys before the operation.
+            after: That state after the operation.
         """
         if op.f not in ("read", "write"):
             return None, None
@@ -305,7 +309,7 @@ class CommandsWorkload(KeyedWorkload):
         )
 
     def has_field_ttls(self, group: Any) -> bool:
-        """Return whether a group's hash fields get short TTLs.
+        """Return whether the hash fields in a group of keys get short TTLs.
 
         A server may or may not return a field that has expired but is not yet deleted. So these
         groups are not checked for linearizability, only for replica divergence.
@@ -372,9 +376,9 @@ class CommandsWorkload(KeyedWorkload):
         change = self._generator.modifying_command(known, key, time_ms)
         steps = generate_watched(rng, key, read, change, write, may_expire=may_expire)
         if len(set(self._model.keys_of(steps[2]))) > 1:
-            # The model treats both commands as one atomic step, but WATCH guards only one key.
-            # Other clients may see the first command's effect on other keys before EXEC, so the
-            # transaction must be a read.
+            # The model treats the command before MULTI and the transaction as one atomic step, but
+            # WATCH guards only one key. Other clients may see that command's effect on other keys
+            # before EXEC, so the transaction must be a read.
             steps[3] = ["TYPE", key]
         return steps
 
@@ -409,7 +413,7 @@ class CommandsWorkload(KeyedWorkload):
         return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS_PER_GROUP))
 
     def final(self) -> Generator | None:
-        """Read the type of every key, and the full state of the newest groups."""
+        """Read the type of every key, and the full state of the newest groups of keys."""
         final_reads = [
             retry_until_ok(
                 lambda group=group, name=name: Once(  # type: ignore[misc]
@@ -453,7 +457,8 @@ class CommandsWorkload(KeyedWorkload):
                 if error_code(reply) in NOT_EXECUTED_CODES:
                     raise reply
                 if "wrong number of arguments" in str(reply):
-                    role = None  # every node checks the arity before its role
+                    # Record no role, because replicas too reject a wrong number of arguments.
+                    role = None
             wrote = op.f == "write" and args[0] != CACHING_COMMAND
             wrote = wrote or (
                 op.f == "script" and args[1] == COPY_SCRIPT and reply != NO_STRING_REPLY

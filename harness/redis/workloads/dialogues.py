@@ -58,9 +58,10 @@ from harness.redis.workloads.server_info import model_of, query_server
 from harness.topology import slot_of
 from harness.workloads.base import Workload, WorkloadOptions
 
-MIN_INTERVAL_NS: Final = NANOS // 40  # between scenarios, which have about thirty commands each
-# Scenarios may use FLUSHALL, or scripts with loops, only if their number modulo the period is in
-# the respective window.
+# The minimum time between the starts of scenarios, which have about thirty commands each.
+MIN_INTERVAL_NS: Final = NANOS // 40
+# A scenario may use FLUSHALL only if its number modulo FEATURE_PERIOD is in FLUSH_WINDOW, and
+# scripts with loops only if that remainder is in LOOP_WINDOW.
 FEATURE_PERIOD, FLUSH_WINDOW, LOOP_WINDOW = 800, range(15, 40), range(68, 92)
 ROLE: Final = ["ROLE"]
 
@@ -123,7 +124,11 @@ class Dialogues(Workload):
         return Delay(DialogueOps(self._generate_steps), MIN_INTERVAL_NS)
 
     def _generate_steps(self, rng: random.Random, number: int) -> list[Step]:
-        """Generate a scenario. Unless the target is fenced, each connection ends with ROLE."""
+        """Generate a multi-connection scenario.
+
+        Each connection ends with ROLE, unless the target guarantees that only the current primary
+        serves operations.
+        """
         features = ScenarioFeatures(
             strangers=self._is_fenced,
             replicas="replica-prefixes" in self.options.promises,
@@ -259,10 +264,11 @@ class Dialogues(Workload):
         return Pair(pair.invoke, replace(pair.done, time=max(time, pair.invoke.time)))
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return no effects, because this workload audits the log only as a whole."""
+        """Return no writes to look for in the transaction log, which is audited only as a whole."""
         return []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return no observed writes, because the transaction log is audited only as a whole."""
         return []
 
 

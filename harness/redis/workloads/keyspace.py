@@ -27,7 +27,7 @@ from harness.workloads.base import Workload, WorkloadOptions, final_reads, resul
 
 READS_PERCENT = 60
 LIVE_KEYS = 24  # about this many keys exist at a time
-CONTAINS_WINDOW = 40  # `contains` queries one of this many newest keys
+CONTAINS_WINDOW = 40  # An existence check queries one of this many newest keys.
 SCAN_COUNT = 100_000  # larger than the number of keys, so that one SCAN returns all keys
 KEYSPACE_ID = 0  # the history models the keyspace as one set, with this id
 LISTING_COMMANDS = ("KEYS", "SCAN")
@@ -112,6 +112,7 @@ class Keyspace(Workload):
         return bool(self.effects(op))
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the write commands that an operation leaves in the transaction log."""
         element = op.value[1]
         if op.f == "add":
             return [("SET", self._key_name(element), str(element))]
@@ -120,6 +121,7 @@ class Keyspace(Workload):
         return [("DEL", self._key_name(element[0] if isinstance(element, list) else element))]
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the logged SETs that created the keys which an operation observed."""
         seen = op.value[1]
         if op.f == "contains":
             seen = [seen[0]] if seen[1] else []

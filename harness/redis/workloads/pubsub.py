@@ -243,6 +243,7 @@ class MessagesOfChannels(KeyedWorkload):
         return [("RPUSH", self.keys_of(op)[0], str(number)), *published]
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the logged commands whose messages or list elements an operation observed."""
         key, seen = op.value
         if op.f == "read":
             return [("RPUSH", self.keys_of(op)[0], str(number)) for number in seen]

@@ -235,7 +235,7 @@ class ScenarioExecutor:
             argument for argument in dict.fromkeys(named) if argument in self._names
         ] or KEYS[:1]
         # Always declare a key: a server may assume that a keyless script runs long, and take a long
-        # lease.
+        # leadership lease, which delays failovers.
         keys = [
             self._names[key]
             for key in ([OTHER_SLOT_KEY] if step.script == "undeclared" else used_keys)
