@@ -50,7 +50,7 @@ class AttachedServers:
 
         Args:
             known: The topology, whose primaries this object updates.
-            topology: Returns `known.current`, and starts a refresh if it is out of date.
+            topology: Returns the current topology, and starts a refresh if it is out of date.
         """
         self.claims = PolledValue(env, self._query_primary_claims, POLL_INTERVAL_NS)
         self.first_primaries: dict[str, str] = {}
@@ -178,7 +178,7 @@ class AttachedServers:
         self.claims.invalidate()
 
     async def invalidity_reasons(self) -> list[str]:
-        """Return the reasons why the run cannot be valid.
+        """Return the reasons why the run's verdict cannot be `valid`.
 
         These are split brain, a node that never replied, and a replica that is not among the nodes.
         """
@@ -235,7 +235,10 @@ class AttachedServers:
     def _adopt_newest_primaries(
         self, claims: Mapping[str, PrimaryClaim]
     ) -> Sequence[Sequence[PrimaryClaim]]:
-        """Record the newest claimant as each shard's primary; return the claims by shard."""
+        """Record the newest self-declared primary of each shard as its primary.
+
+        Return all self-declared primaries, by shard.
+        """
         by_shard = []
         for shard in self._known.current.shards:
             shard_claims = [claims[node] for node in shard.nodes if node in claims]
@@ -244,7 +247,7 @@ class AttachedServers:
         return by_shard
 
     async def _query_primary_claim(self, node: str) -> PrimaryClaim | None:
-        """Return a node's claim to be a primary; None if it does not reply or is a replica."""
+        """Return a primary's replication ids and offset; None for a replica or no reply."""
         info = await query_replication_info(self._control, node)
         if info:
             self._responsive_nodes.setdefault(node)

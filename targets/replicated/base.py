@@ -34,12 +34,13 @@ class ReplicatedDatabase(RedisDatabase):
     hands_over = False
     relinks_ms = 0
     lag_unit = "bytes"
-    chained = False  # whether each later replica replicates from the previous one
+    chained = False  # whether each replica but the first replicates from the previous replica
     elects = False  # whether failover is automatic
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
-        self.starter = env if isinstance(env, CanStart) else None  # None: the servers already run
+        # None if attached to running servers
+        self.starter = env if isinstance(env, CanStart) else None
         self.control = ControlPath(env, options.credentials)
         self._known = KnownTopology(Topology(self.shards()))
         self._attached: AttachedServers | None = None
@@ -205,7 +206,7 @@ class ReplicatedDatabase(RedisDatabase):
         return lag_by_node
 
     async def doubts(self) -> list[str]:
-        """Return the reasons why the run cannot be valid."""
+        """Return the reasons, such as split brain, why the verdict cannot be `valid`."""
         return [] if self._attached is None else await self._attached.invalidity_reasons()
 
     # --- clients and links

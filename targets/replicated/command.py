@@ -147,7 +147,7 @@ class CustomCommandTarget(OperatorFailover):
         return ProcessSpec(name=node, node=node, argv=self._template.argv(values), env=env)
 
     def remedies(self, faults: Collection[str]) -> list[str]:
-        """Return no advice, because the server's options are unknown."""
+        """Return no advice on reducing data loss, because the server's options are unknown."""
         return []
 
     async def joined(self, nodes: Sequence[str]) -> None:

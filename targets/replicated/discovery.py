@@ -333,8 +333,8 @@ def find_unchecked_replicas(
     for node, info in said.items():
         follows = info.get("master_host", ""), int(info.get("master_port", 0))
         linked = info.get("master_link_status") == "up" and info.get("master_replid") in histories
-        # A linked replica that is not listed under its own address must be one of the unknown
-        # addresses, for example behind a port mapping.
+        # A connected replica that the harness knows, but that no server lists under that address,
+        # must be one of the unknown listed addresses, for example behind a port mapping.
         if linked and follows not in unchecked and addresses[node] not in listed and unchecked:
             unchecked.pop(_guess_listed_address(unchecked, addresses[node]))
     return unchecked

@@ -76,8 +76,8 @@ PROMISE_BY_DISTURBANCE: Final[Mapping[Disturbance, Promise]] = {
 def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | None:
     """Return the guarantee that applies under a fault, or None.
 
-    A fault without an entry of its own gets the guarantee of the first thing that it disturbs, in
-    the order of `PROMISE_BY_DISTURBANCE`.
+    `disturbs` names what the fault affects, such as processes or disks. A fault that
+    `PROMISE_BY_FAULT` does not list gets the first matching guarantee of `PROMISE_BY_DISTURBANCE`.
     """
     by_kind = (
         promise

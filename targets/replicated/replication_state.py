@@ -1,4 +1,4 @@
-"""The harness' view of replication: the primaries, their lineage, and the lag of replicas."""
+"""The harness' view of replication: the primaries, their succession, and replica lag."""
 
 from __future__ import annotations
 
@@ -72,10 +72,11 @@ class PrimaryClaim:
 
 
 class PrimaryLineage:
-    """The replication histories that clients have followed.
+    """Chooses which of several self-declared primaries the clients should use.
 
-    Clients never return to a history that a promotion has superseded. They return to another
-    abandoned history only after `POLLS_BEFORE_FAILBACK` polls without any other primary.
+    It remembers the replication histories (replication ids) that clients have followed. Clients
+    never return to a history that a promotion has superseded. They return to another abandoned
+    history only after `POLLS_BEFORE_FAILBACK` polls without any other primary.
     """
 
     def __init__(self) -> None:
@@ -86,12 +87,15 @@ class PrimaryLineage:
         self._polls_waited = 0
 
     def record_promotion(self, node: str) -> None:
-        """Record that an operator has promoted `node`, superseding the history followed so far."""
+        """Record that an operator has promoted `node`.
+
+        Clients never return to the previous primary's replication id.
+        """
         if self._id and node != self._node:
             self._superseded_ids.setdefault(self._id)
 
     def choose_primary(self, claims: Sequence[PrimaryClaim]) -> str | None:
-        """Return the primary to follow, or None if every claimant is out of date."""
+        """Return the node that clients should use; None if all reported primaries are stale."""
         for claim in claims:
             if any(claim.id and claim.id == other.second_id for other in claims):
                 self._superseded_ids.setdefault(claim.id)
@@ -106,7 +110,7 @@ class PrimaryLineage:
         if not candidates:
             return None
         current = [claim for claim in candidates if claim.id and claim.id == self._id]
-        # Stay with the current history if possible; otherwise prefer the most data.
+        # Stay with the current replication id if possible; otherwise prefer the highest offset.
         newest = current[0] if current else max(candidates, key=lambda claim: claim.offset)
         if self._id and newest.id != self._id:
             retired_ids = (

@@ -1,8 +1,8 @@
 """A primary with replicas, and Sentinels that perform failovers.
 
 The harness learns the primary from the Sentinels, as clients do. The newest configuration epoch
-wins, because a partitioned Sentinel still reports the old primary. A server's own claim is not
-trusted: a replaced primary is demoted only seconds later.
+wins, because a partitioned Sentinel still reports the old primary. The role that a server reports
+for itself is not trusted: a replaced primary is demoted only seconds later.
 
 Servers and Sentinels persist their state by rewriting their configuration files, so a restarted
 process keeps its file. With the original file, a former primary would return as a primary, and a
@@ -200,6 +200,7 @@ class Sentinel(Vanilla):
 
     @property
     def watched_as(self) -> str:
+        """The name under which the Sentinels monitor the primary."""
         return self._primary_name
 
     @property
@@ -209,6 +210,7 @@ class Sentinel(Vanilla):
 
     @property
     def sooner(self) -> str:
+        """Advice on how to make failovers faster, or "" if there is none."""
         after = self._sentinel_options["down-after-milliseconds"]
         if self.starter is None or after < 2:
             return ""
@@ -437,6 +439,7 @@ class Sentinel(Vanilla):
         return super().links(topology) | {p for o in others for p in ((PROCESS, o), (o, PROCESS))}
 
     def guide(self, client_host: str) -> SentinelDiscovery | LoadBalancerDiscovery:
+        """Return a client's way to find the primary: the load balancer, or the Sentinels."""
         if self._balancer is not None:
             return LoadBalancerDiscovery(partial(self.open_to, PROCESS, client_host, readonly=True))
 

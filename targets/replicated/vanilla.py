@@ -284,6 +284,7 @@ class Vanilla(OperatorFailover):
         return f'"{digits}"'
 
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
+        """Send a command to a node over the harness's admin connection; return the reply."""
         return await self.control.ask(node, *command, timeout_s=timeout_s)
 
     def remedies(self, faults: Collection[str]) -> list[str]:
@@ -394,8 +395,8 @@ class Redis(Vanilla):
             await asyncio.sleep(POLL_S)
         self._unconfirmed.pop(old, None)
         self._record_promotion(shard, node)
-        # Repoint the old primary too: FAILOVER connected it to the control address, which faults do
-        # not affect.
+        # Repoint the old primary too: FAILOVER connected it to the new primary's admin address,
+        # which bypasses network faults.
         await self.repoint(shard.nodes)
         node_info = await query_replication_info(self.control, node)
         return {"old": old, "new": node, "new_offset": node_info.get("second_repl_offset"),

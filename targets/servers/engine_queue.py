@@ -1,4 +1,4 @@
-"""Runs work against an engine that may be synchronous or asynchronous.
+"""Runs commands on an engine (the data store) that may be synchronous or asynchronous.
 
 An engine may be another process. Nothing else may then execute in the middle of a transaction,
 which `EngineWorkQueue` ensures. For an in-process engine, a coroutine would cost a task and an
@@ -21,7 +21,7 @@ EngineSteps = Generator[Outcome | Awaitable[Outcome], Outcome, None]
 
 
 class EngineWorkQueue:
-    """Serializes work on an engine, which orders outcomes and isolates transactions.
+    """Serializes work on an engine, to keep results in order and transactions isolated.
 
     With a synchronous engine, work completes within `do` and the queue is never busy.
     """

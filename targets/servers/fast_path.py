@@ -8,8 +8,9 @@ holds their replies, and sends all the replies that a commit releases in one cal
 It does so only for idle connections, whose `Session` has nothing in progress. For other connections
 it is an ordinary transport, so command semantics are implemented only once.
 
-While only writes arrive that wait for a batch anyway, it polls once per millisecond, like interrupt
-coalescing in a network card: waking up for a few writes costs more than executing them.
+While only writes arrive that must wait for the next append to the log anyway, it polls once per
+millisecond, like interrupt coalescing in a network card: waking up for a few writes costs more than
+executing them.
 
 Valkey was also measured as the engine behind such a fast path (docs/memorydb.md). Most of the time
 goes to the kernel and the log, which Valkey would not save.
@@ -29,11 +30,11 @@ from targets.servers.statistics import Statistics
 
 AVAILABLE = hasattr(_core, "Front")  # the native fast path requires epoll
 COALESCING_DELAY_S = 0.001
-MAX_NATIVE_REQUEST_BYTES = 16 << 10  # maximum size of a command parsed by the native core
+MAX_NATIVE_REQUEST_BYTES = 16 << 10  # maximum size of a command that the C++ code parses
 
 
 class HeldReplies(Protocol):
-    """The native core's interface for holding replies until they commit."""
+    """The C++ socket code's interface for holding replies until their writes commit."""
 
     def hold(self, socket: int, reply: bytes, position: int, /) -> None: ...
 
@@ -48,16 +49,16 @@ class FastPathHandler(Protocol):
         ...
 
     def handle_events(self, news: Sequence[tuple[Any, Any]], replies: HeldReplies) -> bool:
-        """Handle the (session, event) pairs that the core's `poll` returned.
+        """Handle the (session, event) pairs from one poll of the C++ socket code.
 
         Events that the server does not handle itself go to the transport's `deliver_event`. Returns
-        whether all events were writes in a batch that is still waiting for more.
+        whether all events were writes whose log append is still waiting for more writes.
         """
         ...
 
 
 class NativeFastPath:
-    """Polls the native `core`, which owns the client sockets, from the event loop."""
+    """Polls the C++ code that owns the client sockets (`core`) from the event loop."""
 
     def __init__(
         self,
@@ -67,7 +68,7 @@ class NativeFastPath:
         server: FastPathHandler,
         statistics: Statistics,
     ) -> None:
-        """Create the native core, and register it with the event loop.
+        """Create the C++ socket handler, and register it with the event loop.
 
         Args:
             values: The engine's data by key, with strings as bytes.
@@ -81,7 +82,7 @@ class NativeFastPath:
         self._loop.add_reader(core.fileno(), self._on_readable)
 
     def protocol_factory(self, factory: Callable[[], Session]) -> Callable[[], asyncio.Protocol]:
-        """Return a protocol factory that transfers accepted sockets to the native core."""
+        """Return a protocol factory that transfers accepted sockets to the C++ code."""
         core = self.core
 
         class SocketHandoff(asyncio.Protocol):
@@ -126,7 +127,7 @@ class NativeFastPath:
 
 
 class FastPathTransport(asyncio.Transport):
-    """A socket owned by the native core, as an asyncio transport."""
+    """A socket owned by the C++ fast path, as an asyncio transport."""
 
     def __init__(
         self, core: _core.Front, own: socket.socket, session: Session, accepted: asyncio.Transport
@@ -145,9 +146,10 @@ class FastPathTransport(asyncio.Transport):
         session.front, session.socket = self, self._fd
 
     def deliver_event(self, news: bytes | Command | list[Command] | bool) -> None:
-        """Deliver an event from the core's `poll` to the session.
+        """Deliver an event that the C++ code has polled from the socket to the session.
 
-        This first clears the idle state, which the session may have set again since the poll.
+        This first marks the connection as busy, because the session may have marked it as idle
+        again since the poll.
 
         Args:
             news: One or more parsed commands; raw bytes, which are empty at end of input; True if
@@ -186,12 +188,15 @@ class FastPathTransport(asyncio.Transport):
     # --- fast path extensions
 
     def rest(self, protocol: int) -> None:
-        """Mark the connection as idle with RESP version `protocol`, or as busy with 0."""
+        """Mark the connection as idle with RESP version `protocol`, or as busy with 0.
+
+        The C++ code handles commands itself only on idle connections.
+        """
         if not self._closed:
             self._core.rest(self._fd, protocol)
 
     def recall(self) -> None:
-        """Move the reply that the native core holds, if any, into the session's reply queue."""
+        """Move the reply that the C++ code holds, if any, into the session's reply queue."""
         held = None if self._closed else self._core.recall(self._fd)
         if held is not None:
             self._session.send(*held)

@@ -55,9 +55,9 @@ def split_migrating_effects(
     copied: Collection[bytes],
     commands: Mapping[bytes, CommandSpec[Any]],
 ) -> tuple[list[Sequence[bytes]], dict[bytes, None]]:
-    """Split an entry's effects on migrating slots into effects to forward and keys to copy.
+    """Split an entry's writes on migrating slots into writes to forward and keys to copy.
 
-    An effect is forwarded if all its keys were already copied. Otherwise its migrating keys must be
+    A command is forwarded if all its keys were already copied. Otherwise its migrating keys must be
     copied after this entry. Source and target compute the same split, so it need not be logged.
     Raises `InapplicableEntry` for an unknown command.
     """
@@ -88,7 +88,7 @@ class OutgoingMigration:
     """A migration of slots to the shard `target`.
 
     Attributes:
-        began: The position of the `Export` entry.
+        began: The position of the log entry that started the migration (`Export`).
         committed: Whether the target owns the slots. It may still need this log.
         copied: The keys copied so far, including those deleted since.
     """
@@ -106,7 +106,7 @@ class IncomingMigration:
 
     Attributes:
         upto: The position up to which the source's log has been received.
-        data: The staged keys as of that position, invisible to clients.
+        data: The keys received up to that position, still invisible to clients.
         copied: The keys copied so far, including those deleted since.
     """
 
@@ -117,7 +117,7 @@ class IncomingMigration:
     copied: dict[bytes, None] = field(default_factory=dict)
 
     def receive(self, upto: int, parts: Sequence[entries.MigratedPart]) -> None:
-        """Stage the effects received from the source's log up to position `upto`.
+        """Apply the writes in the source's log up to `upto` to the keys being imported.
 
         Raises `InapplicableEntry`.
         """
@@ -232,9 +232,9 @@ class MigrationState:
             raise Malformed(f"the slots can't be read: {e}") from e
 
     def merge_staged_keys(self, move: str) -> list[Range]:
-        """Merge an import's staged keys into the engine.
+        """Add the keys that an incoming migration has received to the data that clients see.
 
-        Returns the imported slots with their migration count incremented.
+        Returns the imported slots with the count of their migrations incremented.
         """
         taken = self.incoming.pop(move)
         assert isinstance(self._engine, KeyMigrationEngine)

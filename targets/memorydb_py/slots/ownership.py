@@ -23,7 +23,7 @@ def crosses_slots(keys: Sequence[bytes]) -> bool:
 
 
 T = TypeVar("T")
-Range = tuple[int, int, int]  # first slot, last slot, number of migrations
+Range = tuple[int, int, int]  # first slot, last slot, how often these slots have migrated
 NEVER_SEEN = -1  # the migration count of a slot that the shard has never seen
 EVERY_SLOT: Sequence[Range] = ((0, SLOTS - 1, 0),)
 
@@ -65,7 +65,7 @@ class Ownership:
         known: Whether the log has recorded the slots yet.
         whole: Whether the shard owns all slots.
         ranges: The owned slots, in order.
-        past: The slots that it no longer owns, with their last known migration count.
+        past: The slots that it no longer owns, with how often they are known to have migrated.
     """
 
     def __init__(self) -> None:
@@ -125,13 +125,13 @@ class Ownership:
         return self._owned[slot]
 
     def has_newer_migration(self, ranges: Iterable[Range]) -> bool:
-        """Return whether any of these slots has a higher migration count than given."""
+        """Return whether any of these slots has migrated more often than its range says."""
         return any(
             max(self._migration_counts[first : last + 1]) > moves for first, last, moves in ranges
         )
 
     def owned_ranges_within(self, ranges: Iterable[tuple[int, int]]) -> list[Range]:
-        """Return the owned parts of (first, last) ranges, with their migration counts."""
+        """Return the owned parts of (first, last) ranges, with how often each has migrated."""
         return [
             (max(first, a), min(last, b), moves)
             for first, last in ranges

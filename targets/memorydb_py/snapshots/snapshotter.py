@@ -172,7 +172,10 @@ class Snapshotter:
         self._delete_before = 0
 
     async def _verify_snapshot(self, file: bytes) -> str | None:
-        """Restore a snapshot and replay to the next checksum; return the error, or None."""
+        """Restore a snapshot and replay the log to the next checksum that a primary logged.
+
+        Return the error, or None.
+        """
         try:
             restored = parse_snapshot(file)
         except Malformed as e:
@@ -230,7 +233,10 @@ class ShadowReplica:
             self.wrong, self.contradicted = str(e), True
 
     async def replay_log(self, log: TransactionLog, upto: int | None) -> None:
-        """Apply the log up to position `upto`, or up to its next checksum if `upto` is None."""
+        """Apply the log up to position `upto`.
+
+        If `upto` is None, stop at the next running checksum that a primary logged.
+        """
         self._upto = upto
         if self.wrong is None and (upto is None or self.id.n < upto):
             log.follow(self.id.n, self._apply, self._on_trimmed)
@@ -271,7 +277,7 @@ class ShadowReplica:
             self._done.set()
 
     def _apply_leadership_entry(self, entry: entries.LeadershipEntry) -> str | None:
-        """Apply a leadership entry; return why replay cannot continue, or None."""
+        """Apply an election, lease renewal or release; return why replay must stop, or None."""
         match entry:
             case entries.Leader(node, _, version, _, slots):
                 if version > self._version:

@@ -48,7 +48,7 @@ class SlotRepairer:
         Args:
             moves: Sends the commands that assign slots and migrate keys.
             views: Queries CLUSTER NODES on every node.
-            told: Each node's last report about itself, which this object updates.
+            told: Each node's own line of its last CLUSTER NODES reply, which this object updates.
         """
         self.repairs: list[SlotsRepaired] = []
         self._env = env
@@ -82,7 +82,8 @@ class SlotRepairer:
             n: last_reports[n] for n, view in views.items() if view and _is_primary(last_reports[n])
         }
         before, self._missing_since = self._missing_since, {}
-        # A down node's last report still counts, because it will return or be replaced.
+        # The slots that a down node last reported still count as owned, because it will return or
+        # be replaced.
         unowned = self._slots_due_for_repair(
             before, None, ALL_SLOT_NUMBERS - _slots_owned_by(last_reports.values())
         )
@@ -158,7 +159,10 @@ class SlotRepairer:
     async def _move_stray_keys(
         self, slot: int, node: str, primaries: Mapping[str, ClusterMember]
     ) -> None:
-        """Move a slot's stray keys from a node to the owner. Raises `EnvironmentFailed`."""
+        """Move a slot's keys from a node that does not own the slot to the owner.
+
+        Raises `EnvironmentFailed`.
+        """
         owner = next(
             (n for n, member in primaries.items() if slot in _slots_owned_by([member])), None
         )

@@ -147,7 +147,7 @@ class SlotMigrator:
         return descriptions
 
     def describe_unfinished(self) -> list[str]:
-        """Describe the classic migrations in progress, except those that a node refuses."""
+        """Describe the key-by-key migrations in progress, except those that a node refuses."""
         return [
             description for description in self._classic_tasks if description not in self._refused
         ]
@@ -239,7 +239,9 @@ class SlotMigrator:
             await self._send_setslot(node, batch, "NODE", owner_id)
 
     async def move_stray_keys(self, slot: int, source: str, owner: tuple[str, str]) -> None:
-        """Move a slot's stray keys from `source` to its `owner`, a (node, id) pair.
+        """Move a slot's keys from `source`, which does not own the slot, to `owner`.
+
+        `owner` is a (node, id) pair.
 
         Keys that the owner already has are deleted from the source. Raises `EnvironmentFailed`.
         """

@@ -148,6 +148,7 @@ class Cluster(Vanilla):
 
     @property
     def sooner(self) -> str:
+        """Advice on how to make failovers faster, or "" if there is none."""
         if self.starter is None:
             return ""
         return Suggestion(
@@ -322,6 +323,8 @@ class Cluster(Vanilla):
         return self._repairer.repairs
 
     def guide(self, client_host: str) -> ClusterDiscovery:
+        """Return a new slot map for a client, which it loads from the cluster's nodes."""
+
         def open_to(node: str) -> RedisConnection:
             return self.open_to(node, client_host)
 

@@ -1,7 +1,7 @@
 """The topology of a cluster, derived from the nodes' replies to CLUSTER NODES.
 
 Each node's reply is trusted only for its own entry, because a partitioned node has stale
-information about the others. If several nodes claim a slot, the claim with the newest epoch wins.
+information about the others. If several nodes claim a slot, the node with the newest epoch wins.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ class ClusterView:
         return found.primary
 
     def invalidate(self, node: str) -> None:
-        """Discard a node's last report and the queries in flight, after a change of its shard."""
+        """Discard a node's cached CLUSTER NODES line after a change of its shard.
+
+        The queries in flight are discarded too.
+        """
         self.reports.pop(node, None)
         self.polling.invalidate()
 
@@ -111,11 +114,11 @@ def initial_topology(members: Mapping[str, ClusterMember]) -> Topology:
 
 
 def topology_from_reports(before: Topology, members: Mapping[str, ClusterMember]) -> Topology:
-    """Return the topology according to each node's last report about itself.
+    """Return the topology according to each node's own line of CLUSTER NODES.
 
     A replica belongs to the shard of the primary that it follows, because Redis can migrate
-    replicas. Among competing claims to a shard or a slot, the newest epoch wins. An unclaimed slot
-    stays with its last owner for as long as that shard has nodes.
+    replicas. If several primaries report the same shard or slot, the newest epoch wins. A slot that
+    no primary reports stays with its last owner for as long as that shard has nodes.
     """
     before = _group_replicas_by_primary(before, members)
     owners: list[str | None] = [None] * SLOTS
@@ -126,7 +129,7 @@ def topology_from_reports(before: Topology, members: Mapping[str, ClusterMember]
         (member.epoch, node) for node, member in members.items() if member.id == member.primary
     ]
     primaries: dict[str, str | None] = {s.name: s.primary for s in before.shards}
-    # Apply the claims from the oldest epoch to the newest, so that the newest wins.
+    # Process the primaries from the oldest epoch to the newest, so that the newest wins.
     for _, node in sorted(claims):
         home_shard = before.of_node(node)
         if home_shard is None:

@@ -148,7 +148,8 @@ def _replconf_command(node: Node, session: ReplicaSession, command: Command) -> 
 
 @COMMANDS.command("PSYNC", 3, "no_multi")
 def _psync_command(node: Node, session: ReplicaSession, command: Command) -> None:
-    # Flush first, or the new replica would receive the pending entries twice.
+    # Send the buffered replication stream first, or the new replica would receive those commands
+    # twice.
     node.flush()
     if node.link is not None and node.link.state != "connected":
         session.reply(Error("NOMASTERLINK Can't SYNC while not connected with my master"))

@@ -78,7 +78,8 @@ class Node:
         # propagated, but not yet appended to the file
         self._unlogged = bytearray()
         self._accepted_count = 0
-        self._waiters: list[tuple[int, int, Callable[[int], None]]] = []  # a heap, by position
+        # a heap of callbacks, by the AOF offset that they wait for
+        self._waiters: list[tuple[int, int, Callable[[int], None]]] = []
         self._waiter_ids = count()
 
     async def run(self, primary: str | None) -> None:
@@ -124,7 +125,7 @@ class Node:
     # --- the append-only file
 
     def position(self) -> int:
-        """Return the position that a reply revealing the current data must wait for."""
+        """Return the AOF offset that must be synced before a reply shows the current data."""
         if self._file is None or not self._replies_wait_for_fsync:
             return 0
         return self._file.appended + len(self._unlogged)
@@ -151,7 +152,7 @@ class Node:
     # --- the replication stream
 
     def propagate(self, entries: Sequence[Command], *, lasting: bool = True) -> None:
-        """Queue entries for the replicas and, if `lasting`, for the AOF; `flush` writes them."""
+        """Queue commands for the replicas and, if `lasting`, for the AOF, until `flush`."""
         for entry in entries:
             data = pack(entry)
             self.stream.add(data)
@@ -160,7 +161,7 @@ class Node:
                 self._unlogged += data
 
     def flush(self) -> None:
-        """Append the propagated entries to the file, then send them to replicas."""
+        """Append the propagated commands to the AOF, then send them to replicas."""
         if not self._unsent:
             return
         data, lasting = bytes(self._unsent), bytes(self._unlogged)
@@ -179,14 +180,17 @@ class Node:
     # --- as a replica
 
     def apply(self, entries: Sequence[Command]) -> None:
-        """Apply an atomic group of the primary's entries, and propagate it at the same offsets."""
+        """Apply a transaction or single command from the primary.
+
+        Propagate it to this node's own replicas at the same offsets.
+        """
         for entry in entries:
             self.host.charge(1)
             self.transactions.touch(self._apply(entry))
         self.propagate(entries, lasting=entries[0][0] not in (b"PING", b"REPLCONF"))
 
     def _apply(self, entry: Command) -> Iterable[bytes]:
-        """Apply an entry of a stream or file; return the keys that have changed."""
+        """Apply a command from the replication stream or the AOF; return the changed keys."""
         if entry[0].upper() not in self.engine.commands:  # MULTI, EXEC, REPLCONF
             return ()
         outcome = self.engine.apply([entry])
@@ -270,7 +274,7 @@ class Node:
         return None
 
     def execute(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
-        """Execute commands, propagate their effects as one transaction, and return the replies."""
+        """Execute commands, propagate their writes as one transaction, and return the replies."""
         context = self._engine_context
         context.time_ms = self.time_ms()
         replies: list[Any] = []
@@ -278,7 +282,7 @@ class Node:
         for command in commands:
             spec = find(self._table, command)
             own = None if spec is None else self._own_commands.get(spec.name.encode())
-            if own is not None:  # in a transaction
+            if own is not None:  # a command that the node handles itself, queued in a transaction
                 replies.append(session.capture_reply(own.run, self, command))
                 continue
             # Check for every command, because the transaction may contain REPLICAOF.

@@ -1,4 +1,4 @@
-"""The append-only file: effects in the order of execution, synced according to `appendfsync`."""
+"""The append-only file: writes in execution order, synced according to `appendfsync`."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ FsyncPolicy = Literal["always", "everysec", "no"]
 
 
 class TransactionGrouper:
-    """Groups the commands of a stream into units: transactions and single commands."""
+    """Groups replicated or logged commands into transactions and single commands."""
 
     def __init__(self) -> None:
         self._open_transaction: list[Command] | None = None
 
     def add_command(self, command: Command) -> list[Command] | None:
-        """Return the unit that this command completes, or None."""
+        """Return the transaction or single command that this command completes, or None."""
         name = command[0].upper()
         if name == b"MULTI":
             self._open_transaction = [command]
@@ -64,9 +64,9 @@ def _parse_aof(data: bytes) -> list[Command]:
 class AppendOnlyFile:
     """The AOF. `appended` counts its bytes, and `error` is the last write error, if any.
 
-    With `always`, replies and the replication stream wait for the fsync of all earlier effects.
-    Redis blocks its single thread instead, which clients cannot distinguish. Data that cannot be
-    written is retained and retried.
+    With `appendfsync always`, replies and the replication stream wait for the fsync of all earlier
+    writes. Redis blocks its single thread instead, which clients cannot distinguish. Data that
+    cannot be written is retained and retried.
     """
 
     def __init__(self, host: Host, policy: FsyncPolicy, synced: Callable[[int], None]) -> None:

@@ -1,8 +1,8 @@
 """Asynchronous replication, as in replication.c of Redis 7.0: one stream, counted in bytes.
 
-A primary executes and replies immediately, and sends the effects afterwards. A replica asks to
-continue from its offset (PSYNC). It receives a full resynchronization if that offset has left the
-primary's backlog or their streams diverged in a failover.
+A primary executes and replies immediately, and sends the writes to its replicas afterwards. A
+replica asks to continue from its offset (PSYNC). It receives a full resynchronization if that
+offset has left the primary's backlog or their streams diverged in a failover.
 
 Offsets alone cannot detect divergence, because after a failover the old and the new primary both
 continue from the same offset. A stream therefore has a replication id, and a promoted replica
@@ -56,7 +56,7 @@ class ReplicationNode(Protocol):
     port: int
 
     def apply(self, entries: Sequence[Command]) -> None:
-        """Apply entries of the primary's stream that take effect together."""
+        """Apply a transaction or single command from the primary's replication stream."""
         ...
 
     def replace(self, payload: bytes, stream_id: str, offset: int) -> None:
@@ -68,11 +68,11 @@ class ReplicationNode(Protocol):
         ...
 
     def propagate(self, entries: Sequence[Command], *, lasting: bool = True) -> None:
-        """Append entries to the stream, and to the file if they are `lasting`."""
+        """Append commands to the replication stream and, if `lasting`, to the AOF."""
         ...
 
     def flush(self) -> None:
-        """Append the propagated entries to the file, and send them to the replicas."""
+        """Append the propagated commands to the AOF, and send them to the replicas."""
         ...
 
 

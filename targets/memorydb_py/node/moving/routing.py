@@ -103,7 +103,7 @@ class Routing:
         keys = spec.keys_of(command)
         if command[0].upper() in FLUSHES and self._shard.moves.incoming:
             return True  # otherwise the flush would miss the keys that are being imported
-        if not keys:  # FLUSHALL, KEYS or a script may touch the frozen slots
+        if not keys:  # FLUSHALL, KEYS or a script may touch slots that are changing owner
             accesses_data = spec.write or spec.nested or "readonly" in spec.flags
             return accesses_data and bool(self.frozen)
         slot = slot_of(keys[0])
@@ -206,8 +206,8 @@ class NodeAnnouncer:
         host, port = node.cluster.addresses.get(name, ("", 0))
         election, serves = shard.election, shard.serves()
         leader = election.leader if serves or election.has_recent_primary else None
-        # Omit exports whose `Export` entry is uncommitted. If that entry were lost, the target
-        # would wait forever for a `Commit` or `Abort`.
+        # Omit outgoing migrations whose first log entry, `Export`, is uncommitted. If that entry
+        # were lost, the target would wait forever for a `Commit` or `Abort`.
         committed_position = node.committed if shard.role == "primary" else sys.maxsize
         exports = [
             (move, out.target, format_slot_ranges(out.slots), out.began)
