@@ -118,8 +118,7 @@ class Node:
         self.cluster = ClusterView(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
-        # ACL rules may name commands that `restricted-commands=1` removes, so that one ACL file
-        # serves nodes with and without that option.
+        # ACL rules may name commands that `restricted-commands` hides, so one file suits all nodes.
         users = Users({**commands, **self.table}, settings.requirepass, context.users)
         self.guard = AclEnforcer(
             users, self.time_ms, lambda s: s.client_list_line(host.spent_ns()).encode()
