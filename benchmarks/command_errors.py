@@ -61,7 +61,7 @@ def possible_errors(model: CommandModel) -> Errors:
 
 
 def observed_errors(pairs: Sequence[Pair], model: CommandModel) -> Iterator[tuple[str, str]]:
-    """Yield the errors after which the same client read the key."""
+    """Yield (command, error code) for each error reply after which the client read the key."""
     clients: dict[int | str, list[Pair]] = {}
     for p in pairs:
         clients.setdefault(p.invoke.process, []).append(p)

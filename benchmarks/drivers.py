@@ -60,7 +60,7 @@ FAULTS = ("kill", "server-failover", "pause", "reset")
 
 
 def measure_driver(driver: str, target: str, fault: str, folder: Path, seed: int) -> str:
-    """Run a driver once; return its cell of the table."""
+    """Run a client library under one fault; return its outage and error counts as text."""
     plan, seconds = fault_plan(fault, target)
     spec = resolved(
         Spec(target=target, driver=driver, time_limit_s=seconds, seed=seed, options=DURABLE_OPTIONS)
@@ -86,7 +86,7 @@ def format_table_cell(results: Results) -> str:
         "lost": durability.get("violations", {}).get(WRITE_LOST, 0),
     }
     seconds = callers["longest_s"]
-    # a shorter wait does not count as an outage
+    # a wait below 0.5 s does not count as an outage
     waited = f"{seconds:.1f} s" if seconds >= 0.05 else "< 0.5 s"
     return ", ".join([waited, *(f"{n} {what}" for what, n in counts.items() if n)])
 

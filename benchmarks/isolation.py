@@ -45,9 +45,9 @@ class HistoryShape(NamedTuple):
     """The parameters of a generated history.
 
     Attributes:
-        least: The minimum number of steps per transaction.
-        most: The maximum number of steps per transaction.
-        writes: The number of writes after which a key is replaced.
+        least: The minimum number of reads and writes per transaction.
+        most: The maximum number of reads and writes per transaction.
+        writes: The number of writes after which a key is retired in favour of a new key.
     """
 
     processes: int
@@ -111,7 +111,7 @@ def write_transaction_history(path: Path, count: int, writes: str) -> None:
             sessions[process] += [
                 f"{f}({key},{value or 0},{process},{transaction})\n" for f, key, value in steps
             ]
-        for lines in sessions:  # zero stands for the initial value
+        for lines in sessions:  # in Plume's format, 0 stands for a key's initial value
             file.write("".join(lines).encode())
 
 
@@ -183,10 +183,13 @@ def measure_awdit(program: str, path: Path, level: str) -> CheckCost:
 
 
 def print_cost_table(rows: Mapping[str, Sequence[str]], max_transactions: int, rounds: int) -> None:
-    """Print median costs. Measurements are interleaved because the machine's speed varies.
+    """Print the median time and memory of checks, by history size.
+
+    Measurements are interleaved because the machine's speed varies.
 
     Args:
-        rows: The arguments of each row's subprocess, starting with the write type.
+        rows: For each table row, the arguments of the subprocess that measures it. The first is
+            `append` for lists or `w` for registers.
     """
     sizes = [size for size in SIZES if size <= max_transactions]
     costs: dict[tuple[int, str], list[list[float]]] = {

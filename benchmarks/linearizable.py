@@ -140,7 +140,7 @@ class CheckMeasurement:
 
     Attributes:
         verdict: 1 if linearizable, 0 if not, -1 if undecided.
-        how: The methods that the native checker reports.
+        how: The algorithms that the native checker reports having used.
         mb: The peak memory growth of the process.
     """
 
@@ -152,9 +152,10 @@ class CheckMeasurement:
 
 
 def encode_transitions(history: RegisterHistory) -> tuple[Any, Any, int]:
-    """Return the state that each operation requires, the state it writes, and the state count.
+    """Return the register value that each operation requires and writes, and the value count.
 
-    This is the native checker's input. State 0 is the initial value.
+    This is the native checker's input. Values are encoded as state numbers, and state 0 is the
+    initial value.
     """
     failed = (history.f == CAS) & ~history.swapped & (history.ret != NEVER_COMPLETED)
     requires = np.where(history.f == WRITE, ANY, history.a + 1)
@@ -173,7 +174,7 @@ def as_native_column(values: Any, kind: Any) -> Any:
 def prepare_check(
     history: RegisterHistory | ContainerHistory, threads: int, configurations: int
 ) -> Callable[[], list[Any]]:
-    """Return a function that checks the columns and returns the outcomes."""
+    """Return a function that runs the native checker on the history and returns its results."""
     call, ret = as_native_column(history.call, np.int64), as_native_column(history.ret, np.int64)
     if isinstance(history, ContainerHistory):
         kind, value = (

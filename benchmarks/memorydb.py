@@ -64,7 +64,8 @@ def total_cpu_seconds(pids: list[int]) -> float:
 def measure_server(server: Server, load: Callable[..., float], requests: int) -> list[float]:
     """Return requests per second, followed by five CPU times in µs per request.
 
-    The times are the total, the server's user and system time, and the log's user and system time.
+    The times are the total, the server's user and system time, and the user and system time of the
+    transaction log's processes.
     """
     *log, server_pid = (process.pid for process in server.processes)
     before = [*user_and_system_seconds([server_pid]), *user_and_system_seconds(log)]

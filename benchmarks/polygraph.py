@@ -23,13 +23,14 @@ class Polygraph:
     """A transaction dependency graph with undecided write orders.
 
     Args:
-        sessions: The steps of each transaction, grouped by session.
+        sessions: The reads and writes of each transaction, grouped by session.
     """
 
     def __init__(self, sessions: Sequence[Sequence[Any]]) -> None:
         self._successors: list[set[int]] = []  # each transaction's known successors
         self._writers: dict[int, list[int]] = {}
-        self._readers: dict[tuple[int, int], list[int]] = {}  # by key and writer
+        # the transactions that read each version, by (key, writing transaction)
+        self._readers: dict[tuple[int, int], list[int]] = {}
         transactions = [steps for group in sessions for steps in group]
         ends = {sum(map(len, sessions[: i + 1])) - 1 for i in range(len(sessions))}
         for t in range(len(transactions)):
@@ -63,7 +64,7 @@ class Polygraph:
             solver.set_phases(preferred)
             number = {pair: i for i, pair in enumerate(pairs, 1)}
             while solver.solve():
-                # The model omits variables after the last one used in a clause.
+                # The SAT solver's assignment omits variables after the last one used in a clause.
                 model = solver.get_model() or []
                 assignment = [0, *model, *preferred[len(model) :]]
                 clauses = self._cycle_clauses(number, assignment)

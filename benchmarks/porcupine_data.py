@@ -58,7 +58,7 @@ class _TimedCore:
 
 
 def median_check_times(check: Callable[[], Any], rounds: int) -> tuple[float, float]:
-    """Return the median microseconds in the core, and in total."""
+    """Return the median microseconds of a check: in the native checker alone, and in total."""
     in_core, total = [], []
     module: Any = search
     for _ in range(rounds):

@@ -81,7 +81,7 @@ class SimulatedDatabase:
         self._written = itertools.count(1)
 
     def run_sessions(self) -> list[list[list[Any]]]:
-        """Execute the workload; return the steps of each committed transaction, by session."""
+        """Execute the workload; return each committed transaction's operations, by session."""
         shape, rng = self._shape, self._rng
         by_session: list[list[list[Any]]] = [[] for _ in range(shape.sessions)]
         versions: dict[int, list[tuple[int, int | None]]] = {}  # (commit time, value) pairs by key
@@ -106,7 +106,7 @@ class SimulatedDatabase:
         return by_session
 
     def _random_step(self) -> tuple[bool, int]:
-        """Return whether a step is a read, and its key, sampled from the Zipf distribution."""
+        """Choose a micro-operation: return whether it is a read, and its Zipf-distributed key."""
         at = self._rng.random() * self._weights[-1]
         return self._rng.random() < self._shape.reads, bisect.bisect_left(self._weights, at)
 

@@ -1,4 +1,4 @@
-"""Runs every fault in every environment on every target, and prints a table of the effects.
+"""Runs every fault in every environment on every target, and tabulates which faults took effect.
 
     python -m tests.cells FOLDER [ENVIRONMENT…] > cells.md
 
@@ -38,7 +38,10 @@ UNSUPPORTED_CELLS = {("local", "lossy"): "a proxy loses none"}
 
 @dataclass
 class EnvironmentSetup:
-    """The settings for runs in one environment. `options` is keyed by target."""
+    """The settings for runs in one environment.
+
+    `options` maps each target to its command-line options.
+    """
 
     name: str
     options: dict[str, Sequence[str]]
@@ -59,7 +62,7 @@ def main() -> None:
 
 
 def measure_environment(setup: EnvironmentSetup, folder: Path) -> list[str]:
-    """Run every fault in an environment, and return the text of each table cell."""
+    """Run every fault in an environment; return how many injections of each took effect."""
     cells = []
     for fault in (*FAULTS, *LOG_FAULTS):
         targets = TARGETS if fault not in LOG_FAULTS else TARGETS[-1:]
@@ -71,7 +74,7 @@ def measure_environment(setup: EnvironmentSetup, folder: Path) -> list[str]:
 
 
 def measure_fault(setup: EnvironmentSetup, target: str, fault: str, folder: Path) -> str:
-    """Run one fault on one target, and return `effective/injected` as a table cell."""
+    """Run one fault on one target; return the injection counts as `effective/injected`."""
     options = [
         *setup.options[target],
         *(DURABLE_OPTIONS if setup.durable and target != "memorydb" else ()),

@@ -99,7 +99,7 @@ XDIST_GROUP_BY_FIXTURE = {
     "namespaces": MACHINE, "running_engine": MACHINE, "ssh": MACHINE, "built": "built",
     "browser": "browser",
 }  # fmt: skip
-# A module that imports one of these names uses generated input.
+# A test module that imports one of these names uses randomly generated input.
 GENERATED_INPUT_NAMES = {
     "exploration",
     "seeds",

@@ -184,6 +184,7 @@ class SourceTreeCopy:
         return outcomes
 
     def told(self) -> dict[str, tuple[str, float]]:
+        """Return the outcome and seconds of each test that the latest pytest run has finished."""
         lines = map(json.loads, self.outcomes.read_text().splitlines())
         return {test: (outcome, seconds) for test, outcome, seconds in lines}
 

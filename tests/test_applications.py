@@ -45,7 +45,11 @@ sys.exit(7)
 
 
 def make_program(folder: Path, *arguments: str, **variables: str) -> Program:
-    """Return a program that starts a child process. Calls of its guard are logged in `guarded`."""
+    """Return an application that starts a child process.
+
+    The callback that registers and unregisters its process group for cleanup only logs its calls,
+    in the file `guarded`.
+    """
     (folder / "app.py").write_text(STARTS_CHILD_PROCESS)
 
     async def guard(pid: int, on: bool) -> None:
@@ -181,7 +185,10 @@ def test_invalid_command_is_rejected_before_anything_starts(command: str) -> Non
 
 
 class StubDeployment:
-    """Stub of both a target and its environment, with just the members that `variables` reads."""
+    """A stub of both a target and its environment.
+
+    It has just the members needed to compute an application's environment variables.
+    """
 
     features = Features()
     trusted = None

@@ -1,4 +1,4 @@
-"""Coverage marks, which record the places in the code that a run reached."""
+"""Coverage marks: `sometimes(...)` calls, which record that a run reached a place in the code."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_nested_listener_does_not_hide_marks_from_the_outer_listener() -> None:
 
 
 def test_every_mark_is_a_string_literal() -> None:
-    """A mark that includes runtime values would count as a new mark in every run."""
+    """A coverage mark whose text includes runtime values would count as new in every run."""
     found = 0
     for path in sorted([*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]):
         text = path.read_text()

@@ -94,7 +94,7 @@ def test_the_other_commands_work_without_redis(simulated: dict[str, harness.Run]
         [sys.executable, "-c", WITHOUT_REDIS, *lines],
         cwd=run, capture_output=True, text=True, timeout=120, check=False,
     )  # fmt: skip
-    # The script stops at the first failure, which must be the plug-in's own command.
+    # The script stops at the first failure, which must be `demo`, a command of the Redis plug-in.
     assert "harness: cannot load the command 'demo'" in done.stderr, done.stderr
     assert "list-append" in done.stdout
     assert_valid_under_faults(simulated["register"])

@@ -55,6 +55,7 @@ def simulated_spec(side: DemoRun, binary: str | None = None) -> Spec:
 
 @pytest.fixture(scope="module")
 def outcomes(tmp_path_factory: pytest.TempPathFactory) -> list[Outcome]:
+    """The outcomes of all of the demo's runs, on simulated servers."""
     results = tmp_path_factory.mktemp("demo")
     return [
         execute_demo_run(side, simulated_spec(side), plan_run(results, side.name))
@@ -109,7 +110,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
 
 
 def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
-    """The committed picture comes from real servers, so the simulation must match them too."""
+    """The picture comes from real servers, so this also compares the simulation with them."""
     drawn = drawing.standalone_svg(panels_of(outcomes[:2]))
     assert drawn == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
     assert ElementTree.fromstring(drawn).get("width") == "830"
@@ -202,6 +203,6 @@ def test_the_page_is_legible_in_a_browser(
 
 
 def test_the_help_says_that_the_scenario_is_the_same(capsys: pytest.CaptureFixture[str]) -> None:
-    """The two databases fail over in different ways, so only the scenario is the same."""
+    """Redis and MemoryDB fail over in different ways, so only the demo's scenario is the same."""
     assert run_command(["demo", "--help"]) == 0
     assert "the same scenario" in capsys.readouterr().out

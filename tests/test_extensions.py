@@ -1,7 +1,7 @@
 """Each extension in `tests/extensions` works as a single file, without changes to the harness.
 
-The extensions are an environment, a fault, a search for a smaller plan, a report format, a
-two-shard target, a transaction log, an engine, an event listener and a run phase.
+The extensions are an environment, a fault, a minimizer of fault plans, a report format, a two-shard
+target, a transaction log, a command engine, an event listener and a run phase.
 """
 
 from __future__ import annotations
@@ -230,7 +230,7 @@ def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("nemesis", ["kill", soak("pause"), soak("partition-client,pause-lease")])
 def test_reference_is_valid_on_a_custom_log(tmp_path: Path, nemesis: str) -> None:
-    """With another implementation of the log's interface, nodes fail over and the audit passes."""
+    """With a custom transaction log, MemoryDB nodes fail over and the `log-audit` check passes."""
     arguments = ("run", "--target", "tests.extensions.memory_log:MemoryLogDB", "--env", "simulated",
              "--option", "snapshots=0", "--workload", "register", "--nemesis", nemesis,
              "--seed", "4", "--time-limit", "10", "--rate", "50", "--keys", "20",

@@ -52,19 +52,20 @@ EXPECTED_FAILURES: dict[type[lying.FaultyNode], dict[str, set[str]]] = {
     lying.ExpiresEarly: {"ttl": {"ttl"}, "lock": {"exclusive", "linearizable"}},
     lying.ReordersQueues: {"queue": {"queue"}, "replica-reads": {"linearizable"}},
     lying.SwapsReplies: {w: {"replies", "linearizable", w} for w in WRITING_WORKLOADS},
-    # `lock` is not affected: the stored owner is compared with a value that is truncated in the
-    # same way. `counter` stores only numbers.
+    # The `lock` workload is not affected: the stored owner is compared with a value that is
+    # truncated in the same way. The `counter` workload stores only numbers.
     lying.CutsLongValues: {w: {"replies"} for w in READ_BACK_WORKLOADS},
     lying.CutsAtNul: {w: {"replies"} for w in ("register", "set", "list-append")},
     lying.ForgetsOldKeys: {"register": {"linearizable"}},
-    # In `queue`, a replica exits when it has to rename a list that it lacks.
+    # In the `queue` workload, a replica exits when it has to rename a list that it lacks.
     lying.DivergesAReplica: {w: {"copies"} for w in WRITING_WORKLOADS if w not in ("ttl", "queue")}
     | {"queue": set()},
     # Registers are overwritten and queues are emptied, so their replicas converge again.
     lying.LosesAReplica: {w: {"copies"} for w in ("set", "counter", "lock", "ttl",
                                                   "replica-reads")},
 }  # fmt: skip
-# One workload for each faulty server, and every workload at least once. All pairs run nightly.
+# The subset that always runs: one workload for each faulty server, and every workload at least
+# once. All pairs run nightly.
 SAMPLE = {
     lying.StoresNothing: "set", lying.DropsWrites: "wait", lying.AnswersFromACopy: "rw-register",
     lying.ExecutesTwice: "bank", lying.ForgetsTimesToLive: "ttl", lying.ExpiresEarly: "lock",

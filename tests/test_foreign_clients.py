@@ -1,4 +1,8 @@
-"""Writes by foreign clients that bypass the recorder must not be reported as data loss."""
+"""Writes by foreign clients must not be reported as data loss.
+
+A foreign client connects to a server directly, bypassing the proxy that records the application's
+commands.
+"""
 
 from __future__ import annotations
 
@@ -150,12 +154,13 @@ for database in 0, 1:
 def foreign_client(
     folder: Path, port: int, said: str, then: Callable[[], object] = bool
 ) -> Iterator[None]:
-    """Run a foreign client that sends one command after `WAITING_APPLICATION` has written.
+    """Run a client that bypasses the harness and sends one command.
 
-    The client stays connected until the context exits.
+    The client sends the command after `WAITING_APPLICATION` has written, and stays connected until
+    the context exits.
 
     Args:
-        call: The redis-py method call to make, such as `get('order')`.
+        said: The redis-py method call to make, such as `get('order')`.
         then: Called after the command, and before the application continues.
     """
     text = FOREIGN_CLIENT.format(port=port, said=said, written=str(folder / "written"))

@@ -42,7 +42,7 @@ def flatten(lines: list[list[Line]]) -> list[Line]:
 
 
 def final_phase(*final: list[Line]) -> list[Line]:
-    """Return the end of a history: the markers of the last phases, around the final reads."""
+    """Return the end of a history: the events `heal` and `final`, the final reads, and `end`."""
     return phase_marker("heal") + phase_marker("final") + flatten(list(final)) + phase_marker("end")
 
 

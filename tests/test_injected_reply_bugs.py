@@ -1,4 +1,4 @@
-"""Bugs that are injected into the reference make a run invalid.
+"""Bugs that are injected into the reference MemoryDB make a run invalid.
 
 The bugs cause incorrect replies about blocking commands, stream entries and TTLs.
 """

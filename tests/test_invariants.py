@@ -27,7 +27,10 @@ INVARIANT_MESSAGE = "the commit index fell from 7 to 5"
 
 @pytest.fixture
 def breaks(monkeypatch: pytest.MonkeyPatch):
-    """Return a function that makes a log process exit with a broken invariant after a delay."""
+    """Return a function that makes a transaction log process report a broken invariant and exit.
+
+    The function takes the delay in seconds.
+    """
     start = SimulatedEnvironment.start
 
     def arrange(after_s: float) -> None:

@@ -159,7 +159,7 @@ class ForgetfulStore(Store):
 
 
 class Minimal(harness.Workload):
-    """Has only the required members, and does not call the base constructor."""
+    """A workload with only the required members, which does not call the base constructor."""
 
     name = "register"
 

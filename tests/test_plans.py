@@ -80,7 +80,7 @@ def test_plans_are_valid_for_many_seeds(target: str, tmp_path: Path) -> None:
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("target", TARGETS)
 def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> None:
-    """A planned kind of fault without an effect must be named, and the run must not be valid.
+    """If a planned kind of fault had no effect, the results must say so and must not be valid.
 
     Also, fewer than 5 % of the faults may be skipped.
     """
@@ -333,8 +333,10 @@ def test_run_record_file_is_accepted_as_a_plan(tmp_path: Path) -> None:
 
 
 def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: Path) -> None:
-    """The `wipe` ends only when the AZ votes again, which a partition prevents for the whole
-    run."""
+    """The `wipe` fault ends only when the wiped log replica votes again.
+
+    A partition prevents that for the whole run, which delays the next fault.
+    """
     spec = Spec(target="memorydb", environment="simulated", workload="set", time_limit_s=6,
                 rate=50, beyond_tolerance=True)  # fmt: skip
     azs = ["az1", "az2", "az3"]
@@ -415,10 +417,10 @@ def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
 def test_generated_plan_passes_validation_unchanged(
     target: str, nodes: int | None, tmp_path: Path
 ) -> None:
-    """A replay passes the generated plan to `complete`, which must not alter it.
+    """A replay validates the plan and fills in omitted arguments, which must not alter it.
 
-    This must also hold if the AZs run on separate hosts, as they do for memorydb with fewer than
-    three nodes.
+    This must also hold if the log replicas (AZs) run on separate hosts, as they do for memorydb
+    with fewer than three nodes.
     """
     for seed in seeds(4):
         for options in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):

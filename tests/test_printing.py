@@ -109,7 +109,8 @@ def test_source_prints_only_through_echo() -> None:
             "harness/environments/guard.py",
             "harness/__main__.py", "harness/printing.py",
                 "harness/environments/network/delay_line.py"}  # fmt: skip
-    output_files = {"harness/cli/output/text.py"}  # implements the progress line and the stream
+    # implements the progress line and the output stream
+    output_files = {"harness/cli/output/text.py"}
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
         text = path.read_text()
         if str(path.relative_to(ROOT)) in exempt_files | output_files:

@@ -71,8 +71,9 @@ def choices_by_client(
         if op.process == NEMESIS and op.f == "heal":
             break
         if op.type == "invoke" and isinstance(op.process, int):
-            # These operations replace a randomly chosen operation, depending on the reply of WAIT
-            # or on a new primary, so they match anything.
+            # The workload issues these operations instead of a random one, depending on the reply
+            # of WAIT or on a new primary. They therefore match any operation when histories are
+            # compared.
             is_quiet = workload == "register" and op.f == "write" and op.value[0] >= FIRST_QUIET
             if is_quiet or (workload == "wait" and op.node is not None):
                 sequences[op.process % clients].append(ANY)

@@ -16,7 +16,7 @@ STARTED: list[str] = []
 
 
 class Observed(MemoryDB):
-    """The reference, recording each process for which a `ProcessSpec` is requested."""
+    """The reference MemoryDB, recording each process for which a `ProcessSpec` is requested."""
 
     def spec(self, process):
         assert self.starter is self.env

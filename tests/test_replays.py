@@ -48,7 +48,7 @@ def make_spec(seed: int, **options) -> Spec:
 def hashes_in_new_process(
     tmp_path: Path, run_spec: Spec, *flags: str, python: str = sys.executable
 ):
-    """Execute a run in a new process with a random PYTHONHASHSEED, and return its hashes."""
+    """Execute a run in a new process with a random PYTHONHASHSEED; return its output's hashes."""
     folder = tmp_path / f"run-{random.getrandbits(40)}"
     command = [python, str(SCRIPT), str(folder), msgspec.json.encode(run_spec).decode(), *flags]
     env = {**os.environ, "PYTHONHASHSEED": str(random.randrange(2**32))}
@@ -157,7 +157,7 @@ class Planted(RedisModel):
 def test_replay_finds_a_planted_source_of_randomness(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: tuple[str, ...]
 ) -> None:
-    """Two runs use different hash seeds, so at least one differs from its replay in set order."""
+    """Two runs use different hash seeds, so one iterates a set in another order than its replay."""
     base_spec = make_spec(7, workload="set", nemesis="none")
     planted = msgspec.structs.replace(base_spec, target="tests.test_replays:Planted", rate=300)
     script = (
@@ -217,7 +217,7 @@ def test_replay_notices_a_history_that_was_changed(
 
 
 class Hangs(RedisModel):
-    """A target whose `settle` hangs forever if it is called after 10 s of virtual time."""
+    """A target whose wait for recovery hangs forever if it begins after 10 s of virtual time."""
 
     async def settle(self, timeout_s: float) -> None:
         if self.env.now() > 10**10:

@@ -98,6 +98,7 @@ def replica(*commands: str, **options: Any) -> FakeNode:
 
 @pytest.fixture(autouse=True)
 def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Remove the pause between the rounds of a replica comparison."""
     monkeypatch.setattr(replica_data, "ROUND_INTERVAL_S", 0.0)
 
 

@@ -116,7 +116,7 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
 
 @pytest.mark.soak
 def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypatch) -> None:
-    """The JavaScript driver sends implicit commands that differ from those of redis-py."""
+    """ioredis sends other commands of its own accord than redis-py does."""
     found = subprocess.run(["sh", "-c", "cd tests/shop && node -e 'require(\"ioredis\")'"],
                            cwd=SHOP.parents[1], capture_output=True)  # fmt: skip
     skip_unless_available(

@@ -1,4 +1,8 @@
-"""Fault storms (`--storm`: independent faults without cycles), and multi-step faults."""
+"""Fault storms (`--storm`), and faults that consist of several steps.
+
+In a storm, faults start and heal independently, instead of in cycles of injection, healing and
+rest.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ from tests.support.exploration import seeds, soak
 from tests.support.fault_plans import plan_file
 
 SIMULATED = {"target": "memorydb", "environment": "simulated"}
-KINDS = ("kill", "pause", "partition-log")  # a cycle never combines kill and pause
+KINDS = ("kill", "pause", "partition-log")  # without --storm, kill and pause are never combined
 
 
 def run_and_check(folder: Path, **spec_fields) -> pipeline.CheckedRun:
@@ -95,7 +99,10 @@ def test_storm_does_not_wait_long_for_a_primary_while_its_faults_prevent_an_elec
 
 
 def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Delay each `partition-turn` until the primary starts to renew its lease."""
+    """Delay each `partition-turn` fault until the primary starts to renew its lease.
+
+    The fault blocks traffic to the primary, and then traffic from the primary instead.
+    """
     start, inject = Lease._start_renewal, PartitionTurn.inject
     waiting: list[asyncio.Event] = []
 
@@ -119,9 +126,10 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
 ) -> None:
     """The injected bug extends the lease by the delay of the last renewal reply.
 
-    The partition begins when a renewal is sent, and reverses its direction before the next renewal,
-    which is due 150 ms later. The last reply is therefore at least `deaf_ms` late, and the lease
-    outlasts the backoff of the replicas with any jitter.
+    The partition begins when a renewal is sent, and blocks traffic to the primary for `deaf_ms`. It
+    then reverses its direction, before the next renewal, which is due after 150 ms. The last reply
+    is therefore at least `deaf_ms` late, and the lease outlasts the replicas' wait before a
+    takeover, with any jitter.
     """
     deaf_ms, lease_ms, backoff_ms = 140, 600, 620
     planned = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,

@@ -11,7 +11,7 @@ from harness.redis.probes.bypass import BypassProbe
 
 
 class FakeServerConnection:
-    """A fake connection to a server that also has a foreign client.
+    """A fake connection to a server that also has a client that bypasses the harness.
 
     The first poll reports no executed commands. Later polls report `executed` calls of SET and
     `scripts` calls of EVAL.
@@ -41,7 +41,7 @@ class FakeServerConnection:
 def probe_foreign_traffic(
     *, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)
 ) -> UnrecordedTrafficSeen:
-    """Run the bypass probe against a fake server, and return the foreign traffic that it reports.
+    """Poll a fake server for commands that bypassed the recorder, and return what was detected.
 
     Args:
         executed: SET commands that the server executed, including calls from scripts.
@@ -67,9 +67,7 @@ def probe_foreign_traffic(
 
 
 def test_commands_without_a_reply_do_not_hide_foreign_writes() -> None:
-    """A foreign writer was observed, and the server executed more commands than have recorded
-    replies.
-    """
+    """If an unrecorded client was seen writing, every execution without a recorded reply counts."""
     assert probe_foreign_traffic(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
     assert probe_foreign_traffic(executed=5, answered=5, unanswered=8).written == {}
 

@@ -19,17 +19,18 @@ from harness.points import sometimes
 from harness.redis.resp import Command, Error, RequestParser, encode
 from targets.servers.statistics import Statistics
 
-# Sessions share the event loop: in one turn of the loop they execute commands for at most SLICE_NS
-# together. The remaining work continues in the next turn, first come, first served.
+# Sessions share the event loop: in one iteration of the loop they execute commands for at most one
+# time slice, SLICE_NS, together. The remaining work continues in the next iteration, first come,
+# first served.
 #
-# Detecting the end of a turn takes a timer, which costs a good part of a request. So no timer is
-# set while a slice lasts, even if it spans several turns. Work that arrives after the slice has
-# ended waits for the next turn, in which a new slice begins.
+# Detecting the end of an iteration takes a timer, which costs a large fraction of a request's CPU
+# time. So no timer is set while a slice lasts, even if it spans several iterations. Work that
+# arrives after the slice has ended waits for the next iteration, in which a new slice begins.
 
 SLICE_NS = 10_000_000
 QUANTUM_NS = 1_000_000  # a session's time quantum while others are waiting
 
-# Executes commands until `SessionScheduler.over`, and returns whether work remains.
+# Executes a session's commands until its CPU time is used up, and returns whether work remains.
 SessionWork = Callable[[], bool]
 
 
@@ -40,16 +41,24 @@ class SessionScheduler:
         self._spent_ns = spent_ns
         self._slice_end_ns = self._quantum_end_ns = 0
         self._waiting: deque[SessionWork] = deque()
-        # set while the next slice is scheduled or running
+        # set while the next time slice for sessions is scheduled or running
         self._timer: asyncio.TimerHandle | None = None
 
     def over(self) -> bool:
-        """Return whether the slice or the current session's quantum is used up."""
+        """Return whether the running session must yield the CPU.
+
+        It must when the time slice that all sessions share is used up, or when its own time quantum
+        is used up and other sessions are waiting.
+        """
         now = self._spent_ns()
         return now >= self._slice_end_ns or (now >= self._quantum_end_ns and bool(self._waiting))
 
     def run_or_enqueue(self, work: SessionWork) -> None:
-        """Call `work` now, or in the next turn if the slice is over or other work is queued."""
+        """Call `work` now, or queue it for the next iteration of the event loop.
+
+        The work is queued if the sessions' shared time slice is used up, or if other work is
+        waiting.
+        """
         now = self._spent_ns()
         if self._timer is None and now < self._slice_end_ns:
             self._quantum_end_ns = now + QUANTUM_NS
@@ -60,11 +69,12 @@ class SessionScheduler:
 
     def _schedule_next_slice(self) -> None:
         if self._timer is None:
-            # Not call_soon: the simulated CPU must first work off the time charged to it.
+            # Not call_soon: in a simulation, virtual time must first advance by the CPU time that
+            # was spent.
             self._timer = asyncio.get_running_loop().call_later(0, self._run_next_slice)
 
     def _run_next_slice(self) -> None:
-        """Start a new slice. Sessions with work left go to the back of the queue."""
+        """Run the waiting sessions for one time slice; requeue those that have work left."""
         now = self._spent_ns()
         self._slice_end_ns = now + SLICE_NS
         try:
@@ -133,17 +143,27 @@ class Server(Protocol[S_contra]):
 
 
 class NativeTransport(Protocol):
-    """The extra methods of a transport of the native fast path; see `fast_path`."""
+    """The extra methods of a connection whose socket I/O is done in C++; see `fast_path`."""
 
-    def rest(self, protocol: int) -> None: ...
+    def rest(self, protocol: int) -> None:
+        """Mark the connection as idle with RESP version `protocol`, or as busy with 0."""
+        ...
 
-    def recall(self) -> None: ...
+    def recall(self) -> None:
+        """Move a reply that awaits its commit in the C++ code, if any, to the session's queue."""
+        ...
 
-    def held_bytes(self) -> int: ...
+    def held_bytes(self) -> int:
+        """Return the size of the reply that awaits its commit in the C++ code, or 0."""
+        ...
 
-    def last_get_ns(self) -> int: ...
+    def last_get_ns(self) -> int:
+        """Return the monotonic time at which the C++ code last served a GET, or 0."""
+        ...
 
-    def deliver_event(self, news: Any) -> None: ...
+    def deliver_event(self, news: Any) -> None:
+        """Pass received input, or a change of the socket's state, to the session."""
+        ...
 
     def fail(self, error: Exception) -> None: ...
 
@@ -159,7 +179,8 @@ class Session(asyncio.Protocol):
         touched: Whether a watched key has changed.
     """
 
-    # CPython reads attributes twice as fast from slots as from an object with 30 or more of them.
+    # CPython reads attributes from `__slots__` twice as fast as from the `__dict__` of an object
+    # with 30 or more attributes.
     __slots__ = (
         "_executing",
         "_input",
@@ -198,7 +219,7 @@ class Session(asyncio.Protocol):
         self.number = number
         self.transport: asyncio.Transport
         self.front: NativeTransport | None = None
-        self.socket = -1  # the file descriptor in the native fast path
+        self.socket = -1  # the file descriptor, if the C++ fast path owns the socket
         self.protocol = 2
         self.written = 0
         self.queued: list[Command] | None = None
@@ -211,10 +232,11 @@ class Session(asyncio.Protocol):
         self.out: list[bytes] = []  # encoded replies for the next socket write
         # inside EXEC, collects replies instead of sending them
         self.diverted: list[Any] | None = None
-        self.diverted_position = 0  # the position that the collected replies must wait for
+        # the log position that must be committed before the replies collected inside EXEC are sent
+        self.diverted_position = 0
         self._input: deque[bytes] = deque()  # unparsed input
         self._unparsed_bytes = 0  # total size of `_input`
-        self._postponed = False  # whether it is blocked by a command that will be retried
+        self._postponed = False  # whether the session is blocked by a command that will be retried
         self._reading = True
         self._scheduled = False  # whether execution is scheduled or running
         self._writing_paused = (
@@ -276,11 +298,11 @@ class Session(asyncio.Protocol):
 
     @property
     def can_use_fast_path(self) -> bool:
-        """Whether the connection is in no special mode, so that it can use the fast paths."""
+        """Whether the fast paths may serve this client: it is authenticated and not in MULTI."""
         return self.queued is None and self._requests.trusted
 
     def update_idle_state(self) -> None:
-        """Update whether the session is idle, so that the fast path may serve its next request."""
+        """Tell the C++ fast path whether the session is idle, so it may serve the next request."""
         if self.front is not None:
             busy = (
                 self._pending_commands
@@ -402,7 +424,7 @@ class Session(asyncio.Protocol):
     # --- replies
 
     def reply(self, reply: Any, position: int = 0) -> None:
-        """Send a reply, when `position` is committed and after all earlier replies."""
+        """Send a reply after all earlier replies, once the log is committed up to `position`."""
         if isinstance(reply, Error):
             self._server.statistics.error(reply)
         if self.diverted is not None:
@@ -412,7 +434,7 @@ class Session(asyncio.Protocol):
             self.send(encode(reply, self.protocol), position)
 
     def capture_reply(self, run: Callable[..., None], server: object, command: Command) -> Any:
-        """Run one of the server's own commands within EXEC, and return its reply."""
+        """Run a command that the server implements itself inside EXEC; return its reply unsent."""
         replies: list[Any] = []
         self.diverted = replies
         try:
@@ -422,7 +444,7 @@ class Session(asyncio.Protocol):
         return replies[0] if replies else None
 
     def send(self, data: bytes, position: int = 0) -> None:
-        """Send an encoded reply, when `position` is committed and after all earlier replies."""
+        """Send an encoded reply, in order, once the log is committed up to `position`."""
         parked, server = self._parked, self._server
         if position <= server.committed and not parked:
             self.out.append(data)
@@ -431,7 +453,8 @@ class Session(asyncio.Protocol):
                 self._flush_output()
             return
         if parked:
-            # Replies must stay in order, so none may wait for less than its predecessor.
+            # Replies must stay in order, so each waits for at least the log position of its
+            # predecessor.
             parked.append((max(position, parked[-1][0]), data))
         else:
             parked.append((position, data))
@@ -442,7 +465,7 @@ class Session(asyncio.Protocol):
             self.enforce_output_limit()
 
     def _release_committed_replies(self, position: int) -> None:
-        """Send the parked replies whose positions are now committed."""
+        """Send the replies that were waiting for the log to be committed up to `position`."""
         parked, count, size = self._parked, 0, 0
         while parked and parked[0][0] <= position:
             data = parked.popleft()[1]

@@ -45,7 +45,7 @@ class Statistics:
         errors: The number of error replies by error code.
         last_error: The last error reply.
         by_name: The statistics of each command.
-        changes: The number of write effects.
+        changes: The number of replicated write commands, for `rdb_changes_since_last_save`.
     """
 
     def __init__(self) -> None:

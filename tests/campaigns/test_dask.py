@@ -1,7 +1,7 @@
-"""Campaigns on Dask. A hunt finds the same violations as without Dask, even if a worker is killed.
+"""Distributing the runs of `harness hunt`, the fuzzer, over Dask workers.
 
-The scheduler and workers get an explicit local address, because they would otherwise look up the
-external address.
+A hunt finds the same violations as without Dask, even if a worker is killed. The scheduler and
+workers get an explicit local address, because they would otherwise look up the external address.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The outcome of one run of a hunt."""
+"""The outcome of one run of `harness hunt`, the fuzzer."""
 
 from __future__ import annotations
 
