@@ -39,7 +39,7 @@ def test_shrunk_result_still_fails_and_is_minimal(needed: str, left: str) -> Non
 
 
 class ScriptedTrials:
-    """Stands in for the shrinker's trial runs: a candidate fails if `needs` returns true for it."""
+    """A fake for the shrinker's trial runs: a reduced run fails if `needs` returns true for it."""
 
     def __init__(self, needs: Callable[[Candidate], bool]) -> None:
         self.needs, self.count = needs, 0
@@ -74,7 +74,10 @@ SHARDS = [
 
 
 def shrink_large_candidate(needs: Callable[[Candidate], bool]) -> tuple[Candidate, int]:
-    """Shrink `LARGE_CANDIDATE` while `needs` holds. Return the result and the number of trials."""
+    """Shrink the run `LARGE_CANDIDATE`, treating each reduced run that `needs` accepts as failing.
+
+    Return the smallest such run, and the number of runs that were tried.
+    """
     trials = ScriptedTrials(needs)
     found = OperationRanking(operations=LARGE_CANDIDATE.operations or (), min_count=4, end_s=None)
     first = initial_operations(trials, LARGE_CANDIDATE, found)

@@ -1,4 +1,4 @@
-"""The messages and tables of findings."""
+"""The messages and tables of operations with which checkers report violations."""
 
 from __future__ import annotations
 

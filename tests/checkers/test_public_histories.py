@@ -20,7 +20,7 @@ from harness.models.transactions import Transactions
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
-# Maps the format names of the manifest to the names in `FORMATS`.
+# Maps the format names in the histories' manifest.json to the harness's names in `FORMATS`.
 FORMAT_NAMES = {
     "edn-jepsen": "edn", "edn-jepsen (no :process/:f)": "edn", "json": "json",
     "jepsen-log-text": "jepsen-log", "edn-per-line :key field": "kv",

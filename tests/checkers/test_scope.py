@@ -84,7 +84,7 @@ def compute_scope(recorded: Recorded, workload: Any = None) -> Scope:
 
 
 def writes_at_risk(*rows: Row, changes: Sequence[tuple[int, str | None]]) -> list[int]:
-    """Return the number of writes that were at risk in each failover.
+    """Return, for each failover, how many acknowledged writes it could have lost.
 
     Args:
         changes: The changes of the primary, each as (time in ms, new primary or None).
@@ -142,7 +142,7 @@ def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
                        *partition_events("partition", ["n1>n2"], 1)], "partition"),
         ("partition", [*partition_events("partition", ["n1>n2"]),
                        *partition_events("partition", ["c1>n1"], 1)], "partition"),
-        # It had no effect at all.
+        # The fault had no effect at all.
         ("slow", partition_events("slow", [], only="links of clients"), "slow"),
         ("slow", [FaultBegan(fault="slow", did={"only": "links of clients"}),
                   FaultEnded(fault="slow", effective=True)], "slow (clients only)"),

@@ -250,7 +250,7 @@ def test_the_rate_does_not_count_the_time_of_healing() -> None:
 
 @pytest.mark.parametrize("lost", [True, False])
 def test_volatile_settings_explain_only_data_loss(lost: bool) -> None:
-    """Running without persistence does not explain a replica that never follows again."""
+    """Running without persistence does not explain a replica that never resumes replication."""
     rows = [("add", "ok", [1, 7], [1, 7])]
     recorded = sequential_history(*rows, final=[(1, [] if lost else [7])])
     at = len(recorded.history)

@@ -211,7 +211,10 @@ def test_an_element_that_is_a_list_gets_a_counterexample(
     result: Any,
     element: Any,
 ) -> None:
-    """After minimization drops a write's result, a list element must not be read as a pair."""
+    """Minimization turns a write's [element, result] into the bare element.
+
+    An element that is itself a list must not then be mistaken for such a pair.
+    """
     path, value = tmp_path / "history.json", [element, result]
     path.write_text(jsonl((0, "ok", "read", None, []), (0, "ok", f, value, value)))
     code, output = run_check(path, capsys, "--model", model, "--no-independent")

@@ -233,7 +233,8 @@ def test_other_commands_accept_a_results_folder_with_a_hunt_and_a_matrix(
     (state,) = folder.glob("results/matrix/2*/matrix.json")
     state.with_name("failed.json").write_text("[]")
     (found,) = folder.glob("results/hunt/2*/*/found")
-    found.with_name("test_linearizable.json").write_text('{"plan": []}')  # as after shrinking
+    # as shrinking a failing run leaves it
+    found.with_name("test_linearizable.json").write_text('{"plan": []}')
     capsys.readouterr()
     assert run_command(["check", "--json", "results"]) == 1
     assert len(capsys.readouterr().out.splitlines()) == 2

@@ -82,7 +82,10 @@ def test_a_matrix_can_be_read_from_a_file(folder: Path, capsys: pytest.CaptureFi
 def test_compare_ranks_a_missing_verdict_as_a_regression(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """First one combination fails to start; then a run loses its results, as if it was killed."""
+    """First a combination of options fails to start; then a run loses its results.
+
+    The second case is what a killed run leaves.
+    """
     short = ("--", "--env", "simulated", "--time-limit", "1")
     assert run_command(["matrix", "--target", "memorydb", *short]) == 0
     both = ["--target", "memorydb", "--target", "mars", "--json"]

@@ -1,4 +1,7 @@
-"""A hunt executes the same runs regardless of completion order, and loses no results."""
+"""A hunt (a fuzzing campaign) executes the same runs regardless of their completion order.
+
+It also loses no results.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ class ScriptedExecutor(ThreadPoolExecutor):
 
 
 class SeedOnlyGenerator:
-    """Generates specifications that differ only in their seeds."""
+    """Generates run specifications that differ only in their seeds."""
 
     seed = 0
 
@@ -119,7 +122,10 @@ def test_hunt_is_independent_of_worker_count_and_completion_order(tmp_path: Path
 
 
 def fail_with_signatures(*signatures: Signature, with_ids: bool = True):
-    """Return a function that fails successive runs with these signatures."""
+    """Return a function that gives successive runs an invalid outcome with these violations.
+
+    A `Signature` holds the properties of a violation by which a hunt groups equivalent failures.
+    """
 
     def answer(spec: Spec) -> Outcome:
         signature = signatures[spec.seed // 1000 % len(signatures)]
@@ -154,7 +160,7 @@ def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
 
 
 def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
-    """Release c9740fa9 stored no violation ids, and had one group for each kind of violation."""
+    """Release c9740fa9 stored no violation ids, and grouped failing runs by kind of violation."""
     signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
     before = run_hunt(tmp_path, answer=fail_with_signatures(*signatures, with_ids=False), runs=8)
     stored = json.loads((tmp_path / STATE.name).read_text())
@@ -176,8 +182,10 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
 def run_guided_hunt(
     folder: Path, count: int, runs: int, reaches: bool = True, **fixed_settings
 ) -> dict[int, object]:
-    """Hunt with the real generator, treating each fault as a coverage mark. Return the runs by
-    number.
+    """Run a coverage-guided hunt with fake runs, and return the runs by number.
+
+    The specs come from the real generator. Each run reports the names of its faults as its code
+    coverage.
     """
 
     def answer(spec: Spec) -> Outcome:

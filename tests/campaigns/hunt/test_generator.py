@@ -19,7 +19,8 @@ from harness.running.assembly import assemble
 from harness.spec import APPLICATION, Spec
 
 SAMPLE_SIZE = 400
-INITIAL_SPEC_COUNT = 110  # Enough specs to include all the scenarios that a hunt tries first.
+# Enough run specs to include the predefined fault scenarios that a hunt tries before random ones.
+INITIAL_SPEC_COUNT = 110
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
@@ -130,7 +131,10 @@ def test_same_seed_generates_the_same_specs() -> None:
 
 
 def test_no_two_partitions_share_a_cycle() -> None:
-    """One of the two partitions would usually be skipped, and the run would be inconclusive."""
+    """Of two partitions in one round of faults, one would usually be skipped.
+
+    The run would then be inconclusive.
+    """
     for spec in sample_specs("memorydb")[: INITIAL_SPEC_COUNT + 60]:
         assert spec.storm or spec.nemesis.count("partition") < 2
 

@@ -1,5 +1,6 @@
-"""Coverage guidance prefers settings that reached rare coverage marks, and tries them with other
-workloads.
+"""The fuzzer prefers run settings that reached rarely executed code.
+
+It also tries those settings with other workloads.
 """
 
 import random

@@ -1,4 +1,4 @@
-"""The page of a hunt: its counts, its links and its commands."""
+"""The HTML page of a hunt (a fuzzing campaign): its counts, its links and its commands."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from harness.spec import Spec
 
 
 def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
-    """Write a hunt of four runs, and return the path of its page.
+    """Write a hunt of four runs, and return the path of its HTML page.
 
-    Three runs are invalid. Two of them form a group that was minimized. The third violated only a
-    property that the target does not guarantee.
+    Three runs are invalid. Two of them show the same violation, which was minimized. The third
+    violated only a property that the target does not guarantee.
     """
     group = Group(claim="copies", kind="differ", folder="copies-differ", headline=headline,
                   command="harness run --seed 7", number=1, spent_s=1.5, times=2,

@@ -35,16 +35,16 @@ class Step(NamedTuple):
     whole: bool = False
 
     def precedes(self, other: Step) -> bool:
-        """Return whether this step comes before `other` in process order."""
+        """Return whether this operation comes before `other` in process order."""
         return self.completed and self.process == other.process and self.place < other.place
 
     def explained_by(self, writes: Iterable[Step]) -> bool:
-        """Return whether this step's read is correct if exactly `writes` are visible, in order."""
+        """Return whether this read is correct if exactly `writes` are visible, in that order."""
         versions = tuple(write.wrote for write in writes if write.key == self.key)
         return self.seen is None or self.seen == (versions if self.whole else versions[-1:])
 
 
-# Maps each step to the steps that precede it or are visible to it.
+# Maps each operation to the operations that precede it or are visible to it.
 Relation = Mapping[Step, Collection[Step]]
 
 
@@ -110,9 +110,9 @@ def _is_causal(past: Mapping[Step, set[Step]]) -> bool:
     """Decide causal consistency as defined by Bouajjani et al. (2017).
 
     The causal past of each operation must have an order that respects causality and explains the
-    operation's result. `past` holds the direct causal predecessors of each step.
+    operation's result. `past` holds the direct causal predecessors of each operation.
     """
-    # Extend `past` to its transitive closure. A step in its own past is a causal cycle.
+    # Extend `past` to its transitive closure. An operation in its own past is a causal cycle.
     while any(_add_steps(past[step], past[s]) for step in past for s in tuple(past[step])):
         pass
     if any(step in earlier for step, earlier in past.items()):
@@ -131,7 +131,7 @@ def _is_causal_memory(past: Mapping[Step, set[Step]]) -> bool:
     """Decide causal memory as defined by Ahamad et al. (1995).
 
     For each process, there must be an order of all writes and that process's reads that respects
-    causality. `past` holds the direct causal predecessors of each step.
+    causality. `past` holds the direct causal predecessors of each operation.
     """
     while any(_add_steps(past[step], past[s]) for step in past for s in tuple(past[step])):
         pass
@@ -159,8 +159,8 @@ def _is_causally_convergent(past: Mapping[Step, set[Step]]) -> bool:
     """Decide causal convergence: a single order of all writes must explain every read.
 
     This is causal consistency as defined by Biswas and Enea (2019), for transactions of one
-    operation. `past` maps each step to the earlier steps of its process and the writes that it read
-    from.
+    operation. `past` maps each operation to the earlier operations of its process and the writes
+    that it read from.
     """
     while any(_add_steps(past[step], past[s]) for step in past for s in tuple(past[step])):
         pass
@@ -222,7 +222,7 @@ def _writes(steps: Iterable[Step]) -> list[Step]:
 
 
 def _add_steps(steps: set[Step], more: Collection[Step]) -> bool:
-    """Add steps, and return whether any is new."""
+    """Add the operations in `more` to `steps`, and return whether any is new."""
     size = len(steps)
     steps.update(more)
     return len(steps) > size

@@ -68,7 +68,8 @@ class Replicas:
 class Clients:
     """Simulated clients that produce a random history.
 
-    A client normally uses its own server, but writes to the first server unless the replicas merge.
+    A client normally uses its own server, but writes to the first server unless all servers accept
+    writes.
 
     Attributes:
         roaming: The probability that an operation goes to a random server instead.

@@ -78,7 +78,7 @@ def test_causal_models_agree_with_the_brute_force_oracle(seeds: range) -> None:
         verdicts[expected] += 1
     neither, one, other = (False, False, True), (True, False, True), (False, True, True)
     assert verdicts.keys() >= {neither, one, other, (True,) * 3, (False,) * 3}, verdicts
-    # Both stronger models imply `causal`.
+    # Causal memory and causal convergence each imply `causal`.
     assert all(causal for *stronger, causal in verdicts if any(stronger))
 
 

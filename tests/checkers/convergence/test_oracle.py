@@ -133,7 +133,7 @@ def test_verdicts_agree_with_brute_force(model: str) -> None:
             assert proof, seed
         elif is_set:
             assert not proof, seed
-        elif quiescent:  # other reads of a counter are only checked against a range
+        elif quiescent:  # a counter's non-final reads are only checked against a range
             assert all(explanations(f, adds, is_set, final=True) for f in finals), seed
         if verdict.valid is True:
             acknowledged = [a for a in adds if a.type == "ok"]

@@ -69,7 +69,7 @@ def release_row(owner: int, call: int, ret: int | None, type: str = "ok", held: 
         (
             [acquire_row(1, 1, 0, 10), acquire_row(2, 2, 20, 100)],
             True,
-        ),  # the lease may have ended by then
+        ),  # the first holder's lease may have expired by the second grant
         ([acquire_row(1, 1, 0, 10), release_row(1, 12, 15), acquire_row(2, 2, 20, 30)], True),
         (
             [acquire_row(1, 1, 0, 10), release_row(1, 12, None, "info"), acquire_row(2, 2, 20, 30)],

@@ -112,7 +112,7 @@ def serve_lock(state: dict, f: str, argument: Any) -> Any:
 
 def serve_ttl(state: list, f: str, argument: Any) -> Any:
     if f == "set":
-        state[0] = 0  # the stored value is the key's own name, which is 0
+        state[0] = 0  # the `ttl` workload stores each key's name as its value, here 0
         return argument
     if f == "expire":
         state[0] = None
@@ -184,7 +184,7 @@ def corrupt_reply(rng: random.Random, answer: Any) -> Any:
     if not answer:
         return [rng.randrange(6)]
     i = rng.randrange(len(answer))
-    if isinstance(answer[0], list):  # the steps of a transaction
+    if isinstance(answer[0], list):  # the micro-operations of a transaction
         reads = [step for step in answer if step[0] == "r"]
         rng.choice(reads)[2] = rng.choice((None, 0, 1, 10, 11, 20, 21))
         return answer
@@ -433,7 +433,7 @@ def oracle_accepts(workload: OracleWorkload, rows: list[Row]) -> bool:
     tried: set[Any] = set()
 
     def search(done: int, state: Any) -> bool:
-        """Try every next step. `done` is a bit set of the steps that are already ordered."""
+        """Try each operation or expiry that can come next; `done` is a bit set of those ordered."""
         left = [i for i in range(len(steps)) if not done >> i & 1]
         if all(steps[i].ret == float("inf") for i in left):
             return True
@@ -441,8 +441,8 @@ def oracle_accepts(workload: OracleWorkload, rows: list[Row]) -> bool:
         if configuration in tried:
             return False
         tried.add(configuration)
-        # Real-time order: a step cannot come next if it began after another remaining step
-        # returned.
+        # Real-time order: an operation cannot come next if it began after another remaining
+        # operation returned.
         first = min(steps[i].ret for i in left)
         for i in left:
             step = steps[i]

@@ -1,4 +1,4 @@
-"""With a write concern, checks ignore the reads of unacknowledged writes."""
+"""With a write concern, checks ignore the reads of writes that reached too few replicas."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ def cas(old: int, new: int, seen: int) -> tuple:
     return "cas", "ok", [0, [old, new]], [0, [old, new, seen]]
 
 
-# Each case is (operations, final value, expected verdict, expected `exposed` count). A write with
-# the outcome `info` was applied, but reached too few replicas.
+# Each case is (operations, final value, expected verdict, expected number of replies that are
+# ignored because they may depend on an unacknowledged write). A write with the outcome `info` was
+# applied, but reached too few replicas.
 CASES = {
     "seen, then gone": ([write(1), write(2, "info"), read(2)], 1, True, 1),
     "an acknowledged write is gone": ([write(1), write(2), read(2)], 1, False, 0),
@@ -280,7 +281,10 @@ def test_element_is_confirmed_by_a_later_acknowledged_element() -> None:
 
 
 def test_a_transaction_is_confirmed_as_a_whole() -> None:
-    """If its two appends were confirmed separately, the read would seem to show only one."""
+    """A read confirms that an unacknowledged transaction is durable, with all of its writes.
+
+    If its two appends were confirmed separately, the read would seem to show only one.
+    """
     run_record = make_run_record(workload="list-append", write_concern="wait=2")
     rows = [
         txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),

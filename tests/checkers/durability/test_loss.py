@@ -70,7 +70,7 @@ def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> N
 
 
 def test_every_term_has_its_own_loss() -> None:
-    """This includes a term whose writes are all lost."""
+    """A term is the tenure of one primary. Even a term whose writes are all lost is reported."""
     back: list[AcknowledgedWrite] = [(7, "n1", 3000), (8, "n1", 3500), (9, "n2", 4100)]
     terms = [(0, "n1"), (1000, "n2"), (2500, "n1"), (4000, "n2")]
     found = losses(check_loss([*SPLIT_BRAIN_WRITES, *back], [1, 4, 5, 9], terms=terms))
@@ -78,7 +78,10 @@ def test_every_term_has_its_own_loss() -> None:
 
 
 def test_a_node_that_restarts_is_its_own_successor() -> None:
-    """This holds even if another node takes over much later. Downtime does not count as loss."""
+    """A restarted primary's data loss is measured up to its own next write.
+
+    This holds even if another node takes over much later. Downtime does not count as loss.
+    """
     writes: list[AcknowledgedWrite] = [
         (1, "n1", 100),
         (2, "n1", 200),

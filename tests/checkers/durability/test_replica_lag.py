@@ -1,4 +1,4 @@
-"""Writes are at risk for the whole time for which the promoted replica was behind."""
+"""A failover could lose every write from the time during which the promoted replica was behind."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ TimedEvent = tuple[int, EventPayload]  # (time in ms, event)
 def count_writes_at_risk(
     *events: TimedEvent, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)
 ) -> list[int]:
-    """Return the number of writes at risk in each failover, given additional events.
+    """Return, for each failover, how many writes it could have lost, given additional events.
 
     n1 acknowledges one write per second from 0.5 s to 9.5 s. The servers have no persistence.
 
@@ -67,10 +67,10 @@ def fault(kind: str, start: int, end: int, did: Any, **effect: Any) -> list[Time
     [
         ({0: 0}, 1),
         ({0: 0, 4000: 30, 7000: 90, 10_100: None}, 7),
-        ({0: 0, 4000: None}, 7),  # paused
+        ({0: 0, 4000: None}, 7),  # the replica is paused, so its lag is unknown
         ({0: 0, 2000: 30, 3000: 0, 7000: 30}, 4),
         ({0: 0, 2000: 30, 8000: 0}, 1),
-        ({0: 0, 4000: 30, 10_100: 0}, 7),  # a sample after the promotion proves nothing
+        ({0: 0, 4000: 30, 10_100: 0}, 7),  # zero lag after the promotion proves nothing
         ({3000: 30}, 10),
     ],
 )

@@ -119,7 +119,7 @@ def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
     )
     assert verdict.valid is True, verdict.why
     assert verdict.evidence["longest_outage_s_by_shard"]["s2"] == 0.301
-    assert verdict.evidence["longest_outage_s"] == 0.311  # until the success in s1
+    assert verdict.evidence["longest_outage_s"] == 0.311  # until a write succeeds in shard s1
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ INITIAL_VALUES_JSON = '{"1": 10, "b": 20}'
 
 
 def history_in_form(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[str]]:
-    """Return a history with one step per operation, and the options to read it.
+    """Return a history with one read or write per operation, and the options to read it.
 
     Args:
         form: `transactions`, `groups` (transactions under an independent key) or `keys` (plain

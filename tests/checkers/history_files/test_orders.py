@@ -60,7 +60,7 @@ def check_history_file(path: Path, model: str) -> FileCheckResult:
 @pytest.mark.parametrize("seed", seeds(6))
 @pytest.mark.parametrize("model", ["register", "sequential"])
 def test_an_order_explains_all_replies(tmp_path: Path, seed: int, model: str) -> None:
-    """Replays the order on a variable, and compares it with real-time or per-client order."""
+    """Replays the reported order on a register, and compares it with real-time or client order."""
     path = tmp_path / "a.jsonl"
     write_register_history(path, seed, 5, 40, stale=model == "sequential")
     found = check_history_file(path, model)

@@ -29,7 +29,7 @@ SNAPSHOTS = {
     "strong-snapshot-isolation": "time",
 }
 AXIOMS = {
-    "read-committed": None,  # Adya's PL-2, which has none of these axioms
+    "read-committed": None,  # Adya's PL-2, which has none of Biswas and Enea's axioms
     "monotonic-atomic-view": None,
     "strong-session-read-committed": "process",
     "read-atomic": "process",
@@ -110,7 +110,7 @@ def _can_run_next(txn: Txn, txns: Sequence[Txn], done: Iterable[Txn], order: str
 
 
 def _written_values(steps: Iterable[Step], data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the value that the steps leave in each key that they write, starting from `data`."""
+    """Return each written key's value after a transaction's `steps` are applied to `data`."""
     own: dict[str, Any] = {}
     for f, key, value in steps:
         if f == "w":

@@ -55,17 +55,20 @@ class CycleVerifier:
             )
 
     def _source_moment(self, edge: Edge) -> int:
-        """Return the moment at which an edge leaves its source: 0 for begin, 1 for commit."""
+        """Return when an edge leaves its source transaction: 0 at its begin, 1 at its commit."""
         return int(self._snapshots and edge["kind"] != "rw")
 
     def _target_moment(self, edge: Edge) -> int:
         return int(self._snapshots and edge["kind"] == "rw")
 
     def _is_forward_path(self, path: Sequence[Edge], begin: int) -> bool:
-        """Return whether the edges form a path that never goes back from a commit to a begin.
+        """Return whether the edges form a path that goes forward in time within each transaction.
+
+        A path that enters a transaction at its commit must not leave it at its begin.
 
         Args:
-            begin: The earliest moment at which the first edge may leave its transaction.
+            begin: 0 if the first edge may leave its transaction at the begin, 1 if only at the
+                commit.
         """
         before = [begin if self._snapshots else 0, *map(self._target_moment, path[:-1])]
         ends = pairwise(path)

@@ -47,6 +47,7 @@ def holds(txns: Sequence[Txn], level: str) -> bool:
 
 
 def _as_item_steps(step: Sequence[Any]) -> Iterator[Sequence[Any]]:
+    """Yield a micro-operation unchanged, or a select as one read for each row that it returned."""
     if step[0] != "select":
         yield step
     for key, value in step[2] if step[0] == "select" else ():
@@ -168,10 +169,10 @@ def _observed_writers(choice: Iterable[tuple[set[int], set[int]]]) -> set[int]:
 
 
 def _external_reads(txn: Txn, keys: Iterable[Any]) -> Iterator[tuple[int, Any, Any]]:
-    """Yield (step, key, predicate) for each key that a transaction read before writing it.
+    """Yield (index, key, predicate) for each key that a transaction read before writing it.
 
-    The predicate accepts the values that the key may have had. A select reads all of its keys in
-    the same step.
+    The index is that of the micro-operation; a select reads all of its keys at one index. The
+    predicate accepts the values that the key may have had.
     """
     own: set[Any] = set()
     for step, (f, key, value) in enumerate(txn.steps if txn.known else ()):

@@ -78,10 +78,10 @@ def generate(rng: Random) -> list[Op]:
     todo = rng.choice((2, 3, 4, 5, 5))
     clients = rng.randint(1, todo)
     stickiness = rng.choice((0.0, 0.3, 0.7, 1.0))  # chance that the same process continues
-    loss_probability = rng.choice((0.0, 0.0, 0.05, 0.1))  # chance per step of losing the outcome
+    # chance of a lost reply, each time a transaction advances
+    loss_probability = rng.choice((0.0, 0.0, 0.05, 0.1))
     events: list[tuple[Any, int, list[Any]]] = []
-    # The running transactions by process. Those whose outcome was lost continue under negative
-    # keys.
+    # The running transactions by process. Those whose reply was lost continue under negative keys.
     running: dict[int, tuple[list[Any], Iterator[str]]] = {}
     values = count(1)
     process = 0
@@ -144,7 +144,7 @@ def generate_long(rng: Random) -> list[Op]:
             continue
         steps, run = running[process]
         outcome = next(run)
-        if outcome or rng.random() < 0.01:  # finished, or the outcome is lost
+        if outcome or rng.random() < 0.01:  # finished, or the reply is lost
             del running[process]
             events.append((outcome or "info", process, steps))
         if not outcome and process not in running:

@@ -1,4 +1,4 @@
-"""The shortcut for almost serial histories gives the same verdicts as the other algorithms."""
+"""The isolation checker's shortcut for almost serial histories agrees with its other algorithms."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_an_execution_with_stale_reads_proves_weaker_levels(seeds: range) -> Non
         counts.update(levels._nearly_serial_levels)
         counts["suspects"] += levels._suspect_excerpt is not None
         # If reads of a list contradict each other, there is no version order to check against, so
-        # the first level is skipped.
+        # the weakest isolation level is skipped.
         ordered = "incompatible-order" not in levels._core.anomalies()
         for level in list(LEVELS)[not ordered :]:
             verdict, expected = levels.holds(level), without_shortcut.holds(level)

@@ -27,7 +27,8 @@ from tests.support import exploration
 from tests.support.exploration import seeds
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
-WEAK = ("strong-session-read-committed", "read-atomic", "causal")  # as AWDIT defines them
+# as the checker AWDIT defines these levels
+WEAK = ("strong-session-read-committed", "read-atomic", "causal")
 
 
 def history_of_sessions(*sessions: list[list], kinds: dict | None = None) -> History:
@@ -247,7 +248,7 @@ def test_a_public_history_gets_its_known_verdict(case: dict) -> None:
             assert isolation.check(history, level).valid is (i <= rank)
         return
     (model,) = case["models"]
-    # These tools take the order of sessions into account.
+    # The tools that these histories come from take session order into account.
     level = "causal" if model.startswith("causal") else f"strong-session-{model}"
     assert isolation.check(history, level).valid is case["expected_valid"]
 
@@ -320,7 +321,7 @@ def history_of_intervals(*transactions: tuple[int, int, list]) -> History:
         # Two transactions read the same version of x. The only serial order reverses them.
         ([(0, 5, [(R, "y", None), (W, "z", 1)]), (1, 2, [(R, "x", None), (W, "y", 1)]),
           (3, 4, [(R, "x", None), (R, "z", None)])], True),
-        # The same, but both write x.
+        # As in the previous case, but the two transactions write x instead of reading it.
         ([(0, 5, [(R, "y", None), (W, "z", 1)]), (1, 2, [(W, "x", 1), (W, "y", 1)]),
           (3, 4, [(W, "x", 2), (R, "z", None)])], False),
         # Reads of x go backwards while a write of x is in flight.
@@ -339,9 +340,10 @@ def test_strong_partition_serializability_requires_real_time_order_per_key(
 
 
 def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Real-time order prunes the search, so here only the searches without it give up.
+    """Only the searches of levels that require real-time order are allowed to finish here.
 
-    The weaker level must be decided even if some transactions violate real-time order.
+    Real-time order prunes a search, and a stronger level that holds implies the weaker one. The
+    weaker level must be decided even if some transactions violate real-time order.
     """
 
     def limited(core: object, level: str, work: int) -> checker.Contradiction:
@@ -498,7 +500,7 @@ def test_the_error_for_an_unknown_level_lists_the_available_levels() -> None:
 
 
 def test_an_undecided_level_reports_the_number_of_unresolved_pairs() -> None:
-    """A short search leaves a plausible number of pairs unresolved; a longer search decides."""
+    """A short search leaves the order of some pairs of transactions open; a longer one decides."""
     levels = Levels(shuffled_serial_history(200).pairs())
     assert levels.holds("serializable", 1000) == "unknown"
     why = levels._contradictions["serializable"].undecided

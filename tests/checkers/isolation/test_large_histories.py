@@ -51,7 +51,8 @@ def test_irrelevant_steps_change_no_verdict() -> None:
         )
         padded = History(replace(op, value=[*op.value, *idle]) for op in ops)
         short, long = Levels(History(ops).pairs()), Levels(padded.pairs())
-        # Under the excluded level, the added reads matter: they make transactions share keys.
+        # strong-partition-serializable is excluded because the reads that pad the transactions
+        # affect it: they make transactions share keys.
         for level in LEVELS.keys() - {"strong-partition-serializable"}:
             assert long.holds(level) is short.holds(level), (seed, level)
 
@@ -120,8 +121,8 @@ def gossip_history(rng: random.Random, sessions: int) -> History:
     return history(sequential_events(*txns))
 
 
-# Depending on the number of sessions, the native checker searches the versions, scans them, or
-# guesses first.
+# Depending on the number of sessions, the native checker finds the versions that a read can see by
+# binary search or by a linear scan.
 @pytest.mark.parametrize("sessions", [2, 5, 20])
 def test_native_and_python_checkers_agree_on_causality(sessions: int) -> None:
     verdicts: Counter[bool] = Counter()
@@ -140,7 +141,7 @@ def test_native_and_python_checkers_agree_on_causality(sessions: int) -> None:
 def test_a_read_is_checked_across_thousands_of_sessions(seen: int, holds: bool) -> None:
     """There are too many sessions to keep vector clocks for all of them.
 
-    The stale read of w keeps the checker from accepting the history by a simple order.
+    The stale read of key w keeps the checker from simply accepting the order of the history.
     """
     many = range(4000)
     txns = [(-1, [[W, "x", 1]]), (-1, [[W, "x", 2], [W, "y", 1]]), (-2, [[R, "y", 1], [W, "z", 1]])]

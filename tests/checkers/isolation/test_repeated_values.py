@@ -41,7 +41,7 @@ def with_steps(t: Txn, steps: list[Any]) -> Txn:
 
 
 def possible_unique_histories(transactions: Sequence[Txn], modulus: int) -> Iterator[list[Txn]]:
-    """Yield each history with these unique writes that `merge_congruent` makes identical.
+    """Yield each history with these unique writes that is identical modulo `modulus`.
 
     The histories differ in which of the congruent writes each read returns.
     """

@@ -24,7 +24,7 @@ from tests.conftest import ROOT
 from tests.support import exploration
 from tests.support.exploration import seeds
 
-BY_KEY = "strong-partition-serializable"  # not defined for selects here
+BY_KEY = "strong-partition-serializable"  # this checker does not define this level for selects
 
 
 def sequential_history(*txns: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
@@ -54,7 +54,8 @@ def test_levels_agree_with_their_definitions(seeds: range, selects: bool) -> Non
             expected = delete_select_oracle.holds(txns, level)
             found = levels.verdict(level).valid
             verdicts[level, expected] += 1
-            # For that level, the checker does not decide the order of several deletes of one key.
+            # For strong-partition-serializable, the checker does not decide the order of several
+            # deletes of one key.
             assert found is expected or (found == "unknown" and level == BY_KEY), (seed, level)
     assert min(verdicts["serializable", valid] for valid in (False, True)) > len(seeds) // 50
     assert verdicts["causal", False] > len(seeds) // 50

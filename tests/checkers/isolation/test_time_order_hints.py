@@ -55,9 +55,10 @@ def test_a_level_holds_if_a_stronger_level_is_easier_to_prove(level: str) -> Non
 def test_real_time_order_helps_to_decide_untimed_levels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Transactions that contradict real-time order are exempt from that order.
+    """The checker assumes real-time order as a hint, even for levels that do not require it.
 
-    Violations of the level that remain are still found.
+    Transactions that contradict real-time order are exempt from the hint. Violations of the level
+    that remain are still found.
     """
     decide, whole = checker._run_native_checker, set[int]()
 

@@ -1,4 +1,4 @@
-"""The columnar form of histories: values, verdicts, threads, and minimal models."""
+"""Histories as arrays for the native checker: values, verdicts, threads, and minimal models."""
 
 from __future__ import annotations
 
@@ -117,7 +117,10 @@ def test_columns_and_entries_get_the_same_outcome(name: str) -> None:
 
 
 def history_value(e: Entry) -> Any:
-    """Return the value of an entry as a history holds it: lists, and no `DIFFERED` marker."""
+    """Return an operation's value as a history holds it, with lists instead of tuples.
+
+    The `DIFFERED` marker, which stands for the value that a failed compare-and-set saw, is removed.
+    """
 
     def lists(value: Any) -> Any:
         return [lists(v) for v in value] if isinstance(value, tuple) else value
@@ -158,7 +161,8 @@ def test_a_small_state_space_is_precomputed() -> None:
     assert (none, found.states) == (0, 3)
     assert list(found.requires)[:5] == [one, -1, -1, one, -3 - one]
     assert list(found.installs)[:5] == [-1, one, two, two, -1]
-    assert found.requires[5] == -2  # legal in none of these states: left to the search
+    # -2: legal in no precomputed state, so the search must call the model
+    assert found.requires[5] == -2
     assert found.needs_step
     assert not EncodedModel(MinimalModel(register), distinct_ops[:5], 1000, Budget()).needs_step
     assert EncodedModel(
@@ -173,7 +177,7 @@ def test_states_count_against_the_memory_budget() -> None:
 
 
 def register_columns(keys: int, bad: int | None = None) -> tuple[array, array, array, array, array]:
-    """Return the columns of register keys, each with 400 operations, 6 of them concurrent.
+    """Return a register history as arrays. Each key has 400 operations, 6 of them concurrent.
 
     Args:
         bad: The key whose history is made invalid, if any.

@@ -70,7 +70,7 @@ def test_the_remaining_keys_get_a_smaller_budget_once_a_key_is_refuted(
 def test_a_subclass_of_a_builtin_model_keeps_the_full_search_budget(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A subclass may change `step`, so the decider of its base class does not apply."""
+    """A subclass may change `step`, so its base class's specialized algorithm does not apply."""
 
     class CustomQueue(ListQueue):
         pass

@@ -1,4 +1,4 @@
-"""The search core against brute force, its budget, and the verdicts of the checker."""
+"""The linearizability search: agreement with brute force, time and memory limits, and verdicts."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def as_history(entries: list[Entry]) -> History:
 
 
 class CountdownMeter(Meter):
-    """A meter that reports a timeout from the fifth poll on."""
+    """A fake monitor of the time limit, which reports a timeout from the fifth poll on."""
 
     left = 5
 
@@ -196,7 +196,7 @@ def test_the_search_stops_at_the_time_limit() -> None:
     budget = Budget(configurations=1 << 60, meter=meter)
     outcome = decide_entries(intractable_history(), CasRegister(), budget, zones=False)
     assert (outcome.valid, outcome.how) == (None, "time")
-    assert meter.left > -100  # each state of the model polls the meter too
+    assert meter.left > -100  # the time limit is also polled for each state of the model
 
 
 def test_the_time_budget_holds_for_many_hard_keys() -> None:
@@ -266,8 +266,8 @@ def test_many_hard_keys_are_decided_within_a_shared_memory_budget() -> None:
 def test_a_change_of_order_midway_skips_no_candidate() -> None:
     """Regression test for a false positive.
 
-    The search meets more candidates than it stores, switches to another candidate order, and then
-    backtracks to a state whose candidates were partly dropped.
+    The search has more candidates for the next operation than it stores, and switches to another
+    order of trying them. It then backtracks to a state whose candidates were partly dropped.
     """
     clock = iter(range(10**6))
 

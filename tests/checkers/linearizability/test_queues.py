@@ -81,7 +81,7 @@ def test_a_queue_without_a_final_read_needs_no_search() -> None:
 
 
 def test_keys_that_need_a_search_share_a_small_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every key is searched, and reports that it ran out of configurations."""
+    """Every key is searched, and reports that it reached the limit on explored configurations."""
     monkeypatch.setattr(queues, "decide", lambda keys: [None] * len(keys))
     shorter = [d._replace(work=50_000) if d.of is ListQueue else d for d in deciders.DECIDERS]
     monkeypatch.setattr(deciders, "DECIDERS", shorter)

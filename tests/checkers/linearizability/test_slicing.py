@@ -30,7 +30,10 @@ commands = st.one_of(
 
 
 def executed(model: CommandModel, requests) -> list[Entry]:
-    """Execute the commands and return entries with correct replies; each overlaps the next."""
+    """Execute the commands, and return them as operations with correct replies.
+
+    Each operation overlaps the next.
+    """
     engine, entries = PythonEngine(), []
     for i, (f, arguments) in enumerate(requests):
         outcome = engine.execute(tuple(map(str.encode, arguments)), Context(0, random.Random(0)))

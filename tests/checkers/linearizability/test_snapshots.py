@@ -1,4 +1,7 @@
-"""Sets that many clients use at once, such as the keys of a server, need no search."""
+"""Linearizability of a set with many concurrent clients is decided without a search.
+
+A server's keyspace is such a set.
+"""
 
 from __future__ import annotations
 
@@ -133,7 +136,7 @@ def test_the_search_gives_up_sooner_with_more_clients(monkeypatch: pytest.Monkey
     """With more clients, each configuration costs more, and a longer search rarely helps."""
     entries = random_set_entries(random.Random(4), 100, 1_000)
     first = next(e for e in entries if e.f == "add")
-    # The snapshot algorithm leaves a history with a repeated add to the search.
+    # The specialized set algorithm cannot decide a repeated add, so the general search is used.
     entries.insert(entries.index(first) + 1, first)
     shorter = [d._replace(work=200_000) if d.of is Set else d for d in deciders.DECIDERS]
     monkeypatch.setattr(deciders, "DECIDERS", shorter)

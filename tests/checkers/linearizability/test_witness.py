@@ -1,4 +1,4 @@
-"""Witnesses are minimal, are violations themselves, and are explained in sentences."""
+"""Linearizability counterexamples are minimal, are violations themselves, and are explained."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from tests.support.model_cases import MODEL_CASES
 
 
 def with_pairs(entries: list[Entry]) -> list[Entry]:
-    """Return the entries with `pair` filled in, as if they came from a history."""
+    """Return the operations with an invocation and a completion each, as if read from a history."""
     paired = []
     for i, e in enumerate(entries):
         value = list(e.value) if isinstance(e.value, tuple) else e.value
@@ -190,7 +190,7 @@ def test_a_witness_includes_the_writer_of_the_value() -> None:
 
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
-    """A witness stays a violation if every omitted update is added with an unknown outcome."""
+    """A counterexample stays a violation if the omitted updates are added as indeterminate."""
     model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"context {name}")
     found = 0
@@ -251,7 +251,7 @@ def test_the_witness_of_a_long_history_is_a_short_window_if_that_suffices() -> N
 def test_a_linearizable_history_has_no_refuted_window(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A window is refuted only if it is a violation from every initial state."""
+    """A slice of a history is a counterexample only if it fails from every initial state."""
     monkeypatch.setattr(shrink, "WINDOW_SIZES", (2, 4, 6))
     model, random_request, random_reply = MODEL_CASES[name]
     rng = random_for(f"window {name}")
@@ -350,7 +350,7 @@ def check_sequential(model: Model, *operations: tuple) -> Verdict:
 
 
 def test_a_window_of_transactions_is_a_witness() -> None:
-    """Some transactions do not determine the state that they require."""
+    """Some transactions do not reveal the complete state that must precede them."""
     writes = [("txn", [["w", 0, i], ["w", 1, i], ["w", 2, i]]) for i in range(40)]
     read = "read", [["r", 0, 38], ["r", 1, 38], ["r", 2, 38]]
     last = "txn", [["w", 0, 1], ["r", 1, 7]]
@@ -439,7 +439,8 @@ def test_a_model_without_optional_members_has_a_witness_in_few_steps() -> None:
     verdict = check_sequential(model, *writes, ("read", 7))
     assert verdict.valid is False
     assert len(verdict.evidence["witnesses"][0]["words"]) < 100
-    assert model.steps < 40 * len(writes)  # naive shrinking takes hundreds per operation
+    # naive shrinking calls the model hundreds of times per operation
+    assert model.steps < 40 * len(writes)
 
 
 def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) -> None:
@@ -485,7 +486,7 @@ def test_a_value_that_may_have_been_written_again_is_not_called_lost() -> None:
 
 @pytest.mark.parametrize("count", [200, 2000, 3000])
 def test_a_stale_read_at_the_end_has_a_witness_of_two_operations(count: int) -> None:
-    """If shrinking gives up before the read, the witness keeps a tenth of all operations."""
+    """If shrinking gives up before the read, the counterexample keeps a tenth of all operations."""
     entries = []
     for i in range(count):
         entries.append(Entry("write", i % 5, True, 4 * i, 4 * i + 1))

@@ -25,8 +25,8 @@ Path = tuple[Any, ...]
 WHOLE_VALUE: Sequence[Path] = [()]
 RESULT_FIELD: Sequence[Path] = [(1,)]
 BALANCE_FIELDS: Sequence[Path] = [("balances", 0), ("balances", 1)]
-# By workload and operation: the paths of the reply within a completion's value, which also repeats
-# the request.
+# By workload and operation: the index paths that lead to the reply within a completion's value,
+# which also repeats the request.
 REPLY_PATHS: dict[str, dict[str, Sequence[Path]]] = {
     "bank": {"read": [("0",), ("1",), ("2",), ("transfers",)],
              "transfer": BALANCE_FIELDS, "transfer-script": BALANCE_FIELDS},

@@ -89,8 +89,8 @@ def is_linearizable(
             step = steps[i]
             reply, after = serve(state, step.f, step.request, step.reply)
             if step.known and reply == step.reply and after == state:
-                # A matching step that changes no state can safely go first, so no alternative is
-                # tried.
+                # An operation whose reply matches and that changes no state can safely go first, so
+                # no alternative is tried.
                 found = [(done | 1 << i, after)]
                 break
             if not step.known or reply == step.reply:
@@ -100,20 +100,20 @@ def is_linearizable(
 
 
 def sorted_steps(steps: Sequence[Step]) -> list[Step]:
-    """Return the steps sorted by invocation, with `after` adjusted to the new indexes."""
+    """Return the operations sorted by invocation, with their `after` indexes adjusted to match."""
     order = sorted(range(len(steps)), key=lambda i: steps[i].call)
     new_index = {-1: -1, **{i: position for position, i in enumerate(order)}}
     return [Step(**{**vars(steps[i]), "after": new_index[steps[i].after]}) for i in order]
 
 
 def _next_candidates(steps: Sequence[Step], done: int) -> list[int]:
-    """Return the steps that may run next: those invoked before any remaining step returned.
+    """Return the operations that may run next: those invoked before any remaining one returned.
 
     Args:
-        done: A bit mask of the steps that have run.
+        done: A bit mask of the operations that have run.
     """
     found, first = [], NEVER
-    i = (~done & done + 1).bit_length() - 1  # the first remaining step
+    i = (~done & done + 1).bit_length() - 1  # the first remaining operation
     while i < len(steps) and steps[i].call <= first:
         if not done >> i & 1:
             first = min(first, steps[i].ret)
@@ -193,7 +193,7 @@ def is_valid_ttl_history(pairs: Sequence[Pair]) -> bool:
     (set_step,) = sets
     if any(read.f != "left" and read.reply not in (None, pairs[0].invoke.value[0])
            for read in reads):  # fmt: skip
-        return False  # the value of a key is its own number
+        return False  # the workload stores each key's number as its value
     ttl = set_step.request * MS
     ends = {moment[0] for read in reads for moment in (read.call, read.ret)}
     reported_expiries = {end + read.reply * MS for read in reads if read.f == "left" and read.reply
@@ -217,7 +217,7 @@ def is_valid_ttl_history(pairs: Sequence[Pair]) -> bool:
                 _lifetime_explains_reads(reads, begins, gone, begins + ttl) for gone in near_end
             ):
                 return True
-            if begins == inf:  # the set never took effect
+            if begins == inf:  # the SET never took effect
                 return all(read.reply is None for read in reads)
     return False
 

@@ -37,8 +37,8 @@ CORRUPTIONS_PER_RUN = 100
 # Operations take long enough to overlap.
 WORLD = SimulatorConfig(low_ns=500_000, high_ns=5_000_000)
 WORKLOADS = sorted([*ORACLES, "commands"])
-# Properties that are not compared. The oracle does not know how long and in which order clients
-# wait, and it ignores the failed operations that `aborts` checks.
+# Checks that are not compared with the oracle. The oracle does not know how long and in which order
+# clients wait, and it ignores the failed operations that `aborts` checks.
 SKIPPED_CLAIMS = {"aborts", "log-audit", "isolation", "loss", "staleness", "served"}
 NO_WITNESS = SimpleNamespace(sentence="not linearizable", as_json=dict)
 
@@ -79,8 +79,8 @@ class Comparison:
 def first_violation(recorded: Recorded) -> str | None:
     """Describe the first property of the workload that the history violates, or return None.
 
-    `log-audit` is skipped because the log is not corrupted. No counterexample is extracted, because
-    that takes longer than the verdict.
+    The `log-audit` check is skipped because the transaction log is not corrupted. No counterexample
+    is extracted, because that takes longer than the verdict.
     """
     record = recorded.record
     workload = make_workload(
@@ -108,7 +108,8 @@ def compare_with_oracle(workload: str, seed: int, count: int, time_s: float = 0.
     original, found = recorded_run(workload, seed, time_s), Comparison()
     rng = random.Random(f"{workload} {seed}")
     kinds = KINDS_BY_WORKLOAD.get(workload, KINDS)
-    lost_reply_counts = (0,) if workload == "commands" else (0, 0, 1, 3)  # besides the corruption
+    # How many replies to drop in addition to the corruption.
+    lost_reply_counts = (0,) if workload == "commands" else (0, 0, 1, 3)
     number = 0
     while found.corruptions.total() < count:
         number += 1
@@ -137,8 +138,9 @@ def test_checkers_agree_with_the_oracle_on_corrupted_histories(workload: str) ->
     assert found.allowed.total() < SAMPLE
 
 
-# If several replies are lost, some corruptions violate `linearizable` and `kept` only in
-# combination: whether an element must be retained depends on which consumer took it.
+# If several replies are lost, some corruptions violate the checks `linearizable` and `kept` (no
+# element is lost) only in combination: whether an element must be retained depends on which
+# consumer took it.
 KNOWN_FALSE_NEGATIVES = pytest.mark.xfail(
     reason="two claims that do not know of each other", strict=False
 )
