@@ -105,6 +105,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture(scope="module")
 def invalid(tmp_path_factory: pytest.TempPathFactory) -> Run:
+    """A finished run whose verdict is invalid."""
     results = tmp_path_factory.mktemp("results")
     assert run_command([*INVALID.split(), "--quiet", "--results", str(results)]) == 1
     return find_run(results / "latest")

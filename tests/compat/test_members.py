@@ -1,4 +1,4 @@
-"""Methods that released classes had, and that targets and phases of users call."""
+"""Methods of earlier releases that users' targets and custom run phases call still work."""
 
 from __future__ import annotations
 

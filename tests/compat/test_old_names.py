@@ -1,4 +1,4 @@
-"""What earlier releases have documented works today, under its old names."""
+"""The API that earlier releases documented still works under its old names."""
 
 from __future__ import annotations
 
@@ -39,10 +39,12 @@ def test_old_import_warns_once_and_names_its_replacement(old: str) -> None:
     found = importlib.import_module(place)
     assert not successor or hasattr(found, successor)
     if name and module not in MODULES:
-        vars(importlib.import_module(module)).pop(name, None)  # as if for the first time
+        # Drop the cached alias, so that the import warns again.
+        vars(importlib.import_module(module)).pop(name, None)
     else:
         sys.modules.pop(module, None)
-        with warnings.catch_warnings(action="ignore"):  # its package may have moved, too
+        # The parent package may have been renamed too, so import it first and ignore its warning.
+        with warnings.catch_warnings(action="ignore"):
             importlib.import_module(module.rpartition(".")[0])
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -93,6 +95,7 @@ def test_deprecated_cli_name_warns_once(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def written(*events: tuple[str, int, str, object]) -> History:
+    """Return a history of the given (type, process, f, value) events."""
     return History(Op(i, i, *event) for i, event in enumerate(events))  # type: ignore[arg-type]
 
 
@@ -161,7 +164,10 @@ def test_a_number_may_be_the_reply_of_a_script() -> None:
 
 @pytest.mark.filterwarnings(OLD)
 def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
-    """The files import the old names, and lack the members that the protocols have gained since."""
+    """The example workload and target use the import paths of the first release.
+
+    They also lack the members that were added to the `Workload` and `Target` interfaces later.
+    """
     from tests.extensions import first_release
 
     module = first_release.__name__

@@ -1,4 +1,4 @@
-"""Targets that were written against `harness.Target` run as a `Database`."""
+"""Targets written for the old `harness.Target` protocol still run, adapted to `Database`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from targets.replicated.redis_model.target import RedisModel
 
 
 class Standalone:
-    """Has exactly the members of `Target`, and inherits nothing from the harness."""
+    """A target with exactly the members of the old `Target` protocol, and no base class."""
 
     name = "standalone"
     promises = frozenset[str]()
@@ -32,6 +32,7 @@ class Standalone:
 
 
 def _delegate(name: str) -> None:
+    """Add a method to `Standalone` that forwards to the `RedisModel` that it wraps."""
     setattr(Standalone, name, lambda self, *a, **k: getattr(self._model, name)(*a, **k))
 
 
@@ -40,23 +41,24 @@ for _name in [name for name in vars(harness.Target) if not name.startswith("_")]
 
 
 class Declared(Standalone, harness.Target):
-    """Names the protocol as a base class, and has some optional capabilities."""
+    """A target that inherits from the `Target` protocol, and has some of its optional members."""
 
     broken_invariant = "invariant: "
 
     async def doubts(self) -> list[str]:
+        """Return the reasons for an unknown verdict."""
         return ["the disk was replaced"]
 
 
 class Leasing(RedisModel):
-    """Adds capabilities that its base class lacks."""
+    """A target that adds a lease and an invariant message prefix by their old attribute names."""
 
     broken_invariant = "invariant: "
     lease_ms, takeover_ms = 300, 400
 
 
 class LongLease(MemoryDB):
-    """Overrides attributes of its base class, in the class and in the instance."""
+    """A target that overrides MemoryDB's old feature attributes, in the class and per instance."""
 
     broken_invariant = "assertion: "
 

@@ -1,4 +1,7 @@
-"""Workloads, targets and clients of earlier releases that build on the built-in ones."""
+"""Workloads, targets and clients written for earlier releases still work.
+
+They wrap or subclass the built-in ones.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +25,8 @@ from targets.replicated.redis_model.target import RedisModel
 
 
 class Delegating:
+    """A workload that wraps the `set` workload, and delegates each member explicitly."""
+
     name = "delegating"
 
     def __init__(self, options: harness.WorkloadOptions) -> None:
@@ -46,10 +51,12 @@ class Delegating:
 
 
 class Inheriting(Delegating, harness.Workload):
-    """`Workload` was a protocol, which a class could name as its base."""
+    """A wrapper that also inherits from `Workload`, which was a protocol in earlier releases."""
 
 
 class Forwarding:
+    """A workload that wraps the `set` workload, and forwards missing members by `__getattr__`."""
+
     def __init__(self, options: harness.WorkloadOptions) -> None:
         self.inner = Set(options)
 
@@ -61,15 +68,21 @@ class Forwarding:
 
 
 class MoreForms(Register):
+    """A register workload that declares one more operation, `mine`, as sent by a Lua script."""
+
     forms = {**Register.forms, "mine": "script"}
 
 
 class Doubting(RedisModel):
+    """A target that always reports a reason for an unknown verdict."""
+
     async def doubts(self) -> list[str]:
         return ["the wrapped target has a doubt"]
 
 
 class ForwardingTarget:
+    """A target that wraps `Doubting`, and forwards missing members by `__getattr__`."""
+
     def __init__(self, env, options) -> None:
         self.inner = Doubting(env, options)
 
@@ -84,6 +97,7 @@ class ForwardingTarget:
 
 
 def judged(folder: Path, target: str = "redis-model", workload: str = "set") -> pipeline.CheckedRun:
+    """Execute a one-second simulated run, and check it."""
     spec = Spec(
         target=target, workload=workload, environment="simulated", time_limit_s=1, rate=100, seed=1
     )
@@ -109,6 +123,7 @@ def test_a_subclass_may_call_its_base_by_name(
     base = harness.load("harness.workloads", name)
 
     def calling(method: str):
+        """Return an override of `method` that calls the base class by name, not by `super()`."""
         return lambda self, *arguments: getattr(base, method)(self, *arguments)
 
     methods = {m: calling(m) for m in ("__init__", "generator", "claims", "keys_of", "apply")}

@@ -1,4 +1,7 @@
-"""A faulty driver: it sends every tenth command twice, or gives every tenth call a wrong result."""
+"""A faulty client driver.
+
+It sends every tenth command twice, or returns a wrong result for every tenth call.
+"""
 
 from __future__ import annotations
 

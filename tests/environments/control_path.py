@@ -1,9 +1,9 @@
-"""Partitions every link of a run, and verifies that the control path still works.
+"""Partitions every link of a run, and verifies that the harness's admin connections still work.
 
     python -m tests.environments.control_path ENVIRONMENT FOLDER [OPTION=VALUE …]
 
-The options are the fields of `Place`. This is a separate program because some environments work
-only inside another network namespace.
+The options are those of the environment, such as `hosts`, named like the fields of `Place`. This is
+a separate program because some environments work only inside another network namespace.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ async def can_read(connection, timeout_s: float) -> bool:
 
 
 async def check_control_path(env, target) -> None:
+    """Assert that admin commands reach every node while clients and replication are cut off."""
     client = target.open_to("n1", "c1")
     await client.open()
     assert await can_read(client, 5)

@@ -1,6 +1,7 @@
 """Explicit fault plans for runs on real servers, so that no test depends on a seed.
 
-The times are those of `whole_plan.py`: they exclude the time that injecting and healing take.
+The times exclude the time that injecting and healing take, because `whole_plan.py` stops the plan's
+clock meanwhile.
 """
 
 from __future__ import annotations

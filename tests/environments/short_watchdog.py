@@ -1,4 +1,6 @@
-"""Runs the command line with a shorter heartbeat timeout for the watchdogs on SSH hosts.
+"""Runs the harness with a shorter heartbeat timeout for the watchdogs on SSH hosts.
+
+A watchdog cleans up its host when the harness stops sending heartbeats.
 
 Usage: python -m tests.environments.short_watchdog run OPTIONS
 """

@@ -81,9 +81,10 @@ def start_sentinel_project(engine: Engine, folder: Path) -> None:
 def run_outside_engine_network(
     engine: Engine, folder: Path, image_name: str, *options: str
 ) -> RunResult:
-    """Run the documented `docker run` command from outside the engine's network.
+    """Run the documented `docker run` command from outside the Docker engine's network.
 
-    The project's image is replaced by an image into which this machine's directories are mounted.
+    The harness's own image is replaced by an image into which this machine's directories are
+    mounted.
     """
     argv = shlex.split(RUN_ON_ENGINE_HOST.replace("$PWD", str(folder)))[:-1]
     argv = [word.replace("/var/run/docker.sock:", f"{engine.socket}:") for word in argv]
@@ -124,7 +125,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     for claim in ("recovers", "copies", "coverage"):
         assert result.results["claims"][claim]["valid"] is True, result.out
     assert differences(before, snapshot(client=client)) == {}
-    # Sentinels can still fail over a primary when their containers are not selected.
+    # Sentinels can fail over a primary even if their containers are not selected for the test.
     alone = ("--compose-project", "watched", "--label", "com.docker.compose.service=redis")
     result = harness(tmp_path, *alone, "--target", "sentinel", prefix=engine.prefix, env=engine.env)
     assert result.code == 254
@@ -173,9 +174,7 @@ def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
 def test_the_harness_runs_in_a_container_if_the_engine_network_is_unreachable(
     engine: Engine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As with Docker in a virtual machine, containers are reachable only from the engine's
-    network.
-    """
+    """As with Docker in a VM, containers are reachable only from the Docker engine's network."""
     skip_unless_available(shutil.which("docker") is not None, "the client of Docker is missing")
     binary = find_server("redis")
     image_name = image.build_if_missing(engine.client(), server_files(binary))

@@ -39,7 +39,10 @@ for number in range(50):
 
 
 def send_through_line(pair: NamespacePair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
-    """Send 50 datagrams through the delay line; return [number, latency] for each arrival."""
+    """Send 50 datagrams through the user-space substitute for netem.
+
+    Return [sequence number, latency] for each datagram that arrives.
+    """
 
     def python(which: int, *more: str) -> list[str]:
         return ["ip", "netns", "exec", pair.names[which], sys.executable, "-c", *more]

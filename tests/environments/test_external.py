@@ -135,7 +135,8 @@ def test_a_custom_fault_command_has_a_measured_effect(servers: Servers, tmp_path
     )
     assert result.effects("freeze") >= 1
     assert result.effects("nothing") == 0
-    assert (result.code, result.results["valid"]) == (2, "unknown")  # one kind had no effect
+    # The verdict is unknown because the fault `nothing` had no effect.
+    assert (result.code, result.results["valid"]) == (2, "unknown")
     assert (tmp_path / "begin").read_text() == f"{LOOPBACK}:{servers.ports[0]}\n"
     assert not (tmp_path / "frozen").exists()
     assert result.folder is not None

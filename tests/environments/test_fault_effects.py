@@ -38,7 +38,7 @@ TARGET_OPTIONS = {
 # Options for faults that need more than three nodes, several shards or a second fault.
 SHARDS = ("--nodes", "4", "--option", "shards=2")
 EXTRA_OPTIONS = {"partition-ring": ("--nodes", "5"), "move-slots": SHARDS, "move-and-kill": SHARDS}
-# None marks a fault that is skipped, because it needs more than three hosts.
+# None marks a fault that is skipped, because it needs more than the three available hosts.
 EXTRA_OPTIONS_ON_THREE_HOSTS = {
     "partition-ring": None,
     **dict.fromkeys(("move-slots", "move-and-kill"), SHARDS[2:]),
@@ -138,7 +138,7 @@ def available_faults(deployment: Deployment) -> dict[str, str]:
 def faults_without_effect(
     deployment: Deployment, faults: dict[str, str], folder: Path
 ) -> list[str]:
-    """Return the faults that had no effect, neither in a shared run nor in a run of their own."""
+    """Return the faults that had no effect, neither in a run with others nor in a run alone."""
     extra_options = (
         EXTRA_OPTIONS
         if deployment.name in ("simulated", "local", "netns", "docker")

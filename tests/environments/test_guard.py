@@ -18,6 +18,7 @@ from harness.environments.guard import Guard, clean_leftovers
 
 @pytest.fixture(autouse=True)
 def own_journals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Give the test its own directory for the guard process's journals of cleanup commands."""
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     return guard.journal_directory()
@@ -67,7 +68,7 @@ def test_guard_runs_registered_cleanups_but_not_withdrawn_ones(
 
 @pytest.mark.real
 def test_guard_cleans_up_despite_a_full_disk(tmp_path: Path, own_journals: Path) -> None:
-    """The guard cannot write its journal, but still has the cleanup commands in memory."""
+    """The guard process cannot write its cleanup commands to disk, but still has them in memory."""
     process = subprocess.Popen(
         [sys.executable, "-m", "harness.environments.guard", str(own_journals / "j.jsonl")],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
@@ -95,7 +96,8 @@ def test_clean_leftovers_runs_the_journal_of_a_killed_guard(
     tmp_path: Path, own_journals: Path, process: subprocess.Popen[str]
 ) -> None:
     send_to_guard(process, f'{{"key":"a","argv":["touch","{tmp_path}/a"]}}')
-    assert clean_leftovers() == []  # the journal of a live guard is left alone
+    # A guard process that is still running keeps its cleanup commands to itself.
+    assert clean_leftovers() == []
     assert not (tmp_path / "a").exists()
     assert '"touch"' in guard.live_journal_text()
     process.kill()

@@ -95,7 +95,7 @@ def kill_at_random(case: KillScenario, folder: Path) -> None:
 
 @pytest.fixture(params=["local", "netns", "docker", soak("docker-attached"), "external"])
 def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KillScenario]:
-    """A scenario for each environment that needs no SSH hosts."""
+    """A run to kill, for each environment that needs no SSH hosts."""
     name, own = request.param, [tmp_path]
     if name == "local":
         options = ["--target", "memorydb", "--nemesis", "partition,kill"]
@@ -155,6 +155,7 @@ def test_nothing_is_left_after_random_kills(quick: KillScenario, tmp_path: Path)
 
 @pytest.fixture(params=["ssh-service", soak("ssh")])
 def hosts(request: pytest.FixtureRequest, ssh: SshHosts) -> KillScenario:
+    """A run to kill, for each environment on SSH hosts."""
     options = ["--env", "ssh", *ssh.options, "--nemesis", "partition-primary,kill,pause"]
     if request.param == "ssh-service":
         request.getfixturevalue("services")
@@ -176,7 +177,8 @@ def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:
     case = KillScenario(["--target", "redis", "--nemesis", "partition"], snapshot)
     before = case.observe()
     argv = [sys.executable, "-m", "harness", "run", *case.options, "--results", str(tmp_path)]
-    own = tmp_path / "tmp"  # otherwise a run of another test would clean it up
+    # A private TMPDIR, because a run of another test would otherwise clean up the leftovers.
+    own = tmp_path / "tmp"
     own.mkdir()
     env = {**os.environ, "TMPDIR": str(own), "DOCKER_HOST": f"unix://{own}/none.sock"}
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True, env=env)

@@ -41,7 +41,9 @@ def kill_during(
     Args:
         later_s: If set, kill the run this long after the injection began instead.
     """
-    events = 2 if later_s is None else 1  # the invocation, and the result
+    # The fault's events to wait for in the history: its invocation, and also its completion unless
+    # `later_s` is set.
+    events = 2 if later_s is None else 1
     before, seen = case.observe(), set(folder.glob("*/2*/history.jsonl"))
     plan = [{"at_s": 0.3 + i / 10, "fault": f, "until_s": 100} for i, f in enumerate(faults)]
     (folder / "plan.json").write_text(json.dumps(plan))

@@ -1,4 +1,7 @@
-"""In every environment that starts nodes, each named port is reachable and can be partitioned."""
+"""Each of a node's ports, such as the cluster bus, is reachable and can be partitioned.
+
+This holds in every environment that starts nodes.
+"""
 
 from __future__ import annotations
 
@@ -133,7 +136,7 @@ def test_ports_in_namespaces(tmp_path: Path) -> None:
 @pytest.mark.real
 @pytest.mark.soak
 def test_named_ports_work_in_containers(tmp_path: Path, engine) -> None:
-    """The check runs in the engine's network namespace, where the containers are reachable."""
+    """The check runs in the Docker engine's network namespace, where containers are reachable."""
     script = (
         f"from {__name__} import Path, check_links, make\n"
         f"check_links(make('docker', Path({str(tmp_path)!r})), announce=True)"

@@ -109,7 +109,8 @@ def test_signals_reach_every_descendant(tmp_path: Path, seed: int) -> None:
             await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
             pids = await wait_for_pids(tmp_path / "data" / "n1", count)
             await asyncio.sleep(0.05)
-            await wait_until(lambda: not exits)  # a launcher's exit is not the server's exit
+            # The exit of the process that launched the server must not count as the server's exit.
+            await wait_until(lambda: not exits)
             await processes.pause("n1")
             assert (processes.state("n1"), process_states(pids)) == ("paused", {"T"})
             os.kill(pids[-1], signal.SIGCONT)

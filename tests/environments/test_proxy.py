@@ -384,7 +384,8 @@ def test_closed_connections_leave_nothing_behind_in_the_proxy(tmp_path: Path) ->
             await round_trip(reader, writer, b"x")
             writer.close()
             await writer.wait_closed()
-        while len(list(descriptors.iterdir())) > before + 2:  # `with_proxy` has the timeout
+        # Wait until the proxy has closed its sockets; `with_proxy` enforces a timeout.
+        while len(list(descriptors.iterdir())) > before + 2:
             await asyncio.sleep(0.01)
 
     with_proxy(tmp_path, test)

@@ -44,7 +44,8 @@ def hosts_snapshot(ssh: SshHosts) -> dict[str, object]:
 def settled_snapshot(ssh: SshHosts) -> dict[str, object]:
     """Return a snapshot of the hosts once the watchdogs of earlier runs have exited.
 
-    A watchdog polls once a second, so it briefly outlives its run.
+    A watchdog is the process that cleans up a host if the harness dies. It polls once a second, so
+    it briefly outlives its run.
     """
     for _ in range(50):
         found = hosts_snapshot(ssh)
@@ -136,7 +137,8 @@ def services(ssh: SshHosts) -> Iterator[None]:
             partial(_replication_is_up, address), f"the server of {address} is not ready"
         )
     yield
-    for supervisor in supervisors:  # first, or they would restart the services
+    # Stop the supervisors first, or they would restart the services.
+    for supervisor in supervisors:
         supervisor.process.terminate()
         supervisor.process.wait()
         supervisor.stop()
@@ -298,7 +300,7 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
 
 
 def test_next_run_cleans_up_after_a_dead_watchdog(ssh: SshHosts, tmp_path: Path) -> None:
-    """A restart of the host ends the watchdog, but leaves the folder of the run."""
+    """A restart of the host kills the process that cleans up after a run, but leaves its folder."""
     folder = ssh.folder / ssh.names[0] / "tmp" / "harness-run-0000000000"
     folder.mkdir(mode=0o700)
     (folder / "undo.sh").write_text("rm -rf /var/tmp/harness-run-0000000000\n")

@@ -90,7 +90,7 @@ def test_a_run_with_a_live_watchdog_is_not_cleaned_up(folder: Path, monkeypatch:
 
 
 def test_no_process_starts_after_watchdog_cleanup(folder: Path) -> None:
-    """If the harness misses heartbeats, e.g. on a sleeping laptop, the watchdog ends the run.
+    """If heartbeats stop, e.g. on a sleeping laptop, the host's watchdog process ends the run.
 
     A process that started after that would have no watchdog to stop it.
     """

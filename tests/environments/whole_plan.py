@@ -1,4 +1,4 @@
-"""The command line, with a fault plan whose clock stops while the nemesis injects or heals a fault.
+"""Runs the harness with a fault plan whose clock stops while the nemesis injects or heals a fault.
 
     python tests/environments/whole_plan.py run --plan FILE OPTIONS
 
@@ -45,7 +45,7 @@ class PlanClockFaults:
 
 
 class PlanClockClients:
-    """Wraps the client generator so that its time limit uses the clock of the fault plan."""
+    """Wraps the client generator so that its time limit excludes injecting and healing faults."""
 
     def __init__(self, limited, faults):
         self.inner, self.limit, self.faults = limited.inner, limited.nanos, faults

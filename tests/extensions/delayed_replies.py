@@ -15,7 +15,7 @@ from targets.replicated.vanilla import Redis
 
 
 class DelayedControlPath(ControlPath):
-    """A control path on which the replies to some commands time out for a period.
+    """Admin connections to the nodes, on which replies to some commands time out for a period.
 
     Attributes:
         begins: The command that starts the period, as the node's name and the first arguments.
@@ -90,7 +90,7 @@ class NeverTakenBack(TakenBackLate):
 
 
 def model_with_control_path(kind: type[DelayedControlPath]) -> type[RedisModel]:
-    """Return a `redis-model` target that administers its nodes through a `kind` control path."""
+    """Return a `redis-model` target that sends its admin commands through the class `kind`."""
 
     class Operated(RedisModel):
         def __init__(self, env: Environment, options: TargetOptions) -> None:

@@ -1,6 +1,6 @@
-"""Bugs in the reference's handling of blocked clients, stream entries and TTLs.
+"""Bugs in the reference MemoryDB's handling of blocked clients, stream entries and TTLs.
 
-Each bug is a function that patches the reference in this process with pytest's `monkeypatch`.
+Each bug is a function that patches MemoryDB in this process with pytest's `monkeypatch`.
 """
 
 from __future__ import annotations
@@ -161,8 +161,9 @@ def a_renamed_key_lives_for_ever(patch: Patch) -> None:
 
 
 def copies_forget_times_to_live(patch: Patch) -> None:
-    """Make replicas and the log audit drop a key's TTL when they apply a write that should keep
-    it.
+    """Make a write that should keep a key's TTL drop it when the write is replayed from the log.
+
+    This affects replicas and the `log-audit` check.
     """
     original = PythonEngine.apply
 
@@ -198,9 +199,11 @@ def wait_counts_the_primary(patch: Patch) -> None:
 def blocked_pops(pop: str, push: str) -> list[PlannedOperation]:
     """Return pops that block on separate queues, and a push to each queue before they time out.
 
-    The workload varies a pop by its index in the history: it adds a second key, uses a target of
-    the wrong type, or disconnects after 100 ms. Consecutive pops cover all of these variants. The
-    two `waiting` operations show which clients have disconnected before the pushes."""
+    The workload varies a pop by its index in the history: it adds a second key, uses a destination
+    key of the wrong type, or disconnects after 100 ms. Consecutive pops cover all of these
+    variants. The two `waiting` operations list the blocked clients, which shows who has
+    disconnected before the pushes.
+    """
     keys = range(ABANDON_EVERY)
     return [
         *(operation(0.1, key, "pop", [key, None], how=pop) for key in keys),

@@ -21,7 +21,10 @@ FALSE_REPLIES: dict[str, Any] = {
 
 
 class FaultyNode(Node):
-    """A node that executes `HONEST` requests correctly, and then misbehaves as `lie` defines."""
+    """A node that executes its first `HONEST` requests correctly, and later ones with a defect.
+
+    Subclasses implement the defect in `lie`.
+    """
 
     HONEST = 0
     executed = 0

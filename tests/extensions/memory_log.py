@@ -87,7 +87,7 @@ class MemoryLog:
         self._service.applied[self._name] = n
 
     def report_at(self, n: int) -> None:
-        """Do nothing, because other nodes read this node's position when they next poll."""
+        """Do nothing: other nodes poll the last log entry that this node applied anyway."""
 
     def positions(self, watch: Callable[[Mapping[str, int]], None] | None) -> None:
         if self._watching is not None:

@@ -55,9 +55,10 @@ class Node:
 
     def __init__(self, host: Host, nodes: Sequence[str], quorum: int) -> None:
         self._host, self._nodes, self._quorum = host, nodes, quorum
-        self._keys: dict[str, Message] = {}  # the promised ballot, accepted ballot and state
+        # By key: the promised ballot, the accepted ballot and the accepted state.
+        self._keys: dict[str, Message] = {}
         self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._idle: dict[str, list[Any]] = defaultdict(list)  # connections, by peer
+        self._idle: dict[str, list[Any]] = defaultdict(list)  # unused connections, by peer
         self._calls: dict[asyncio.Task[None], None] = {}
         if LOG in host.disk.names():
             self._keys.update(map(json.loads, host.disk.read(LOG).splitlines()))

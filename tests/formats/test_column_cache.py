@@ -1,4 +1,4 @@
-"""Tests that the cache of parsed columns is used only for the history it was built from."""
+"""Tests that a cached parse of a history file is used only for the history it was built from."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ CHECK_OPTIONS = HistoryFileOptions(model="cas-register", independent=False)
 
 @pytest.fixture(autouse=True)
 def _always_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Cache even the shortest histories, in a temporary directory."""
     monkeypatch.setattr(loading, "MIN_CACHED_OPERATIONS", 1)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 

@@ -97,8 +97,11 @@ def check_outcome(path, **options):
 
 
 def random_cases(shape, count):
-    """Yield a random source, a history as `to_events` or `random_register_history`, and its
-    expected verdict."""
+    """Yield (random generator, history, expected verdict) for `count` seeds.
+
+    A history has separate invocation and completion events if `shape` is "events", and otherwise
+    one record per operation.
+    """
     for seed in seeds(count):
         rng = random.Random(seed)
         ops, is_valid = random_register_history(rng)

@@ -1,4 +1,4 @@
-"""Tests that the native scanner and the Python readers produce the same histories."""
+"""Tests that the C++ and Python parsers of history files produce the same histories."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ FILES = [
 
 
 def read_and_scan(path: Path, *, drops_nil: bool) -> tuple[History, LazyHistory] | None:
-    """Parse a file with the Python reader and the native scanner; None if either declines."""
+    """Parse a file with both the Python and the C++ parser; None if either cannot read it."""
     try:
         form = format_of(path, None)
         if form.dialect is None:
@@ -103,7 +103,7 @@ UNUSUAL_VALUES = {1: "a,1", 2: 'é"\n', 3: True, 4: [], 5: [1, [2]], 6: "", 7: -
 def test_scanned_transactions_get_the_same_verdicts_as_parsed_transactions(
     tmp_path: Path, separators: tuple[str, str]
 ) -> None:
-    """Scanning preserves verdicts for unusual values and any JSON spacing."""
+    """The C++ parser preserves verdicts for unusual values and any JSON spacing."""
     path = tmp_path / "a.jsonl"
     found = Counter[bool]()
     for seed in seeds(100):
@@ -136,7 +136,7 @@ def with_unusual_values(op: Op) -> Op:
 def test_long_transaction_is_parsed_in_linear_time(
     tmp_path: Path,
 ) -> None:
-    """Scanning all of the transaction's steps for each read would take a hundred times as long."""
+    """Scanning the whole transaction for each of its reads would take 100 times as long."""
     steps = [["append", "y", 0]]
     for i in range(50_000):
         steps += [["append", "x", i], ["r", "y", [0]]]

@@ -1,5 +1,7 @@
-"""Tests that crashes are detected from logs and exit codes, and that equal crashes get one
-cause."""
+"""Tests that crashes are detected from logs and exit codes.
+
+Repeats of the same crash must be attributed to the same cause.
+"""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from harness.history.wording import format_details
     ("grudge", "told"),
     [
         ({"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}, "cut n1 | n2 n3"),
-        ({"n1": ["n2"]}, "cut n2 > n1"),  # one way
+        ({"n1": ["n2"]}, "cut n2 > n1"),  # a one-way partition
         ({"n1": ["n2"], "n2": ["n1"], "n3": []}, "cut n1 | n2"),  # n3 reaches both
     ],
 )  # fmt: skip

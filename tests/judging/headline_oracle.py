@@ -55,8 +55,10 @@ def false_statements(headline, violation, recorded):
 
 
 def _summary_holds(history, heading, summary):
-    """Verify the summary with the first rule that matches it and the heading. False if none
-    does."""
+    """Verify a headline's summary with the first rule that matches it and the headline's heading.
+
+    Return False if no entry of `RULES` matches.
+    """
     for pattern_of_heading, pattern, holds in RULES:
         found = re.fullmatch(pattern, summary)
         if found and re.match(pattern_of_heading, heading):
@@ -325,7 +327,7 @@ def _verify_early_expiry(h, lost, at=None):
 
 
 def _verify_lock_grants(h, lost, **fields):
-    """Verify the lock grants in a summary: node `by` granted token `old`, node `at` token `new`."""
+    """Verify the statement that node `by` granted lock token `old`, and node `at` token `new`."""
     named = [("by", "old"), ("at", "new")]
     return all(
         any(
@@ -337,7 +339,7 @@ def _verify_lock_grants(h, lost, **fields):
 
 
 def _verify_node_reply(h, lost, at, did=""):
-    """Verify that node `at` completed an operation that contains every number in `did`."""
+    """Verify that node `at` completed an operation with every number in the description `did`."""
     numbers = re.findall(r"\d+\b(?! values)", did)
     return any(all(number in str(p.value) for number in numbers) for p in h.completed_at(at))
 

@@ -111,7 +111,7 @@ def test_no_target_declares_a_guarantee_for_a_user_defined_fault(target: str) ->
 
 
 def role_changes(*states: tuple[str | None, str]) -> RolesSeen:
-    """Return an event in which n1 goes through the given (role, replication history) states."""
+    """Return an event in which n1 goes through the given (role, replication ID) states."""
     return RolesSeen(changes=[NodeRole(since=0, node="n1", role=r, history=h) for r, h in states])
 
 
@@ -119,7 +119,7 @@ def role_changes(*states: tuple[str | None, str]) -> RolesSeen:
     ("event", "explains"),
     [
         (role_changes(("primary", "a")), False),
-        (role_changes(("primary", "a"), (None, ""), ("primary", "a")), False),  # paused
+        (role_changes(("primary", "a"), (None, ""), ("primary", "a")), False),  # n1 was paused
         (role_changes(("primary", "a"), ("replica", "b"), ("primary", "c")), False),  # failovers
         (role_changes(("primary", "a"), (None, ""), ("primary", "b")), True),
         (role_changes(("primary", ""), (None, ""), ("primary", "")), True),

@@ -1,4 +1,7 @@
-"""Tests that a run's headline names the anomaly, the key, and the fault or promotion behind it."""
+"""Tests a run's headline, the sentence that describes its violation.
+
+The headline must name the anomaly, the key, and the fault or promotion behind it.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,11 @@ PARTITION_DETAILS = {"grudge": {"n1": ["n2"], "n2": ["n1"]}}
 
 
 def check_history(recorded: Recorded, claims: dict[str, Verdict] | None = None) -> Results:
-    """Return results with headlines for the given verdicts, or else for a register check."""
+    """Return a run's results, including the sentences that summarize its violations.
+
+    The results hold the verdicts in `claims`, or by default that of a register linearizability
+    check.
+    """
     found = claims or {"linearizable": Linearizable(Register()).check(recorded)}
     valid = next(iter(found.values())).valid
     results = Results(valid=valid, why="", expect="valid", claims=found)

@@ -1,4 +1,7 @@
-"""Tests that every statement in a headline is true, for random violations of every model."""
+"""Tests that every statement in a headline is true, for random violations of every model.
+
+A headline is the sentence that describes a violation.
+"""
 
 from __future__ import annotations
 

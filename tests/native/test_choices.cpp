@@ -92,7 +92,8 @@ TEST_CASE("the solver agrees with brute force when one of several options is req
     ChoiceSolver choices(order);
     for (auto& [first, second] : problem.choices) choices.add(first, second, random() % 2);
     auto found = choices.solve(1'000'000'000, [] {});
-    // Ranges of choices, each standing for one call of `require`.
+    // Ranges of choices, each for one call of `require_one_of`: at least one option in a range must
+    // be taken.
     std::vector<std::pair<size_t, size_t>> groups;
     for (int i = random() % 4; i > 0 && found == ChoiceSolver::Result::decided; i--) {
       std::vector<Option> options;

@@ -235,9 +235,10 @@ TEST_CASE("verdicts are the same with several threads as with one") {
 TEST_CASE("a search with a minimal budget does not report an invalid history as valid") {
   std::mt19937 rng(3);
   RegisterHistory history = random_register_history(rng, 24, 2);
-  for (int64_t& time : history.ret) time = 100;  // all overlap
+  for (int64_t& time : history.ret) time = 100;  // all operations overlap
   for (int64_t& time : history.call) time = 0;
-  history.requires_.assign(24, 1), history.installs.assign(24, 1);  // nothing is legal first
+  // Each operation requires the value 1, which is not the initial value.
+  history.requires_.assign(24, 1), history.installs.assign(24, 1);
   history.requires_[0] = ANY, history.installs[0] = 0;
   HistoryColumns columns{history.call,     history.ret,   {}, {}, history.requires_,
                          history.installs, history.states};

@@ -1,4 +1,4 @@
-"""Builds and runs the C++ unit tests of the native core, with sanitizers and warnings as errors."""
+"""Builds and runs the unit tests of the C++ extension, with sanitizers and warnings as errors."""
 
 from __future__ import annotations
 
@@ -72,9 +72,9 @@ def test_native_unit_tests_pass_with_sanitizers(
 @pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_the_core_compiles_with_an_old_libcxx() -> None:
-    """The core must build with Xcode 16, whose libc++ (LLVM 17 or 18) lacks parts of C++20.
+    """The C++ code must build with Xcode 16, whose libc++ lacks parts of C++20.
 
-    The test uses the libc++ of LLVM 16, which is older still.
+    Xcode 16 has the libc++ of LLVM 17 or 18. The test uses that of LLVM 16, which is older still.
     """
     skip_unless_available(
         shutil.which("clang++-16"), "no Clang 16: apt install clang-16 libc++-16-dev"

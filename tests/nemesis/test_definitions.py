@@ -22,7 +22,8 @@ from harness.nemesis.compound import CompoundFaultState
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Effect
 
-# Template fields that are not recorded, each mapped to the recorded field that it derives from.
+# Placeholders in a fault's description that the history does not record, each mapped to the
+# recorded field that it derives from.
 DERIVED_FIELDS = {"victim": "node", "links": "node", "partition": "grudge"}
 EXAMPLE_DETAILS = {
     "grudge": {"n1": ["n2"]},
@@ -41,7 +42,8 @@ def test_a_definition_is_complete(name: str) -> None:
     assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
     details = {field: EXAMPLE_DETAILS.get(field, 7) for field in fault.records}
     assert not describe_fault_action(name, details).what.startswith("the fault ")
-    if "deferred" not in fault.tags:  # a deferred fault gets further fields when it is triggered
+    # A fault that waits for a trigger records further fields when the trigger fires.
+    if "deferred" not in fault.tags:
         used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}
         assert {DERIVED_FIELDS.get(field, field) for field in used} <= set(fault.records)
 

@@ -148,7 +148,7 @@ def test_unreported_corruption_is_a_violation(
 
 def test_damage_to_a_trimmed_segment_is_not_a_violation(tmp_path, monkeypatch):
     async def skip_removal(self, names):
-        """Keep the segments, as if the process were killed before removing them."""
+        """Keep the log's segment files, as if the process were killed before removing them."""
 
     def oldest_segment(disk):
         name = min(n for n in disk.names() if "segment" in n and "damaged" not in n)
@@ -189,7 +189,7 @@ def test_negative_damage_position_selects_the_newest_segment_tail() -> None:
 
 @pytest.mark.parametrize("seed", seeds(1))
 def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path, seed: int) -> None:
-    """The fault is injected once for each AZ, so the AZ that leads the log does not matter."""
+    """The fault hits each log replica (AZ) in turn, so it does not matter which one leads."""
     faults = [
         fault("damage-behind", 2 * n - 1.6, 2 * n - 0.4, number=n, behind_ms=200, place=0)
         for n in (1, 2, 3)

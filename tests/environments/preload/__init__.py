@@ -1,1 +1,4 @@
-"""Tests of the preload library, and of the rollback of its journal after a power loss."""
+"""Tests of the LD_PRELOAD library that injects disk and clock faults.
+
+They also cover how a simulated power loss undoes unsynced writes.
+"""

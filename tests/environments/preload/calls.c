@@ -90,7 +90,7 @@ int main(int argc, char** argv) {
   char name[] = "tXXXXXX", suffixed[] = "tXXXXXX.s", link_name[40];
   FILE* file = NULL;
   fpos_t start;
-  int fd = 9;  // inherited across the step "exec"
+  int fd = 9;  // This descriptor stays open when the argument "exec" re-executes the program.
   for (int i = 1; i < argc; i++) {
     const char* step = argv[i];
     long result;

@@ -28,7 +28,9 @@ class PreloadedDisk:
 
     def __init__(self, folder: Path) -> None:
         self.data = folder
-        self.bypassed: tuple[str, ...] = ()  # bypasses reported at the last power loss
+        # The ways in which the program bypassed the LD_PRELOAD library, as reported at the last
+        # power loss.
+        self.bypassed: tuple[str, ...] = ()
         folder.mkdir()
         self.machine = DiskClockController(
             shell=LocalShell(), library=str(control.library_path()), data=str(folder)
@@ -36,7 +38,7 @@ class PreloadedDisk:
         self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}
 
     def order(self, order: str = "tell", value: int = 0) -> Counters:
-        """Send a control command to the library, and return its counters."""
+        """Send a control command to the LD_PRELOAD library, and return its counters."""
         return asyncio.run(self.machine.send_command(order, value))
 
     def run(self, *argv: str) -> str:

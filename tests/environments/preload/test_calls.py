@@ -71,10 +71,14 @@ def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 def run_then_lose_power(
     bench: PreloadedDisk, program: str, steps: str
 ) -> tuple[dict[str, bytes], dict[str, bytes], str]:
-    """Run the program's steps on fresh data files, then simulate a power loss.
+    """Run the test program on fresh data files, then simulate a power loss.
+
+    Args:
+        steps: The names of the calls that the program makes, separated by spaces.
 
     Returns:
-        The files before the power loss, the files after it, and the reported bypass reasons.
+        The files before the power loss, the files after it, and the reported ways in which the
+        program bypassed the LD_PRELOAD library.
     """
     shutil.rmtree(bench.data)
     bench.data.mkdir()
@@ -173,7 +177,8 @@ def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(
 
 def test_a_direct_sync_is_remembered_after_a_power_loss(bench: PreloadedDisk, program: str) -> None:
     run_then_lose_power(bench, program, "listen open raw-fsync")
-    # the direct sync comes before any `listen` step
+    # This direct fsync is not observed, because direct system calls are watched only after
+    # `listen`.
     bench.run(program, "open-append", "write", "raw-fsync")
     assert bench.cut()["a"] == b"aaaaXY"
     assert bench.bypassed

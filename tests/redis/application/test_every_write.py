@@ -46,8 +46,8 @@ pytestmark = pytest.mark.real
 Outcome = Literal["lost", "not checkable", "passed"]
 OUTCOMES = get_args(Outcome)
 MAX_NOT_CHECKABLE_FRACTION = 0.05
-# FLUSHALL overwrites the other lost writes, and all libraries count as one key, so these commands
-# need failovers of their own.
+# FLUSHALL overwrites the other lost writes, and all function libraries count as one key, so these
+# commands need failovers of their own.
 SEPARATE_FAILOVER_GROUPS = (
     ("FLUSHALL", "FUNCTION|FLUSH"),
     ("FUNCTION|DELETE",),
@@ -93,7 +93,7 @@ class WriteExamples:
         self.names = sorted((writes | {"EVAL", "EVALSHA", "FCALL"}) - WITHOUT_EXAMPLE.keys())
 
     def send(self, client: RawClient, names: Sequence[str], part: slice) -> None:
-        """Send the slice `part` of the commands of each named example."""
+        """For each write command in `names`, send the slice `part` of its example's commands."""
         for name in names:
             values = {**self._values, "K": key_of(name), "S": f"{key_of(name)}:second"}
             client("SELECT", DATABASES.get(name, 0))
@@ -150,7 +150,10 @@ def run_examples_with_failover(
 
 
 def reported_outcomes(recorded: Recorded, names: Sequence[str]) -> dict[str, Outcome]:
-    """Check a history, and return how it reports the write of each example."""
+    """Check a history; return for each write command whether its example was reported as lost.
+
+    Each outcome is "lost", "not checkable" or "passed".
+    """
     assert recorded.record is not None
     checks = workload_of(recorded.record).claims()
     losses, coverage = (checks[name].check(recorded) for name in ("kept-writes", "judged-keys"))
@@ -174,7 +177,7 @@ def reported_outcomes(recorded: Recorded, names: Sequence[str]) -> dict[str, Out
 
 
 class SingleExampleHistory(Recorded):
-    """The part of a history that concerns one example.
+    """The part of a history that concerns the example of one write command.
 
     In the whole history, one key proves that the failover lost writes, and the checker infers the
     rest. Here the example's own final read must show the loss.
@@ -211,6 +214,7 @@ def assert_reported(outcomes: Mapping[str, Outcome]) -> None:
 
 
 def main_examples(examples: WriteExamples) -> list[str]:
+    """Return the write commands whose examples can share one failover."""
     return [
         name
         for name in examples.names
