@@ -35,6 +35,7 @@ class Semaphore:
         return state - permits if state >= permits else INCONSISTENT
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
+        """Return whether the operations are linearizable, without a search."""
         return never_negative(
             self._initial,
             ((op.call, _parse_permit_count(op.value)) for op in operations if op.f == "release"),

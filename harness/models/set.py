@@ -114,7 +114,8 @@ class _GreedyOrder:
         return True
 
 
-# The required state of a read that returned an element twice. It equals no state.
+# A placeholder that equals no state of the set. A read that returned an element twice requires this
+# state, so that read is never legal.
 NEVER = Marker("NEVER")
 
 
@@ -154,6 +155,7 @@ class _SetModelBase:
         return f in ("contains", "size", "any", "read")
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
+        """Return the (required, resulting) states of a query, or None if `step` must decide."""
         if f in ("contains", "size", "any") and not known:
             return ANY, KEEP
         if f != "read" or not known:
@@ -162,6 +164,7 @@ class _SetModelBase:
         return (members if len(members) == len(value) else NEVER), KEEP
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
+        """Return the elements that an operation names or returns."""
         if f == "read":
             return frozenset(value) if known else frozenset()
         if f == "size" or value is None:
@@ -169,6 +172,7 @@ class _SetModelBase:
         return frozenset({split_element_and_result(value)[0]})
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
+        """Return the value of an `add` or `remove` without its boolean result."""
         if f not in ("add", "remove"):
             return value
         element = split_element_and_result(value)[0]
@@ -176,13 +180,18 @@ class _SetModelBase:
         return element if split_element_and_result(element)[0] is element else (element, None)
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
+        """Return an operation's value without the `dropped` elements.
+
+        Returns REMOVED if the whole operation must be dropped from the history.
+        """
         if f == "read":
             return tuple(v for v in value if v not in dropped) if known else value
         if f == "size" or (f == "any" and value is None):
-            return REMOVED  # the result may depend on the dropped values
+            return REMOVED  # the result may depend on the dropped elements
         return REMOVED if split_element_and_result(value)[0] in dropped else value
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
+        """Return whether the operations are linearizable, or None if that needs a search."""
         return decide_grow_only_set(operations)
 
 
@@ -192,6 +201,7 @@ class GrowSet(_SetModelBase):
     recurs = False
 
     def reaches(self, state: frozenset[Any], later: Any) -> bool:
+        """Return whether adding elements can turn `state` into `later`."""
         return later is not NEVER and state <= later
 
 
@@ -207,12 +217,15 @@ class Set(_SetModelBase):
         self.part_model: Model = _SingleElementModel()
 
     def suited(self, names: Collection[str]) -> Model:
+        """Return the simplest set model that supports the operation names in `names`."""
         return GrowSet() if {"add", "read"}.issuperset(names) else self
 
     def placed(self, operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
+        """Infer when the operations of unknown outcome took effect; see `InfersIntervals`."""
         return search_intervals(operations)
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
+        """Return (element, result), or None for an operation on the whole set."""
         return None if f in ("read", "size", "any") else split_element_and_result(value)
 
 
@@ -234,6 +247,7 @@ class _SingleElementModel:
         return state if installs is KEEP else installs
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any]:
+        """Return the membership that an operation requires, and the membership after it."""
         if f == "contains":
             return (value if known and value is not None else ANY), KEEP
         inside = f == "add"

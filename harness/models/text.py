@@ -30,14 +30,17 @@ class Text:
         raise unknown_operation("text", f, "get, put and append")
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
+        """Return the (required, resulting) states of a `get` or `put`; None for an `append`."""
         if f == "get":
             return (_as_text(value) if known else ANY), KEEP
         return (ANY, _as_text(value)) if f == "put" else None
 
     def appended(self, f: str, value: Any) -> Any:
+        """Return the string that an operation appends, which is empty except for an `append`."""
         return _as_text(value) if f == "append" else ""
 
     def reaches(self, state: str, later: str) -> bool:
+        """Return whether appends can turn `state` into `later`."""
         return later.startswith(state)
 
 

@@ -18,7 +18,10 @@ WRITES = ("w", "write")
 
 
 def in_group(group: Any, value: Any) -> Any:
-    """Prefix the keys of a transaction with their group, as in `2/x`. Leave other values as is."""
+    """Prefix each key in the transaction `value` with the namespace `group`, as in `2/x`.
+
+    A value that is not a transaction is returned unchanged.
+    """
     if not isinstance(value, list | tuple) or not all(
         isinstance(step, list | tuple) and len(step) == 3 and step[0] in STEPS for step in value
     ):
@@ -69,12 +72,13 @@ class Transactions:
         return self._canonical_state(contents)
 
     def told(self, state: frozenset[Any]) -> str:
+        """Format a state as text for a counterexample."""
         return rows_text(state)
 
     def _explicit_initial_value(self, key: Hashable) -> Any:
         """Return the initial value that was set for this key in particular.
 
-        Unlike a value for all keys, it also applies to a list.
+        Unlike the initial value that all registers share, a per-key value also applies to a list.
         """
         return self.initial.values.get(key_name(key)) if isinstance(self.initial, PerKey) else None
 
@@ -104,7 +108,11 @@ class Transactions:
         return all(kind in READS for kind, _, _ in value or ())
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
-        """Return the states of a transaction that only reads, or only writes, all registers."""
+        """Return the (required, resulting) states of a transaction on all registers.
+
+        Returns None unless the transaction only reads, or only writes, every register. A read-only
+        transaction of unknown outcome is legal in every state.
+        """
         reads = self.reads(f, value)
         if reads and not known:
             return ANY, KEEP

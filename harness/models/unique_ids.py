@@ -28,18 +28,23 @@ class UniqueIds:
         return INCONSISTENT if value in state else state | {value}
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
+        """Declare that a `generate` of unknown outcome is always legal and changes nothing."""
         return None if known else (ANY, KEEP)
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
+        """Partition the history by the returned identifier; see `Partitionable`."""
         return (value, None) if known else None
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
+        """Return the identifier that an operation returned as a set, which is empty if unknown."""
         return frozenset({value}) if known else frozenset()
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
+        """Return the value unchanged, because `generate` has no separate result to remove."""
         return value
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
+        """Return REMOVED if the operation returned a `dropped` identifier, else its value."""
         return REMOVED if known and value in dropped else value
 
 
@@ -55,4 +60,5 @@ class _SingleIdModel:
         return INCONSISTENT if state else True
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any]:
+        """Return the (required, resulting) states: not yet returned, then returned."""
         return False, True

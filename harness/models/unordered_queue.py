@@ -16,7 +16,8 @@ from harness.history.columns import OPEN, Marker
 from harness.models.base import INCONSISTENT, REMOVED, Model, Operation, unknown_operation
 from harness.models.semaphore import never_negative
 
-# The pseudo part (see `Partitionable`) that collects the dequeues of unknown outcome.
+# When the history is partitioned by queue element (see `Partitionable`), the dequeues of unknown
+# outcome are filed under this placeholder element.
 UNOBSERVED = Marker("NOBODY SAW")
 State = tuple[frozenset[tuple[Any, int]], int]
 
@@ -54,11 +55,16 @@ class UnorderedQueue:
         return frozenset((v, count) for v, count in counts.items() if count), removed
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
+        """Return (element, None), to check each element separately; see `Partitionable`.
+
+        Returns None for a dequeue that found the queue empty, which concerns all elements.
+        """
         if f == "dequeue" and value is None:
             return None if known else (UNOBSERVED, None)
         return value, None
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
+        """Return whether the operations are linearizable, or None if that needs a search."""
         added: dict[Any, list[Operation]] = defaultdict(list)
         taken: dict[Any, list[Operation]] = defaultdict(list)
         for op in operations:
@@ -85,16 +91,21 @@ class UnorderedQueue:
         occupied += zip_longest(sorted(left), unknown_dequeues[: len(left)], fillvalue=OPEN)
         if _may_be_empty(found_empty, occupied):
             return True
-        # The pairing above is exact only for unique values. With duplicates, a search must decide.
+        # Pairing dequeues with elements in time order is exact only for unique values. With
+        # duplicates, a search must decide.
         return False if len(added) == sum(map(len, added.values())) else None
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
+        """Return the element that an operation enqueues or dequeues as a set, which may be
+        empty."""
         return frozenset() if value is None else frozenset({value})
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
+        """Return the value unchanged, because an enqueue has no result to remove."""
         return value
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
+        """Return REMOVED if the operation's element is in `dropped`, and otherwise its value."""
         return REMOVED if value in dropped else value
 
 
@@ -112,6 +123,7 @@ class _SingleValueModel:
         return state - 1 if state else INCONSISTENT
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:
+        """Return whether the operations are linearizable, without a search."""
         added = [op for op in operations if op.f == "enqueue"]
         return _enqueues_cover_dequeues(added, [op for op in operations if op.f == "dequeue"])
 

@@ -16,7 +16,8 @@ namespace harness {
 constexpr int32_t NEVER = INT32_MAX;  // the return time of an operation of unknown outcome
 constexpr int32_t ANY = -1;           // as `Op::required`: the operation is legal in every state
 // As `Op::required`: the operation is opaque, so only the model's step function knows its effect.
-// `Op::installed` is then the id of the distinct operation to pass to that function.
+// `Op::installed` is then the id to pass to that function. Operations that differ only in time and
+// key share that id.
 constexpr int32_t OPAQUE = -2;
 constexpr int32_t KEEP = -1;  // as `Op::installed`: the operation leaves the state unchanged
 
@@ -201,7 +202,7 @@ class StateMap {
   std::vector<int32_t> sparse_, dense_;
 };
 
-// The operations of one key, sorted by call, and the row of each in the input columns.
+// The operations of one key, sorted by call, and the index of each in the whole history.
 struct Partition {
   std::span<Op> ops;
   std::span<int32_t> row;

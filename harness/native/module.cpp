@@ -1,8 +1,10 @@
 // Defines the Python module `_core`, with the bindings of the linearizability checker and the load
 // generator. The other directories have their own binding files.
 //
-// The bindings validate their input, because the C++ code indexes arrays without bounds checks. The
-// Python interface calls the id of a distinct operation (see encoding.hpp) a `letter`.
+// The bindings validate their input, because the C++ code indexes arrays without bounds checks.
+//
+// Operations that differ only in time and key count as one distinct operation (see encoding.hpp).
+// The Python interface calls its id a `letter`.
 #include <nanobind/nanobind.h>
 #include <nanobind/ndarray.h>
 #include <nanobind/stl/optional.h>
@@ -61,14 +63,16 @@ ValueColumns make_value_columns(const Column<int32_t>& f, const Column<int32_t>&
           checked_span(b, n), checked_span(c, n),     checked_span(ret, n)};
 }
 
-// Implements `_core.letters`: numbers the distinct operations of a history.
+// Implements `_core.letters`: gives each operation of a history an id, which operations that differ
+// only in time and key share.
 nb::tuple find_distinct_ops(Column<int32_t> f, Column<int32_t> shape, Column<int32_t> a,
                             Column<int32_t> b, Column<int32_t> c, Column<int64_t> ret) {
   DistinctOps found = number_distinct_ops(make_value_columns(f, shape, a, b, c, ret));
   return nb::make_tuple(column_to_bytes(found.distinct_op), found.first_row);
 }
 
-// Implements `_core.registers`: computes the state that each row requires and installs.
+// Implements `_core.registers`: computes the register value that each operation requires, and the
+// value that it leaves behind.
 nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int32_t> shape,
                            Column<int32_t> a, Column<int32_t> b, Column<int32_t> c,
                            Column<int64_t> ret, int32_t differed) {
@@ -91,8 +95,8 @@ bool has_valid_states(int32_t requires_, int32_t installs, int32_t states, int64
   return requires_ > all_states_except(states) && installs == KEEP;
 }
 
-// The input of `StringAppendModel`: the string of each state, and the suffix that each distinct
-// append adds.
+// The input of `StringAppendModel`, the model of an appendable string: the string that each state
+// id stands for, and the suffix that each distinct append adds.
 using AppendStrings = std::optional<std::pair<std::vector<std::string>, std::vector<std::string>>>;
 
 // Builds the callbacks of a model, from Python functions or from the native string-append model.
@@ -127,7 +131,7 @@ class ModelAdapter {
   ModelCallbacks callbacks_;
 };
 
-// Throws if the columns refer to a state or a distinct operation that does not exist.
+// Throws if the history refers to a state id or an operation id that is out of range.
 void validate_ops(const HistoryColumns& columns, const nb::object& step,
                   const AppendStrings& texts) {
   size_t distinct_ops = columns.requires_.size();
@@ -188,8 +192,8 @@ nb::tuple check(Column<int64_t> call, Column<int64_t> ret, std::optional<Column<
   return nb::make_tuple(operations, verdicts_to_tuples(verdicts));
 }
 
-// Implements `_core.Few`: checks subsets of one key's operations. Owns the model, whose callbacks
-// `SubsetChecker` uses.
+// Implements `_core.Few`: checks the linearizability of subsets of one key's operations, to
+// minimize a counterexample. Owns the model, whose callbacks `SubsetChecker` uses.
 class PythonSubsetChecker {
  public:
   PythonSubsetChecker(Column<int64_t> call, Column<int64_t> ret, Column<int32_t> distinct_op,

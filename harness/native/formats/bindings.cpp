@@ -199,8 +199,8 @@ class ValueTable {
   ValueTokens values;
   std::vector<Token> tokens{NIL};
 
-  // `expected` is the approximate number of values. Tokens up to a small multiple of it are looked
-  // up in an array instead of the hash table.
+  // `expected` is the approximate number of values. A value whose token (its integer encoding) is
+  // at most a small multiple of `expected` is looked up in an array instead of the hash table.
   explicit ValueTable(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {}
 
   // Returns the id of the value with the JSON text `text`, and assigns the next id to a new value.
@@ -234,7 +234,7 @@ class ValueTable {
 
  private:
   Token small_below_;
-  std::vector<int32_t> small_;  // by token
+  std::vector<int32_t> small_;  // by token (a value's integer encoding): the value's id
   std::unordered_map<Token, int32_t> others_;
 
   int32_t add(Token token) {
@@ -274,7 +274,8 @@ nb::dict ScannedHistory::columns(bool keyed, bool primary) const {
         if (!json.consume(']')) throw UnsupportedInput();
       }
       // A flat list of two or three elements, such as the argument of a cas, is split into the
-      // columns a, b and c, and its shape is its length. Any other value goes into a, with shape 0.
+      // columns a, b and c, and the column `shape` gets its length. Any other value goes into a,
+      // with shape 0.
       int32_t numbers[3] = {}, count = 0;
       JsonScanner list(text);
       bool flat = list.consume('[') && !list.consume(']');

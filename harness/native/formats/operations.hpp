@@ -141,7 +141,8 @@ class OperationScanner {
     events_ = nil_reads = 0;
     for (size_t i = 0; i < by_time.size(); i++) {
       bool is_tie = i > 0 && by_time[i - 1].time == by_time[i].time;
-      // Line order breaks a tie only within one stretch. Other ties are left to the Python reader.
+      // The order of lines breaks a tie between equal times only within one run of non-decreasing
+      // times. Other ties are left to the Python reader.
       if (is_tie && by_time[i - 1].run != by_time[i].run) throw UnsupportedInput();
       JsonScanner json(text_.substr(by_time[i].line));
       add_event(parse_event(json), by_time[i].line);
@@ -404,7 +405,8 @@ class OperationScanner {
     }
   }
 
-  // Removes the dropped operations, and renumbers positions and function names without them.
+  // Removes the reads that returned nil and were marked as dropped, and renumbers history positions
+  // and function names without them.
   void drop_nil_reads() {
     std::vector<int64_t> position(events_, 1);
     for (const Operation& each : all)

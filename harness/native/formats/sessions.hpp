@@ -71,7 +71,7 @@ class PlumeParser {
       begin_transaction(begin, session_name, transaction);
     int32_t key = keys_.id_of(0, key_);
     if (writes) {
-      // The token of the integer n is 2n.
+      // Values are stored as tokens, which encode the integer n as 2n.
       steps.add(Step::write, key, 2 * value);
       if (value == 0) record_zero_write(key);
     } else if (steps.outcome.back() == Outcome::committed) {

@@ -6,14 +6,16 @@
 
 namespace harness::transactions {
 
-// Builds `Steps` from the JSON text of each operation's value, such as [["r", 1, 5], ["w", 2, 6]].
-// It serves as the `Source` of `StepsBuilder`.
+// Builds `Steps`, the micro-operations of all transactions, from the JSON text of each operation's
+// value, such as [["r", 1, 5], ["w", 2, 6]]. It supplies the fields of each micro-operation to
+// `StepsBuilder`.
 class JsonStepParser {
  public:
   // - `grouped`: whether each value is a pair [group, steps], where each group is a separate key
   //   space.
   // - `initial`: the initial value of registers as JSON, or empty for nil.
-  // - `whole`: keys whose lists are opaque register values.
+  // - `whole`: keys that are registers whose values happen to be lists, rather than append-only
+  //   lists.
   // - `progress`: called with the number of bytes read so far.
   template <typename Progress>
   JsonStepParser(const std::vector<Operation>& all, bool grouped, const std::string& initial,
@@ -113,8 +115,9 @@ class JsonStepParser {
     recorded_.check(json_.consume(']'));
   }
 
-  // The text of a key's longest list, and the end offset of each element. Most reads are recognized
-  // as a prefix or an extension of this text, which is much faster than parsing their elements.
+  // The text of the longest list read from a key, and the end offset of each element. Most reads
+  // are recognized as a prefix or an extension of this text, which is much faster than parsing
+  // their elements.
   struct LongestListText {
     std::string_view text;
     std::vector<uint32_t> ends;

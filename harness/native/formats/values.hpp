@@ -1,4 +1,4 @@
-// Interns the JSON values of a history as tokens. Equal values get the same token.
+// Interns the JSON values of a history as integers, called tokens. Equal values get the same token.
 #pragma once
 #include <deque>
 #include <string>
@@ -13,7 +13,8 @@ using transactions::EMPTY_LIST;
 using transactions::NIL;
 using transactions::Token;
 
-// Converts JSON values to tokens, and stores the text of the values that are not integers.
+// Converts JSON values to tokens (integer ids), and stores the text of the values that are not
+// integers.
 class ValueTokens {
  public:
   // The texts of the non-integer values, in token order.

@@ -104,7 +104,7 @@ class AlmostSerialOrder {
   // key for its initial state.
   std::vector<int32_t> replaced_by_;
   std::vector<StaleRead> stale_;
-  std::vector<int32_t> missing_;  // transactions that could not be executed
+  std::vector<int32_t> missing_;  // transactions that took effect but are not in `order_`
 
   bool is_complete() const { return is_usable_ && missing_.empty(); }
 
@@ -117,14 +117,16 @@ class AlmostSerialOrder {
     return replaced_by_[version == INITIAL ? versions_.writer.size() + key : version];
   }
 
-  template <typename Visit>  // Calls `visit(step)` for each external read of `t`.
+  // Calls `visit(step)` for each read in which transaction `t` saw the initial state or another
+  // transaction's write.
+  template <typename Visit>
   void for_each_read(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
       if (!is_write(step) && versions_.version[step] != NOT_EXTERNAL) visit(step);
   }
 
-  // Replays the order. Returns whether it meets the constructor's precondition and has only a few
-  // stale reads.
+  // Executes the transactions in `order_`. Returns whether each one follows the writers that it
+  // read from, the appends match the observed lists, and only a few reads are stale.
   bool replay() {
     std::vector<int32_t> current(steps_.keys(), INITIAL), tail(steps_.keys(), -1);
     for (int32_t i = 0; i < static_cast<int32_t>(order_.size()); i++) {
@@ -196,7 +198,7 @@ class AlmostSerialOrder {
         visit(versions_.writer[version]);
         const std::vector<int32_t>& list = versions_.order[steps_.key[step]];
         if (!steps_.appended[steps_.key[step]]) return;
-        // The read saw the whole prefix.
+        // A read of a list also saw all earlier appends to it.
         for (int32_t i = versions_.position[version]; i-- > 0; work++)
           if (list[i] != NEVER_WRITTEN) visit(versions_.writer[list[i]]);
       });

@@ -45,11 +45,12 @@ class AmbiguousReadSearch {
   }
 
  private:
-  static constexpr int64_t MAX_CHECKED_STEPS = 2'000'000;  // summed over all checks
+  // micro-operations, summed over all checks
+  static constexpr int64_t MAX_CHECKED_STEPS = 2'000'000;
 
   const Steps& steps_;
   const Versions& versions_;
-  Versions assigned_;           // `versions_` with the current partial assignment
+  Versions assigned_;           // `versions_`, plus the versions chosen so far for ambiguous reads
   std::vector<int32_t> guess_;  // by ambiguous read: the version to try first
   std::vector<uint8_t> is_assigned_ = std::vector<uint8_t>(versions_.ambiguous_reads.size());
   LevelCheck check_;
@@ -82,7 +83,8 @@ class AmbiguousReadSearch {
            versions_.ambiguous_reads.begin();
   }
 
-  // Returns whether every completion of the current partial assignment violates the level.
+  // Returns whether the isolation level is violated whichever versions the still unassigned
+  // ambiguous reads saw.
   bool is_refuted() {
     if (--checks_left_ < 0) return false;
     std::vector<int32_t> found = check_(assigned_);
@@ -119,7 +121,8 @@ class AmbiguousReadSearch {
     return found;
   }
 
-  // Returns an unassigned read, preferably of the transactions in the counterexample `found`.
+  // Returns an ambiguous read that has no version assigned yet, preferably from the transactions in
+  // the counterexample `found`.
   size_t pick_read(const std::vector<int32_t>& found) const {
     for (int32_t t : found) {
       size_t at = versions_.ambiguous_reads.size();

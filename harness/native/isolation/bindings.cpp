@@ -40,8 +40,8 @@ class PythonTransactionReader {
     initial_ = initial.is_none() ? NIL : token(initial);
   }
 
-  // Returns the steps of the transactions `all`. `whole` holds the keys whose lists are opaque
-  // register values.
+  // Returns the micro-operations of the transactions `all`. `whole` holds the keys that are
+  // registers whose values happen to be lists, rather than append-only lists.
   Steps read(nb::sequence all, const std::set<int32_t>& whole) {
     try {
       return read_all(all, whole);
@@ -52,19 +52,19 @@ class PythonTransactionReader {
   }
 
  private:
-  // Aborts reading, so that it can be repeated after all numbers have been ranked. Range queries
-  // need tokens that are ordered like their numbers, and fractions and very large numbers get such
-  // tokens only from a ranking.
+  // Aborts reading the history, so that it can be repeated after all its numbers have been sorted.
+  // Values are encoded as integer tokens, and range queries need tokens that are ordered like their
+  // numbers. Fractions and very large numbers get such tokens only from their rank in that sort.
   struct NeedsRanking {};
   bool has_ranges_ = false, has_inexact_numbers_ = false;  // inexact: fractions, huge numbers
   bool is_ranked_ = false;
-  nb::dict ranks_;  // the token of each number, once ranked
+  nb::dict ranks_;  // by number: the integer that encodes it, once `rank_numbers` has run
 
   bool grouped_;
   nb::object freeze_;
   Token initial_;
   TokenIds sessions_;
-  nb::dict others_;  // the tokens of values that are not small integers
+  nb::dict others_;  // by value, except small integers: the integer that encodes it
   std::vector<Token> list_;
   nb::object process_ = interned_name("process"), invoke_ = interned_name("invoke"),
              done_ = interned_name("done"), value_ = interned_name("value"),
@@ -96,7 +96,7 @@ class PythonTransactionReader {
 
   static bool is_valid_range_bound(nb::handle value) { return value.is_none() || is_number(value); }
 
-  // Gives every number in the history an even token, in numerical order.
+  // Encodes every number in the history as an even integer (its token), in numerical order.
   void rank_numbers(nb::sequence all) {
     nb::dict found;
     for (nb::handle each : all) {
@@ -126,12 +126,14 @@ class PythonTransactionReader {
       found[value] = nb::none();
   }
 
-  // Throws `NeedsRanking` once the history has both a range query and an inexact number.
+  // Throws `NeedsRanking`, which restarts reading, once the history has both a range query and a
+  // fraction or a very large number.
   void restart_if_ranking_needed() const {
     if (has_ranges_ && has_inexact_numbers_ && !is_ranked_) throw NeedsRanking();
   }
 
-  // Returns the token of a value. Values that are equal in Python have the same token.
+  // Returns the integer token that encodes a value. Values that are equal in Python have the same
+  // token.
   Token token(nb::handle value) {
     if (PyLong_CheckExact(value.ptr()) && !is_ranked_)
       if (Token number = small_integer(value); number >= 0) return 2 * number;
@@ -168,7 +170,8 @@ class PythonTransactionReader {
 #endif
   }
 
-  // Returns the token of a value after `rank_numbers` has run.
+  // Returns the integer token that encodes a value, after `rank_numbers` has assigned the tokens of
+  // all numbers.
   Token ranked_token(nb::handle value) {
     if (is_number(value))
       if (PyObject* known = PyDict_GetItemWithError(ranks_.ptr(), value.ptr()))
@@ -176,9 +179,10 @@ class PythonTransactionReader {
     return intern(value);
   }
 
-  // Returns the token of a value that has no numeric token. Each new value gets the next odd token.
+  // Returns the integer token that encodes a value. Even tokens are reserved for numbers, so each
+  // new value gets the next odd token.
   Token intern(nb::handle value) {
-    // An empty list and an empty dict both freeze to the empty tuple.
+    // An empty list and an empty dict both become the empty tuple when they are made hashable.
     if ((is_list(value) || PyDict_Check(value.ptr())) && nb::len(value) == 0) return EMPTY_LIST;
     nb::object frozen = nb::isinstance<nb::str>(value) ? nb::borrow(value) : freeze_(value);
     if (PyObject* known = PyDict_GetItemWithError(others_.ptr(), frozen.ptr()))
@@ -202,7 +206,8 @@ class PythonTransactionReader {
     return PySequence_Fast_GET_ITEM(list.ptr(), i);
   }
 
-  // Presents one step, a Python list [what, key, value], as a `Source` for `StepsBuilder::add`.
+  // Supplies the fields of one micro-operation, a Python list [what, key, value], to
+  // `StepsBuilder::add`.
   struct PythonStepSource {
     PythonTransactionReader& reader;
     nb::handle step;

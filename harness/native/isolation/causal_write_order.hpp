@@ -99,14 +99,16 @@ class CausalWriteOrder {
   // seen from each session, followed by a reference count.
   std::vector<int32_t> stamp_;
   std::vector<int32_t> empty_clock_;
-  std::vector<StampedWrite> writes_;  // each transaction's final writes, sorted by key, then stamp
+  // each transaction's last write of each key; sorted by key, then `stamp_`
+  std::vector<StampedWrite> writes_;
   std::vector<uint32_t> end_;  // by key: the end of its writes, which begin at `versions_.first`
   // `clocks_` holds each node's clock or null, and `free_` the clocks available for reuse.
   std::vector<int32_t*> clocks_, free_;
   std::deque<std::vector<int32_t>> storage_;
   std::deque<int32_t> retained_;  // writers whose clocks await readers, oldest first
 
-  // Assigns the stamps. Returns the transactions in stamp order.
+  // Numbers the transactions session by session; these stamps are the entries of the vector clocks.
+  // Returns the transactions in stamp order.
   std::vector<int32_t> assign_stamps() {
     std::vector<int32_t> next(sessions_.count + 1), found(steps_.size());
     for (int32_t session : sessions_.by_transaction) next[session + 1]++;
@@ -122,7 +124,8 @@ class CausalWriteOrder {
     return found;
   }
 
-  // Fills `writes_`. `stamped` holds the transactions in stamp order.
+  // Sorts each transaction's last write of each key into `writes_`. `stamped` holds the
+  // transactions ordered by session, then by position in the session.
   void sort_writes(const std::vector<int32_t>& stamped) {
     end_.assign(versions_.first.begin(), versions_.first.end() - 1);
     writes_.resize(versions_.writer.size());

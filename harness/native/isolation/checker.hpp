@@ -25,10 +25,10 @@ namespace harness::transactions {
 // Holds the transactions of one history, and runs the isolation checks on them.
 class IsolationChecker {
  public:
-  // - `read(whole)` returns the steps, treating the lists of the keys in `whole` as opaque register
-  //   values.
+  // - `read(whole)` returns the micro-operations of all transactions. It treats the keys in `whole`
+  //   as registers whose values happen to be lists, rather than as append-only lists.
   // - `timed`: whether positions in the history reflect real time.
-  // - `lists_are_values`: see `Steps::finish`.
+  // - `lists_are_values`: whether the initial value of registers is a list.
   template <typename Read>
   IsolationChecker(Read read, bool timed, bool lists_are_values = false) : timed_(timed) {
     try {
@@ -103,10 +103,11 @@ class IsolationChecker {
   struct SerialResult {
     bool is_complete, respects_real_time, respects_per_key_time;
   };
-  // Searches greedily for a serial execution. If that fails on a timed history, the forced order is
-  // retained in `almost_serial`, where it may still prove a weaker level.
+  // Searches greedily for a serial execution. If that fails on a history with real-time order, the
+  // blocked transactions are executed anyway. The resulting order is retained in `almost_serial`,
+  // where it may still prove a weaker isolation level.
   SerialResult find_serial_execution() {
-    // Force blocked transactions only if real time guides the order.
+    // Execute blocked transactions anyway, but only if real time guides the order.
     SerialScheduler found(steps_, *versions_, timed_, timed_);
     bool whole = found.is_complete(), time = whole && found.respects_time();
     if (timed_ && !whole) {
@@ -123,7 +124,8 @@ class IsolationChecker {
     return {whole, time, keys};
   }
 
-  // Set by `find_serial_execution` if a timed history has no complete greedy execution.
+  // A serial order that may contain stale reads. Set by `find_serial_execution` if the history has
+  // real-time order and the greedy search finds no exact serial order.
   std::unique_ptr<AlmostSerialOrder> almost_serial;
 
   // Returns a dependency cycle over edges of the given `kinds`, or an empty vector. With
@@ -151,7 +153,7 @@ class IsolationChecker {
     std::optional<bool> exists;           // nullopt if undecided
     std::vector<int32_t> counterexample;  // transactions that have no valid execution
     size_t undecided = 0;                 // transaction pairs whose order is still open
-    int64_t work = 0;                     // the nodes, steps and solver options visited
+    int64_t work = 0;  // search effort: graph nodes, micro-operations and solver literals visited
   };
   // Searches for a serializable or, with `snapshots`, a snapshot-isolated execution that respects
   // the edges in `kinds`. `work` limits the nodes and solver options visited.
@@ -190,8 +192,9 @@ class IsolationChecker {
     return {};
   }
 
-  // Returns the transactions that violate an axiomatic level, or an empty vector if the level
-  // holds. Returns nullopt if ambiguous reads leave it undecided.
+  // Returns the transactions that violate `level` (causal consistency or weaker), or an empty
+  // vector if the level holds. Returns nullopt if that is undecided because some reads may have
+  // seen one of several versions.
   std::optional<std::vector<int32_t>> find_counterexample(VisibilityLevel level) const {
     auto check = [&](const Versions& versions) {
       return without_junctions(VisibilityChecker(steps_, versions).find_counterexample(level));
@@ -205,9 +208,9 @@ class IsolationChecker {
   Steps steps_;
   std::unique_ptr<Versions> versions_;  // references `steps_`
 
-  // Drops real-time constraints. With KEYTIME, `transactions` lose their end times.
-  // Otherwise the one that began last loses its start time, because it may have read stale data.
-  // Returns whether anything changed.
+  // Drops real-time constraints. If `kinds` includes per-key real-time order (KEYTIME),
+  // `transactions` lose their end times. Otherwise the one that began last loses its start time,
+  // because it may have read stale data. Returns whether anything changed.
   bool relax_times(const std::vector<int32_t>& transactions, uint8_t kinds) {
     bool is_new = false;
     if (kinds & KEYTIME) {

@@ -29,7 +29,8 @@ struct Option {
   std::vector<std::pair<int32_t, int32_t>> edges;
 };
 
-// Takes one option of every choice, such that the options' edges keep the graph acyclic.
+// A SAT solver whose variables are binary choices between two sets of edges (options). It takes one
+// option of every choice, such that the graph stays acyclic.
 class ChoiceSolver {
  public:
   explicit ChoiceSolver(TopologicalOrder& order) : order_(order) {}
@@ -37,7 +38,8 @@ class ChoiceSolver {
   // The number of choices.
   size_t size() const { return options_.size() / 2; }
 
-  int64_t work() const { return work_ + order_.work(); }  // nodes and options visited so far
+  // graph nodes and clause literals visited so far
+  int64_t work() const { return work_ + order_.work(); }
 
   // Returns whether a choice is forced, independently of any decision that could be undone.
   bool is_decided(size_t choice) const { return taken_[choice] >= 0 && level_[choice] == 0; }
@@ -101,7 +103,8 @@ class ChoiceSolver {
     }
   }
 
-  // The unsatisfiable core after `impossible`: the choices and the cycle nodes that the proof uses.
+  // Why `solve` returned `impossible`: the choices, and the graph nodes on cycles, that its proof
+  // uses.
   struct UnsatisfiableCore {
     std::vector<int32_t> choices, nodes;
   };
@@ -155,7 +158,7 @@ class ChoiceSolver {
   // added edges before each option on the trail.
   std::vector<size_t> levels_, edge_counts_;
   size_t propagated_ = 0;  // the length of the trail's propagated prefix
-  int64_t work_ = 0;       // clause options visited
+  int64_t work_ = 0;       // clause literals visited
   int32_t final_conflict_ = -1;
 
   bool is_taken(int32_t option) const { return taken_[option / 2] == option % 2; }

@@ -33,7 +33,7 @@ constexpr uint8_t ANY_KIND = 255;
 class DependencyGraphBuilder {
  public:
   std::vector<Edge> edges;
-  int32_t nodes;  // the node count: transactions first, then junctions
+  int32_t nodes;  // the node count: transactions first, then auxiliary nodes
 
   // `kinds` selects the edges to build.
   DependencyGraphBuilder(const Steps& steps, const Versions& versions, uint8_t kinds)
@@ -56,15 +56,19 @@ class DependencyGraphBuilder {
   const Steps& steps_;
   const Versions& versions_;
   uint8_t kinds_;
-  std::vector<int32_t> junction_;  // by key: the junction before its unordered writers, or -1
-  // By key: the last reader that got direct edges to the key's unordered writers.
+  // By key: the auxiliary node with an edge to each writer whose place in the key's version order
+  // is unknown, or -1.
+  std::vector<int32_t> junction_;
+  // By key: the last reader that got its own rw edges to the key's writers, instead of one edge to
+  // the auxiliary node in `junction_`.
   std::vector<int32_t> direct_reader_;
 
   void add_edge(int32_t from, int32_t to, EdgeKind kind) {
     if (from != to && (kind & kinds_)) edges.push_back({from, to, kind});
   }
 
-  // Adds the wr and rw edges of the external reads of `t`.
+  // Adds the wr and rw edges for the reads in which transaction `t` saw the initial state or
+  // another transaction's write.
   void add_read_edges(int32_t t) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
@@ -99,10 +103,10 @@ class DependencyGraphBuilder {
   }
 
   // Adds rw edges from `t` to the key's unordered writers: all writers except those whose appends
-  // were read.
+  // were read. The edges normally pass through one auxiliary node per key.
   //
   // `overwriter` is the transaction that read the same version and then wrote the key. It is itself
-  // a target of the junction, so it gets direct edges to avoid a false cycle.
+  // a successor of that node, so it gets direct edges to avoid a false cycle.
   void add_edges_to_unordered_writers(int32_t t, int32_t key, int32_t overwriter) {
     if (t == overwriter) {
       if (std::exchange(direct_reader_[key], t) != t)
@@ -118,7 +122,8 @@ class DependencyGraphBuilder {
     add_edge(t, junction_[key], RW);
   }
 
-  // Calls `visit` with each writer of `key` that took effect, and whose write is in no list read.
+  // Calls `visit` with each writer of `key` that took effect, except those whose appends appear in
+  // a list that was read.
   template <typename Visit>
   void for_each_unordered_writer(int32_t key, Visit visit) const {
     for (uint32_t each = versions_.first[key]; each < versions_.first[key + 1]; each++)
@@ -152,8 +157,8 @@ class DependencyGraphBuilder {
     }
   }
 
-  // Adds the real-time edges, through a chain of junctions in time order. Each transaction follows
-  // the last junction before its start, and precedes a junction after its end.
+  // Adds the real-time edges, through a chain of auxiliary nodes in time order. Each transaction
+  // follows the last such node before its start, and precedes one after its end.
   void add_real_time_edges() {
     std::vector<std::pair<int64_t, int32_t>> begins, ends;
     for (int32_t t = 0; t < steps_.size(); t++) {
@@ -164,7 +169,7 @@ class DependencyGraphBuilder {
     std::sort(begins.begin(), begins.end());
     std::sort(ends.begin(), ends.end());
     int32_t junction = nodes++;
-    bool used = false;  // whether the junction already has an edge to a transaction
+    bool used = false;  // whether the latest auxiliary node has an edge to a transaction
     size_t ended = 0;
     for (auto [began, t] : begins) {
       for (; ended < ends.size() && ends[ended].first < began; ended++) {

@@ -18,7 +18,7 @@ class ExcerptBuilder {
   ExcerptBuilder(const Steps& steps, const Versions& versions, std::span<const int32_t> wanted)
       : steps_(steps), versions_(versions), wanted_(wanted.begin(), wanted.end()) {}
 
-  // Returns `steps` without the reads that stand for keys that a range query did not return.
+  // Returns `steps` without the implicit reads that record which keys a range query did not return.
   static Steps without_range_misses(const Steps& steps) {
     Steps found = steps;
     found.ranges.clear();

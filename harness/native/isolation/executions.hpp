@@ -53,9 +53,9 @@ class ExecutionSearch {
 
   enum class Result : uint8_t { exists, impossible, undecided };
 
-  // Runs the search, visiting at most about `work` nodes, steps and options. If no execution
-  // exists, sets `counterexample` to the transactions that prove it. `interrupt` is called
-  // periodically and may throw.
+  // Runs the search, visiting at most about `work` graph nodes, micro-operations and solver
+  // literals. If no execution exists, sets `counterexample` to the transactions that prove it.
+  // `interrupt` is called periodically and may throw.
   Result find(int64_t work, std::vector<int32_t>& counterexample, const InterruptCheck& interrupt) {
     while (true) {
       interrupt();
@@ -74,7 +74,8 @@ class ExecutionSearch {
   // Returns the work done so far, in the unit of the budget of `find`.
   int64_t work() const { return replay_work_ + choices_.work(); }
 
-  // Returns the number of transaction pairs that occur in choices and whose order is not forced.
+  // Returns the number of transaction pairs that the solver was asked to order, and whose order is
+  // not forced.
   size_t count_undecided_pairs() const {
     std::set<std::pair<int32_t, int32_t>> pairs;
     for (size_t choice = 0; choice < choices_.size(); choice++)
@@ -95,14 +96,15 @@ class ExecutionSearch {
   Digraph graph_;
   TopologicalOrder order_;
   ChoiceSolver choices_;
-  int64_t replay_work_ = 0;  // nodes, steps and options, summed over all replays
+  int64_t replay_work_ = 0;  // the share of `work()` spent on replaying candidate orders
   // By version (see `version_slot`): the version that replaced it.
   std::vector<int32_t> replaced_by_;
-  std::vector<int32_t> removed_;                  // by deletion: the version that it deleted, or -1
-  std::vector<std::array<int32_t, 3>> involved_;  // by choice: its transactions, padded with -1
+  std::vector<int32_t> removed_;  // by deletion: the version that it deleted, or -1
+  // By solver variable: the transactions that it orders, padded with -1.
+  std::vector<std::array<int32_t, 3>> involved_;
 
-  // Ranks the nodes for the first guess, following a greedy execution that explains most reads.
-  // Junctions get the lowest rank.
+  // Ranks the graph nodes for the first candidate order, following a greedy execution that explains
+  // most reads. Auxiliary nodes, which are not transactions, get the lowest rank.
   std::vector<int32_t> initial_ranks(bool timed) const {
     std::vector<int32_t> found(nodes_, -1);
     SerialScheduler serial(steps_, versions_, timed, true);
@@ -148,12 +150,14 @@ class ExecutionSearch {
   int32_t version_slot(int32_t key, int32_t version) const {
     return version == INITIAL ? static_cast<int32_t>(versions_.writer.size()) + key : version;
   }
-  // Returns the transaction that wrote the version in `slot`, or -1 for an initial state.
+  // Returns the transaction that wrote a version, or -1 for an initial state. `slot` is the
+  // version's index from `version_slot`.
   int32_t writer_of_slot(int32_t slot) const {
     return slot < static_cast<int32_t>(versions_.writer.size()) ? versions_.writer[slot] : -1;
   }
 
-  // Replays the transactions in the current order, and adds a choice for each contradicted read.
+  // Executes the transactions in the current candidate order. For each read that would return a
+  // different version than it did, adds an ordering constraint to the solver.
   void replay() {
     std::vector<int32_t> current(steps_.keys());
     for (int32_t key = 0; key < steps_.keys(); key++) current[key] = version_slot(key, INITIAL);
@@ -168,8 +172,9 @@ class ExecutionSearch {
     }
   }
 
-  // Replays the reads of `t`, and adds a choice for each read that did not see the current version.
-  // `current` holds the slot of each key's current version.
+  // Replays the reads of `t`, and adds an ordering constraint to the solver for each read that did
+  // not see the current version. `current` holds each key's current version, as an index from
+  // `version_slot`.
   void replay_reads(int32_t t, const std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];
@@ -199,7 +204,7 @@ class ExecutionSearch {
     }
   }
 
-  // A set of options of which at least one must hold.
+  // Alternative sets of ordering edges (options), of which at least one must hold.
   struct Disjunction {
     std::vector<Option> all;
     // By option: its transactions, padded with -1.
@@ -223,8 +228,8 @@ class ExecutionSearch {
     choices_.require_one_of(std::move(options.all), options.nearest);
   }
 
-  // Adds the ways in which an ambiguous read can have missed the write of `other`: that write came
-  // later, or a version that the read may have seen came in between.
+  // Adds to `options` the ways in which a read that found no value can have missed the write of
+  // `other`: that write came later, or a version that the read may have seen came in between.
   void add_unseen_write_options(Disjunction& options, int32_t reader, uint32_t step,
                                 int32_t other) {
     int32_t now = order_.position(begin_node(reader)),
@@ -243,8 +248,8 @@ class ExecutionSearch {
   bool may_be_noop_delete(int32_t version) const {
     return snapshots_ && writer_of_slot(version) >= 0 && versions_.is_deletion(version);
   }
-  // If `version` is a deletion, adds the options under which it found the key absent, and so wrote
-  // nothing.
+  // If `version` is a deletion, adds to `options` the orderings in which it found the key absent,
+  // and so wrote nothing.
   void add_noop_delete_options(Disjunction& options, int32_t version) {
     if (may_be_noop_delete(version))
       add_unseen_write_options(options, writer_of_slot(version), versions_.step_of(version),
@@ -276,8 +281,8 @@ class ExecutionSearch {
     involved_.push_back({reader, wrote, other});
   }
 
-  // Replays the writes of `t`. Under snapshot isolation, adds a choice for each write that
-  // conflicts with a concurrent transaction.
+  // Replays the writes of `t`. Under snapshot isolation, adds an ordering constraint to the solver
+  // for each write that conflicts with a concurrent transaction.
   void replay_writes(int32_t t, std::vector<int32_t>& current) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
       int32_t version = versions_.version[step], key = steps_.key[step];

@@ -53,8 +53,8 @@ inline bool respects_per_key_real_time(const Steps& steps, const Versions& versi
 template <typename Add>
 class PerKeyRealTimeEdges {
  public:
-  // `nodes` is the next free node id, and is incremented for each junction. `add` receives each
-  // edge.
+  // `nodes` is the next free node id, and is incremented for each auxiliary node that is added.
+  // `add` receives each edge.
   PerKeyRealTimeEdges(const Steps& steps, const Versions& versions, int32_t& nodes, Add add)
       : steps_(steps),
         versions_(versions),
@@ -69,7 +69,7 @@ class PerKeyRealTimeEdges {
   }
 
  private:
-  // As a version: the transaction wrote the key.
+  // In `KeyAccess::version`: the transaction wrote the key, rather than only reading it.
   static constexpr int32_t WROTE_KEY = NOT_EXTERNAL;
 
   // One transaction's access to a key. `version` is the version read, or WROTE_KEY for a write.
@@ -77,10 +77,11 @@ class PerKeyRealTimeEdges {
     int32_t key, transaction, version;
   };
 
-  // The last node of a chain of junctions, or -1 if the chain is empty.
+  // A chain of auxiliary graph nodes that links ended transactions to those that begin later.
+  // `node` is its last node, or -1 if the chain is empty.
   struct Junction {
     int32_t node = -1;
-    bool has_successor = false;  // if set, further predecessors need a new junction
+    bool has_successor = false;  // if set, further predecessors need a new auxiliary node
   };
 
   const Steps& steps_;
@@ -160,7 +161,8 @@ class PerKeyRealTimeEdges {
     }
   }
 
-  // Makes `node`, which has ended, a predecessor of the junction.
+  // Adds an edge from `node`, which has ended, to the auxiliary node that precedes the transactions
+  // that begin later.
   void link_to_junction(int32_t node, Junction& junction) {
     if (junction.node < 0 || junction.has_successor) {
       int32_t next = nodes_++;
@@ -170,7 +172,8 @@ class PerKeyRealTimeEdges {
     add_(node, junction.node);
   }
 
-  // Makes `transaction`, which begins, a successor of the junction.
+  // Adds an edge to `transaction`, which begins, from the auxiliary node that follows the ended
+  // transactions.
   void link_from_junction(int32_t transaction, Junction& junction) {
     if (junction.node < 0) return;
     add_(junction.node, transaction);

@@ -24,8 +24,8 @@ class StepsBuilder {
  public:
   Steps steps;
 
-  // `initial`: the initial value of registers. `whole`: keys whose lists are opaque register
-  // values.
+  // `initial`: the initial value of registers. `whole`: keys that are registers whose values happen
+  // to be lists, rather than append-only lists.
   StepsBuilder(Token initial, const std::set<int32_t>& whole) : initial_(initial), whole_(whole) {}
 
   // Starts a transaction. `began` and `ended` are positions in the history.
@@ -85,7 +85,7 @@ class StepsBuilder {
       return source.skip();  // the result of the read is unknown
     if (source.is_list() && !whole_.contains(key)) return source.list(steps, key);
     Token seen = source.value();
-    // The initial value is always stored as NIL, so an actual read of nil needs another token.
+    // The initial value is always encoded as NIL, so an actual read of nil needs another encoding.
     if (initial_ != NIL) seen = seen == initial_ ? NIL : seen == NIL ? EXPLICIT_NIL : seen;
     steps.add(Step::read, key, seen);
   }

@@ -79,7 +79,8 @@ class RangeQueryExpander {
 
   std::vector<PendingRangeQuery> range_queries_;
   std::vector<WrittenKey> written_;
-  std::map<std::pair<Token, Token>, Token> missed_;  // by range: its RANGE_MISS token
+  // By value range: the marker that stands for "no value in this range"; see RANGE_MISS.
+  std::map<std::pair<Token, Token>, Token> missed_;
 
   // Fills `written_` with the written keys, sorted so that a key range is contiguous.
   void collect_written_keys(const Steps& steps, const TokenIds& keys) {
@@ -106,7 +107,8 @@ class RangeQueryExpander {
     }
   }
 
-  // Returns the token for a read that found no value within `range`; see RANGE_MISS.
+  // Returns the marker that a read gets as its value if it found no value within `range`; see
+  // RANGE_MISS.
   Token miss_token(Steps& steps, const TokenRange& range) {
     auto [at, is_new] = missed_.emplace(std::pair(range.low, range.high),
                                         RANGE_MISS + static_cast<Token>(steps.ranges.size()));
