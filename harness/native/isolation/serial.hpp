@@ -45,7 +45,8 @@ class SerialScheduler {
     respects_time_ = timed && order_respects_real_time();
   }
 
-  // Returns whether every transaction ran without being forced. Session order is always respected.
+  // Returns whether every transaction ran, and none had to be executed while still blocked. Session
+  // order is always respected.
   bool is_complete() const { return is_complete_; }
   bool respects_time() const { return respects_time_; }
 
@@ -57,14 +58,15 @@ class SerialScheduler {
   // predecessors.
   using Priority = std::pair<int64_t, int32_t>;
 
-  // A transaction with more steps resumes its scan where it blocked; see `resume_scan`.
+  // A transaction with more micro-operations than this is not rechecked from its start after each
+  // wait; see `resume_scan`.
   static constexpr uint32_t LONG_TRANSACTION_STEPS = 64;
 
   // How far the steps of a long transaction have been checked without blocking. There is one cursor
   // for each reason to block.
   struct ScanProgress {
     uint32_t reads, appends, absences, writes;
-    std::unordered_map<int32_t, int32_t> own;  // by slot: how often the transaction reads it
+    std::unordered_map<int32_t, int32_t> own;  // by version: how often the transaction reads it
   };
 
   const Steps& steps_;
@@ -72,16 +74,19 @@ class SerialScheduler {
   std::unordered_map<int32_t, ScanProgress> progress_;  // by transaction
   // A slot is an array index for a version: its id, or one extra index per key for the initial
   // state.
-  std::vector<int32_t> readers_;         // by slot: the number of reads that have yet to run
-  std::vector<int32_t> wake_threshold_;  // by slot: wake waiters at this many pending reads
-  std::vector<int32_t> current_;         // by key: the slot of its current version
-  std::vector<int32_t> waiting_;         // by slot: the first transaction that waits for it, or -1
-  // By transaction: links to the next waiter for the same slot, and to the session successor.
+  std::vector<int32_t> readers_;  // by slot: the number of reads that have yet to run
+  // By version: the number of pending reads at which the transactions that wait for it are woken.
+  std::vector<int32_t> wake_threshold_;
+  std::vector<int32_t> current_;  // by key: its current version, as an index from `version_slot`
+  std::vector<int32_t> waiting_;  // by version: the first transaction that waits for it, or -1
+  // By transaction: the next transaction that waits for the same version, and the next transaction
+  // of the same session.
   std::vector<int32_t> next_waiting_, next_in_session_;
-  // By transaction: its end time or depth; lower runs first.
+  // By transaction: its end time or, without real time, the length of its longest chain of
+  // predecessors. Lower runs first.
   std::vector<int64_t> priority_;
-  // By transaction: whether it has run, is waiting for a slot, and has been released by its
-  // session.
+  // By transaction: whether it has run, whether it is waiting for a version, and whether session
+  // order allows it to run.
   std::vector<uint8_t> done_, parked_, released_;
   using Queue = std::priority_queue<Priority, std::vector<Priority>, std::greater<>>;
   // `blocked_` holds the transactions that wait until a current version is read or replaced.
@@ -91,7 +96,8 @@ class SerialScheduler {
   size_t expected_ = 0;
   bool timed_, force_blocked_, force_early_, forced_ = false, is_complete_, respects_time_;
 
-  // Runs ready transactions in priority order, until none is ready or can be forced.
+  // Runs the ready transactions in priority order, until none is left. With `force_blocked_`,
+  // blocked transactions are executed too.
   void run() {
     while (true) {
       while (!ready_.empty()) {
@@ -135,7 +141,8 @@ class SerialScheduler {
     return true;
   }
 
-  // Calls `visit(key, version_slot)` for each final write of `t`, until `visit` returns false.
+  // Calls `visit(key, version_slot)` for the last write of `t` to each key, until `visit` returns
+  // false.
   template <typename Visit>
   bool for_each_write(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
@@ -154,7 +161,8 @@ class SerialScheduler {
         for_each_read(t, [&](int32_t, int32_t read) { return ++readers_[read]; });
   }
 
-  // Updates and returns the depth of `t`, counting only predecessors that have run.
+  // Updates and returns the length of the longest chain of predecessors of `t`, counting only
+  // predecessors that have run.
   int64_t update_depth(int32_t t) {
     int64_t& depth = priority_[t];
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
@@ -198,8 +206,9 @@ class SerialScheduler {
     for (int32_t t : heads) make_ready(t, 0);
   }
 
-  // Makes `t` ready. If its outcome is unknown, its session successors are released too. `depth` is
-  // the minimum depth that its session implies.
+  // Queues `t` to run. If its outcome is unknown, the next transactions of its session need not
+  // wait for it, and are queued too. `depth` is the length of the chain of predecessors that
+  // session order implies.
   void make_ready(int32_t t, int64_t depth) {
     for (; t >= 0; t = next_in_session_[t]) {
       released_[t] = 1;
@@ -210,7 +219,7 @@ class SerialScheduler {
   }
 
   // Executes `t` if the versions that it read are current, and no other transaction still has to
-  // read a version that `t` replaces. Otherwise parks `t`.
+  // read a version that `t` replaces. Otherwise makes `t` wait.
   void try_execute(int32_t t) {
     int32_t blocked = -1;
     bool reads = for_each_read(t, [&](int32_t key, int32_t read) {
@@ -233,9 +242,10 @@ class SerialScheduler {
     wait_for_readers_or_overwrite(t, blocked, own);
   }
 
-  // Resumes the scan of a long transaction where it last blocked. It may block once per step, so
-  // rescanning would be quadratic. Returns whether it blocks again. If not, `try_execute` rechecks
-  // all steps, because the state may have changed since they were scanned.
+  // Checks whether a long transaction is still blocked, starting at the step where it last blocked.
+  // It may block once per step, so rescanning would be quadratic. Returns whether it blocks again.
+  // If not, `try_execute` rechecks all steps, because the state may have changed since they were
+  // scanned.
   bool resume_scan(int32_t t) {
     uint32_t begin = steps_.first[t], end = steps_.first[t + 1];
     auto [at, is_new] = progress_.try_emplace(t, ScanProgress{begin, begin, begin, begin, {}});
@@ -264,7 +274,8 @@ class SerialScheduler {
     return false;
   }
 
-  // Parks `t` until `version` is replaced, or its only pending reads are the `own` reads of `t`.
+  // Makes `t` wait until `version` is replaced, or until all other transactions have read it. `own`
+  // is the number of times that `t` itself reads it.
   void wait_for_readers_or_overwrite(int32_t t, int32_t version, int32_t own) {
     blocked_.push({priority_[t], t});
     park(t, version);
@@ -342,8 +353,8 @@ class SerialScheduler {
            versions_.writer[order[position]] == t;
   }
 
-  // Parks `t` until `version` is written, and lets the writer inherit the priority of `t`. If the
-  // version has already been replaced, `t` can never run.
+  // Makes `t` wait until `version` is written, and lets the writer inherit the priority of `t`. If
+  // the version has already been replaced, `t` can never run.
   void wait_for_writer(int32_t t, int32_t version) {
     bool is_written = version >= 0 && version < static_cast<int32_t>(versions_.writer.size());
     if (!is_written || done_[versions_.writer[version]]) {
@@ -358,15 +369,15 @@ class SerialScheduler {
     if (released_[writer]) ready_.push({priority_[t], writer});
   }
 
-  // Adds `t` to the list of transactions that wait for a change to the slot `version`.
+  // Adds `t` to the list of transactions that wait until `version` is written, read or replaced.
   void park(int32_t t, int32_t version) {
     parked_[t] = 1;
     next_waiting_[t] = waiting_[version];
     waiting_[version] = t;
   }
 
-  // Makes all transactions that wait for the slot `version` ready. Always returns true, so that it
-  // can serve as a visitor that continues the iteration.
+  // Makes all transactions that wait for `version` ready. Always returns true, so that it can serve
+  // as a visitor that continues the iteration.
   bool wake_waiters(int32_t version) {
     for (int32_t t = std::exchange(waiting_[version], -1); t >= 0;) {
       parked_[t] = 0;

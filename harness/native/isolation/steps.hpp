@@ -61,8 +61,8 @@ struct MalformedHistory : std::runtime_error {
       : std::runtime_error("a malformed transaction"), transactions(std::move(involved)) {}
 };
 
-// Assigns dense ids to keys or sessions, in order of first appearance. Each is identified by its
-// token, within a group that serves as a namespace.
+// Assigns dense ids to keys or sessions, in order of first appearance. Each is identified by a
+// token (its name, encoded as an integer) and a group, which serves as a namespace.
 class TokenIds {
  public:
   // Calls `visit(group, token, id)` for each pair.
@@ -99,8 +99,8 @@ class TokenIds {
   static constexpr Token DIRECT_TOKEN_LIMIT = 1 << 20;
 
   int32_t count_ = 0;
-  std::vector<int32_t> small_;  // by token of group 0: its id
-  std::vector<Pair> pairs_;     // all other pairs
+  std::vector<int32_t> small_;  // the ids of small tokens outside any namespace, indexed by token
+  std::vector<Pair> pairs_;     // the remaining (group, token) pairs, with their ids
   // A hash table with linear probing, of indexes in `pairs_`.
   std::vector<int32_t> slots_ = std::vector<int32_t>(64, -1);
 
@@ -153,7 +153,7 @@ struct Steps {
 
   // List reads that are not a prefix of the longest read.
   std::vector<ListRead> irregular;
-  // By irregular read: whether it lacks the reader's own appends.
+  // By entry of `irregular`: whether the list read lacks the reader's own appends.
   std::vector<uint8_t> lacks_own_appends;
 
   int32_t size() const { return static_cast<int32_t>(session.size()); }
@@ -246,8 +246,8 @@ struct Steps {
     return true;
   }
 
-  // Adds a read of the first `length` elements of the longest list. If `more` is not empty, the
-  // read covers that whole list and extends it by `more`.
+  // Adds a read of the first `length` elements of the longest list read from the key so far. If
+  // `more` is not empty, the read covers that whole list and extends it by `more`.
   void add_prefix_read(int32_t key_id, size_t length, std::span<const Token> more) {
     ensure_key(key_id);
     ListRead& known = longest[key_id];
@@ -286,8 +286,9 @@ struct Steps {
     first.push_back(static_cast<uint32_t>(what.size()));
   }
 
-  // Finalizes the steps. Returns the keys that are read as lists but written as registers. Their
-  // lists are opaque values, so if there are any such keys, the caller must build the steps again.
+  // Finalizes the steps. Returns the keys that are read as lists but written as registers. Such a
+  // list is one register value, not a sequence of appends, so if there are any such keys, the
+  // caller must build the steps again.
   //
   // `lists_are_values`: whether the initial value of registers is a list.
   std::vector<int32_t> finish(bool lists_are_values) {
@@ -350,8 +351,8 @@ struct Steps {
     last_own_.resize(key_id + 1);
   }
 
-  // Extends the longest list by `seen` if needed. Returns the length of `seen`, or -1 if they
-  // diverge.
+  // Extends the longest list read from the key if `seen` is longer. Returns the length of `seen`,
+  // or -1 if neither list is a prefix of the other.
   int64_t merge_with_longest(int32_t key_id, std::span<const Token> seen) {
     ListRead& known = longest[key_id];
     size_t both = std::min(seen.size(), known.elements.size());

@@ -156,7 +156,8 @@ class TopologicalOrder {
     return found;
   }
 
-  // Returns the cause of the edge between two nodes, or -1 if the edge is permanent.
+  // Returns the label that the caller passed to `add` for the edge between two nodes, or -1 if the
+  // edge belongs to the initial graph.
   int32_t edge_cause(int32_t from, int32_t to) const {
     bool is_fixed = false;
     graph_.for_each_edge(

@@ -18,10 +18,11 @@ namespace harness::transactions {
 
 constexpr int32_t INITIAL = -1;        // the version before all writes
 constexpr int32_t NEVER_WRITTEN = -2;  // a version that was never written
-// As a step's version: the step reveals nothing about the writes of other transactions.
+// In `Versions::version`: the micro-operation reveals nothing about the writes of other
+// transactions.
 constexpr int32_t NOT_EXTERNAL = -3;
 constexpr int32_t AMBIGUOUS = -4;  // one of several versions; see `ambiguous_reads`
-// As a version's position in its list: no read includes the version.
+// In `Versions::position`: no list that was read contains the version.
 constexpr int32_t UNSEEN = std::numeric_limits<int32_t>::max();
 
 // Anomalies that are detected without searching for a cycle. The order must match `ANOMALY_NAMES`
@@ -118,7 +119,8 @@ class Versions {
       if (is_write(step)) visit(step);
   }
 
-  // Calls `visit` with each ambiguous read of `t`.
+  // Calls `visit` with each read of `t` that found no value and may have seen one of several
+  // versions.
   template <typename Visit>
   void for_each_ambiguous_read(int32_t t, Visit visit) const {
     if (ambiguous_reads.empty()) return;
@@ -128,14 +130,14 @@ class Versions {
       visit(*at);
   }
 
-  // Returns whether an ambiguous read may have seen a version, which may be INITIAL.
+  // Returns whether a read that found no value may have seen a version, which may be INITIAL.
   bool may_have_read(uint32_t step, int32_t version_id) const {
     return version_id == INITIAL ||
            steps_.is_consistent_with_miss(step, steps_.value[write_step_[version_id]]);
   }
 
-  // Calls `visit` with each version other than INITIAL that an ambiguous read of `t` may have seen.
-  // For a step that deletes the key, those are the other deletions.
+  // Calls `visit` with each version other than INITIAL that a read of `t` may have seen, given that
+  // it found no value. For a step that deletes the key, those are the other deletions.
   template <typename Visit>
   void for_each_candidate(int32_t t, uint32_t step, Visit visit) const {
     int32_t key = steps_.key[step];
@@ -366,7 +368,8 @@ class Versions {
     return found;
   }
 
-  // Reports bad elements among the first `length` of a list read. Returns whether there are none.
+  // Reports duplicated, never-written and aborted elements among the first `length` of a list read.
+  // Returns whether there are none.
   bool check_prefix(int32_t reader, std::span<const int32_t> seen, const BadElements& bad,
                     int64_t length) {
     if (bad.invalid < length)
@@ -402,7 +405,9 @@ class Versions {
     check_prefix(reader, seen, find_bad_elements(seen), static_cast<int64_t>(seen.size()));
     report_anomaly(Anomaly::incompatible_order, {reader, steps_.longest[key].reader});
     if (seen.size() <= order[key].size()) return;
-    std::map<int32_t, int32_t> latest;  // by writer; this read is longer than `order`
+    // By writer: its latest append seen so far. This read is longer than `order`, so its appends
+    // need their own order check.
+    std::map<int32_t, int32_t> latest;
     for (int32_t each : seen)
       if (each != NEVER_WRITTEN && std::exchange(latest[writer[each]], each) > each)
         report_anomaly(Anomaly::cyclic_versions, {writer[each], reader});
@@ -422,7 +427,8 @@ class Versions {
         continue;
       }
       bool of_list = steps_.appended[key];
-      if (had_written && (!of_list || steps_.what[step] == Step::read)) {  // or a list read as nil
+      // a list key may be read as nil
+      if (had_written && (!of_list || steps_.what[step] == Step::read)) {
         if (!matches_own_write(step, steps_.value[wrote_[key]]))
           report_anomaly(Anomaly::internal, {t});
         version[step] = NOT_EXTERNAL;
@@ -449,7 +455,7 @@ class Versions {
                                       : steps_.value[step] == own;
   }
 
-  // Returns whether a step found nothing in its range, while the key may have held another value.
+  // Returns whether a range query missed a key that may still have held a value outside the range.
   bool is_inconclusive(int64_t step) const {
     return steps_.is_range_miss(static_cast<uint32_t>(step)) && version[step] != INITIAL;
   }
@@ -464,8 +470,8 @@ class Versions {
     return one < 0 && two < 0 && steps_.irregular[~one].elements == steps_.irregular[~two].elements;
   }
 
-  // Returns a value by which reads of one key can be compared: the length of a list (negative if it
-  // is irregular), or the token of a register's value.
+  // Returns a number by which reads of one key can be compared: the length of a list (negative if
+  // the read is in `Steps::irregular`), or the integer that encodes a register's value.
   int64_t length_or_value(int64_t step) const {
     bool is_empty = steps_.what[step] == Step::read && steps_.appended[steps_.key[step]];
     if (steps_.is_range_miss(static_cast<uint32_t>(step))) return NIL;

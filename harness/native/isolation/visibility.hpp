@@ -74,7 +74,7 @@ class VisibilityChecker {
   // Above this many steps, versions or sessions, the check switches to a method that scales better.
   static constexpr uint32_t SCAN_LIMIT = 16;
 
-  // An implied edge between two writers, and the transaction whose read implies it.
+  // An edge between two writers that a read implies, and the transaction that made the read.
   struct ImpliedEdge {
     int32_t from, to, reader;
   };
@@ -85,9 +85,11 @@ class VisibilityChecker {
   int32_t nodes_;
   uint8_t respected_ = ALL;  // the edge kinds that the level respects
   std::vector<ImpliedEdge> implied_;
-  std::vector<int32_t> rank_;      // by node: its priority in the guessed order
-  std::vector<int32_t> position_;  // by node: its index in the guessed order
-  std::vector<int32_t> sorted_;    // each key's versions in that order, from `versions_.first` on
+  std::vector<int32_t> rank_;      // by node: its priority when a commit order is guessed
+  std::vector<int32_t> position_;  // by node: its index in the guessed commit order
+  // Each key's versions in the guessed commit order. Those of a key start at
+  // `versions_.first[key]`.
+  std::vector<int32_t> sorted_;
   std::vector<uint32_t> sorted_index_;    // by version: its index in `sorted_`
   std::vector<uint32_t> end_;             // by key: the end of its versions in `sorted_`
   std::vector<int32_t> direct_conflict_;  // (reader, writer) of a violation that needs no cycle
@@ -107,8 +109,8 @@ class VisibilityChecker {
       });
   }
 
-  // Adds a chain of junctions along each list, so that one edge makes a whole prefix visible to a
-  // reader.
+  // Adds a chain of auxiliary nodes along each list, one per element, so that one edge makes a
+  // whole prefix visible to a reader.
   void add_list_junctions() {
     std::vector<std::vector<int32_t>> junctions(steps_.keys());
     for (int32_t key = 0; key < steps_.keys(); key++)
@@ -138,14 +140,15 @@ class VisibilityChecker {
     if (!direct_conflict_.empty())
       return conflict_counterexample(graph, direct_conflict_[1], direct_conflict_[0]);
     if (static_cast<int32_t>(graph.topological_order(respected_).size()) == nodes_) return {};
-    // The readers behind the edges are needed only for a counterexample, so they are collected now.
+    // Only a counterexample needs to know which reader implies each edge, so the readers are
+    // collected only now.
     write_order.for_each_implied_edge(
         [&](int32_t from, int32_t to, int32_t reader) { implied_.push_back({from, to, reader}); });
     return cycle_counterexample(graph);
   }
 
   // Checks causal consistency. The cost of vector clocks grows with the number of sessions, so with
-  // many sessions a guessed order is tried first.
+  // many sessions it first tests whether a guessed commit order explains all reads.
   std::vector<int32_t> check_causal() {
     Digraph graph(nodes_, edges_);
     bool many_sessions = sessions_->count > static_cast<int32_t>(SCAN_LIMIT);
@@ -165,8 +168,8 @@ class VisibilityChecker {
     return cycle_counterexample(graph);
   }
 
-  // Checks a level lazily: guesses an order and adds the implied edges that it violates, until
-  // there is a cycle or the order violates none.
+  // Checks an isolation level lazily: guesses a commit order, adds the required write-order edges
+  // that the guess violates, and repeats until there is a cycle or the guess violates none.
   std::vector<int32_t> check_by_saturation(VisibilityLevel level) {
     while (true) {
       Digraph graph(nodes_, edges_);
@@ -180,8 +183,9 @@ class VisibilityChecker {
     }
   }
 
-  // Returns a topological order by rank, and indexes the nodes and versions by it. If there is a
-  // cycle, the order is incomplete and nothing is indexed.
+  // Guesses a commit order: a topological order that prefers nodes with a low `rank_`. Indexes the
+  // nodes and versions by that order. If there is a cycle, the order is incomplete and nothing is
+  // indexed.
   std::vector<int32_t> guess_order(const Digraph& graph) {
     if (rank_.empty()) rank_by_depth(graph);
     std::vector<int32_t> order = graph.topological_order(respected_, rank_);
@@ -192,7 +196,8 @@ class VisibilityChecker {
     return order;
   }
 
-  // Sorts the final writes of each key by the position of their transactions in `order`.
+  // Sorts the writes of each key by the position of their transactions in `order`. Only a
+  // transaction's last write of the key counts.
   void sort_writes(const std::vector<int32_t>& order) {
     end_.assign(versions_.first.begin(), versions_.first.end() - 1);
     sorted_.resize(versions_.writer.size());
@@ -207,7 +212,8 @@ class VisibilityChecker {
     }
   }
 
-  // Calls `visit` with each version between the version that `step` read and its reader `t`.
+  // Calls `visit` with each version that the guessed commit order places after the version that
+  // `step` read, and before its reader `t`.
   template <typename Visit>
   void for_each_version_between(int32_t t, uint32_t step, Visit visit) const {
     int32_t key = steps_.key[step], seen = versions_.version[step];
@@ -216,15 +222,17 @@ class VisibilityChecker {
       visit(sorted_[at]);
   }
 
-  // Returns whether more than `count` versions lie between the version that `step` read and `t`.
+  // Returns whether the guessed commit order places more than `count` versions between the version
+  // that `step` read and its reader `t`.
   bool has_versions_between(int32_t t, uint32_t step, size_t count) const {
     int32_t key = steps_.key[step], seen = versions_.version[step];
     size_t at = count + (seen == INITIAL ? versions_.first[key] : sorted_index_[seen] + 1);
     return at < end_[key] && position_[versions_.writer[sorted_[at]]] < position_[t];
   }
 
-  // Calls `add_implied_order` for a visible version if it lies between the version read and the
-  // reader.
+  // Requires that `version`, which is visible to the read `step`, precedes the version that was
+  // read. Does so only if the guessed commit order places it between that version and the reader
+  // `t`.
   void add_if_between(int32_t t, uint32_t step, int32_t version) {
     int32_t seen = versions_.version[step];
     bool is_later = seen == INITIAL || sorted_index_[version] > sorted_index_[seen];
@@ -236,7 +244,8 @@ class VisibilityChecker {
     return sessions_->by_transaction[versions_.writer[version]];
   }
 
-  // Returns the final writes of `key`, sorted by session.
+  // Returns the versions of `key`, sorted by session. Only a transaction's last write of the key
+  // counts.
   std::span<const int32_t> versions_by_session(int32_t key) {
     auto [at, is_new] = by_session_.try_emplace(key);
     std::vector<int32_t>& versions = at->second;
@@ -287,8 +296,8 @@ class VisibilityChecker {
     return found;
   }
 
-  // Returns a counterexample for a direct conflict: the reader `to`, and the causal path that leads
-  // to it from the writer `from`.
+  // Returns a counterexample for a read that missed a visible write known to be newer: the reader
+  // `to`, and the causal path that leads to it from the writer `from`.
   std::vector<int32_t> conflict_counterexample(const Digraph& graph, int32_t from, int32_t to) {
     int64_t work = 0;
     std::vector<int32_t> found{to};
@@ -299,8 +308,8 @@ class VisibilityChecker {
     return found;
   }
 
-  // Records that the version `visible` must precede the version that `read` saw: as an implied
-  // edge, or as a direct conflict if the opposite order is already known.
+  // Records that the version `visible` must precede the version that `read` saw: as an edge between
+  // their writers, or as a violation in `direct_conflict_` if the opposite order is already known.
   void add_implied_order(int32_t t, uint32_t read, int32_t visible) {
     int32_t seen = versions_.version[read], writer = versions_.writer[visible];
     if (writer == t || (seen != INITIAL && versions_.writer[seen] == writer)) return;
@@ -359,8 +368,9 @@ class VisibilityChecker {
     return found;
   }
 
-  // Handles the writes of the transactions that `t` read from before step `until`. Iterates over
-  // those transactions or over the intervening versions, whichever are fewer.
+  // Orders the writes of the transactions that `t` read from before step `until` ahead of the
+  // version that `step` read. Iterates over those transactions or over the versions between that
+  // version and `t`, whichever are fewer.
   void add_writes_of_sources(int32_t t, uint32_t step, const Sources& sources, uint32_t until) {
     if (has_versions_between(t, step, sources.size())) {
       for (auto [writer, first] : sources)
@@ -396,7 +406,8 @@ class VisibilityChecker {
     return false;
   }
 
-  // Returns whether any version lies between a version that was read and its reader.
+  // Returns whether the guessed commit order places any version between a version that was read and
+  // its reader.
   bool has_intervening_versions() const {
     bool found = false;
     for (int32_t t = 0; t < steps_.size() && !found; t++)

@@ -26,9 +26,10 @@ inline int32_t rank_values(std::span<ContainerOp> ops, std::vector<int32_t>& pre
   return static_cast<int32_t>(present.size());
 }
 
-// Returns a verdict for every key of a history. Verdicts identify operations by row.
+// Returns a verdict for every key of a history. Verdicts identify operations by their index in the
+// input arrays.
 //
-// `value` holds a non-negative id, by which LEAST compares values, or -1 for no value.
+// `value` holds a non-negative id, by which a priority queue compares values, or -1 for no value.
 inline std::vector<Verdict> check_containers(RemovalOrder discipline, std::span<const int64_t> call,
                                              std::span<const int64_t> ret,
                                              std::span<const int32_t> key,

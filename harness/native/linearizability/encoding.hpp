@@ -18,7 +18,8 @@ struct ValueColumns {
   std::span<const int64_t> ret;  // INT64_MAX for an unknown outcome
 };
 
-// The grouping of rows into distinct operations.
+// The operations of a history (rows), grouped so that those that differ only in time and key share
+// an id.
 struct DistinctOps {
   std::vector<int32_t> distinct_op, first_row;  // the id of each row; the first row with each id
 };
@@ -55,7 +56,7 @@ inline DistinctOps number_distinct_ops(const ValueColumns& v) {
   return found;
 }
 
-// The state that each row requires and installs, encoded as in `Op`.
+// The register state that each operation requires, and the state after it, encoded as in `Op`.
 struct RegisterTransitions {
   std::vector<int32_t> requires_, installs;  // by row
 };

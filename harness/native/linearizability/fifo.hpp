@@ -104,7 +104,7 @@ class FifoQueueChecker {
       if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call, &v});
     std::sort(inside.begin(), inside.end(),
               [](const PresenceInterval& a, const PresenceInterval& b) { return a.from < b.from; });
-    // Merged spans, each with the index of its first span in `inside`.
+    // The unions of overlapping intervals of `inside`, each with the index of its first interval.
     std::vector<std::pair<PresenceInterval, size_t>> covered;
     for (size_t i = 0; i < inside.size(); i++) {
       if (covered.empty() || inside[i].from > covered.back().first.to) {
@@ -121,7 +121,8 @@ class FifoQueueChecker {
       if (after == covered.begin()) continue;
       const auto& [span, first] = *std::prev(after);
       if (span.from >= op.call || span.to <= op.ret) continue;
-      // The counterexample is the dequeue, plus a chain of overlapping values that covers it.
+      // The counterexample is the dequeue, plus values whose overlapping times in the queue span
+      // the whole dequeue.
       std::vector<int32_t> counterexample{i};
       int32_t until = op.call;
       for (size_t k = first; until < op.ret;) {

@@ -55,7 +55,7 @@ class RowsByKey {
   std::unique_ptr<int32_t[]> rows_;
   std::unique_ptr<Item[]> items_;
 
-  // Calls `action(part)` for each part in its own thread, and waits for all of them.
+  // Calls `action(i)` for each i below `parts`, each in its own thread, and waits for all of them.
   template <typename Action>
   static void run_parts_in_parallel(size_t parts, Action action) {
     ThreadGroup others;

@@ -25,19 +25,23 @@ namespace harness {
 
 // The input: a history as parallel arrays.
 struct HistoryColumns {
-  std::span<const int64_t> call, ret;    // `ret` is INT64_MAX for an unknown outcome
-  std::span<const int32_t> key;          // ids from 0; empty if there is a single key
-  std::span<const int32_t> distinct_op;  // by row; empty if every row is its own distinct operation
-  std::span<const int32_t> requires_, installs;  // by distinct operation; see `Op`
-  int32_t states;                                // the number of states; 0 is the initial state
+  std::span<const int64_t> call, ret;  // `ret` is INT64_MAX for an unknown outcome
+  std::span<const int32_t> key;        // ids from 0; empty if there is a single key
+  // By operation: an id that operations share if they differ only in time and key. Empty if every
+  // operation has its own id.
+  std::span<const int32_t> distinct_op;
+  // By id in `distinct_op`: the state that the operation requires, and the state after it; see
+  // `Op`.
+  std::span<const int32_t> requires_, installs;
+  int32_t states;  // the number of states; 0 is the initial state
 };
 
 // The settings of a `KeyChecker`.
 struct CheckOptions {
-  // The configurations for all keys together, and the memory limit.
+  // The number of search states that all keys together may visit, and the memory limit.
   SearchBudget budget;
-  // `zones`: whether to try the zone algorithm. `orders`: whether a valid verdict includes a
-  // linearization.
+  // `zones`: whether to try the linear-time register check of zones.hpp before searching. `orders`:
+  // whether a valid verdict includes a linearization.
   bool zones, orders;
   int threads;
 };
@@ -197,8 +201,8 @@ class KeyChecker {
                                            callbacks_, options_.orders);
   }
 
-  // Creates a search with the narrowest window that has a bit for each concurrent operation.
-  // Returns null if there are too many.
+  // Creates a search with the smallest bit set that has a bit for each concurrent operation.
+  // Returns null if too many operations are concurrent.
   std::unique_ptr<SearchBase> make_search(KeySearch& key_search) const {
     if (key_search.plan.slots <= 64) return make_sized_search<1>(key_search);
     if (key_search.plan.slots <= 128) return make_sized_search<2>(key_search);
@@ -207,7 +211,8 @@ class KeyChecker {
     return nullptr;
   }
 
-  // Checks key `k` from scratch: by the zone algorithm if possible, and otherwise by a new search.
+  // Checks key `k` from scratch: by the linear-time register check of zones.hpp if possible, and
+  // otherwise by a new search.
   Verdict start_key(int32_t k, Worker& worker, SearchBudget budget, const StopCheck& poll) {
     if (!worker.spare) worker.spare = std::make_unique<KeySearch>();
     KeySearch& key_search = *worker.spare;
@@ -276,7 +281,8 @@ class KeyChecker {
       v = key_search->search->run(budget, poll);
       if (is_out_of_budget(v)) suspend_search(k, std::move(key_search));
     } else {
-      if (!first) budget.configurations += verdicts_[k].configurations;  // that work was discarded
+      // The key's earlier search was discarded, so the budget must cover repeating its work.
+      if (!first) budget.configurations += verdicts_[k].configurations;
       v = start_key(k, worker, budget, poll);
     }
     for (int32_t& i : v.order) i = input_row(k, i);

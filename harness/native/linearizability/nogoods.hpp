@@ -1,5 +1,5 @@
-// The search's cache of nogoods: configurations that cannot be extended to a linearization. It is
-// an open-addressing hash table with constant-size keys.
+// The linearizability search's cache of nogoods: search states (configurations) that cannot be
+// extended to a linearization. It is an open-addressing hash table with constant-size keys.
 #pragma once
 #include <algorithm>
 #include <array>
@@ -10,17 +10,19 @@
 
 namespace harness {
 
-// A set of failed configurations, keyed by window, frontier and state (see search.hpp).
+// A set of nogoods: search configurations that cannot be extended to a linearization. The key is
+// the model's state and the set of linearized operations, which is encoded as a prefix length (the
+// frontier) and a bit set of later operations (the window); see search.hpp.
 //
-// A configuration also counts how many operations of unknown outcome it has used from each class
-// (see `SearchPlan`). Using more of them only removes options, so a configuration that has used at
+// A configuration also counts how many operations of unknown outcome it has used from each class of
+// identical ones. Using more of them only removes options, so a configuration that has used at
 // least as many of every class as a nogood is also a nogood.
 template <int WORDS>
 class NogoodCache {
  public:
-  // The window: one bit per concurrent operation.
+  // One bit per concurrent operation, which is set if the operation is linearized.
   using Mask = std::array<uint64_t, WORDS>;
-  // By class: the operations of unknown outcome used.
+  // For each class of identical operations of unknown outcome: how many are linearized.
   using Counts = std::vector<uint32_t>;
 
   explicit NogoodCache(size_t classes) : classes_(classes) {}
@@ -40,7 +42,7 @@ class NogoodCache {
     return false;
   }
 
-  // Records that a configuration fails, and removes the nogoods that it subsumes.
+  // Records that a search configuration fails, and removes the cached failures that it subsumes.
   void add(const Mask& mask, int32_t frontier, int32_t state, const Counts& used) {
     if (2 * size_ >= table_.size()) grow();
     Entry& e = table_[find_entry(mask, frontier, state)];
@@ -52,7 +54,7 @@ class NogoodCache {
     int32_t* link = &e.first;
     while (*link >= 0) {
       int32_t node = *link;
-      if (all_at_most(used.data(), counts(node))) {  // subsumed by the new nogood
+      if (all_at_most(used.data(), counts(node))) {  // subsumed by the new entry
         *link = next_[node];
         next_[node] = free_;
         free_ = node;
@@ -89,15 +91,16 @@ class NogoodCache {
   }
 
  private:
-  // A hash table entry, which is free if `frontier` is -1. `first` heads its linked list of counts.
+  // A hash table entry, which is free if `frontier` is -1. `first` heads a linked list with the
+  // `Counts` of each failed configuration that has this key.
   struct Entry {
     Mask mask{};
     int32_t frontier = -1, state = 0, first = -1;
   };
   size_t classes_, size_ = 0;
   std::vector<Entry> table_;
-  std::vector<int32_t> next_;     // by node: the next node in its key's list of counts
-  std::vector<uint32_t> counts_;  // by node: one count per class
+  std::vector<int32_t> next_;     // by list node: the next node of the same hash table entry
+  std::vector<uint32_t> counts_;  // by list node: its `Counts`, stored inline
   // The head of the list of reusable nodes.
   int32_t free_ = -1;
 

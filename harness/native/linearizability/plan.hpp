@@ -6,18 +6,20 @@
 
 namespace harness {
 
-// The operations of one key in the orders that the search needs, with their slots and classes.
+// The operations of one key in the orders that the linearizability search needs.
 //
-// Each completed operation gets a slot: its bit in the search's window. Slots are an interval
-// colouring, so there are only as many as the peak number of concurrent operations.
+// Each completed operation gets a slot: its index in the search's bit set of concurrent operations.
+// Slots are an interval colouring, so there are only as many as the peak number of concurrent
+// operations.
 //
-// Operations with the same (required, installed) are the same distinct operation. Those of unknown
-// outcome form a class, whose members differ only in call time.
+// Operations that require the same state and install the same state count as one distinct
+// operation. Those of unknown outcome form a class, whose members differ only in call time.
 struct SearchPlan {
   std::vector<int32_t> by_return, by_call;  // the completed operations, in each order
   std::vector<int32_t> called;  // by index in `by_return`: the number of calls before that return
   std::vector<int32_t> slot, distinct_op;  // by operation
-  // By class: its operations, in call order.
+  // The operations of unknown outcome, in groups that differ only in call time. Each group is in
+  // call order.
   std::vector<std::vector<int32_t>> classes;
   std::vector<int32_t> distinct_op_of_class;
   int32_t slots = 0, distinct_ops = 0;
@@ -57,8 +59,8 @@ struct SearchPlan {
       while (calls < by_call.size() && ops[by_call[calls]].call < ops[by_return[j]].ret) calls++;
       called[j] = static_cast<int32_t>(calls);
     }
-    // Colour the intervals greedily: each call takes the lowest free slot, and each return frees
-    // one.
+    // Give concurrent operations different bit indexes (slots), by greedy interval colouring: each
+    // call takes the lowest free slot, and each return frees one.
     slot.resize(n);
     slots = 0;
     std::priority_queue<int32_t, std::vector<int32_t>, std::greater<>> free;

@@ -47,7 +47,8 @@ class PriorityQueueChecker {
                                    "a better value was inside");
       }
       removed_at_[value] = removed_at;
-      // Mark the slots in which this value is in the queue as covered.
+      // Mark the time slots in which this value is in the queue, so that no lower-priority value is
+      // removed in them.
       for (int32_t s = next_free_slot(v.in_ret); s < removed_at; s = next_free_slot(s))
         next_[s] = s + 1;
     }
@@ -65,10 +66,11 @@ class PriorityQueueChecker {
  private:
   std::vector<ContainerOp> ops_;
   InsertionMatcher insertions_;
-  std::vector<int32_t> next_;  // union-find: the next slot that no higher-priority value covers
-  std::vector<int32_t> removed_at_;  // by value: the slot in which it is removed
+  // Union-find, by time slot: the next slot in which no higher-priority value is in the queue.
+  std::vector<int32_t> next_;
+  std::vector<int32_t> removed_at_;  // by value: the time slot in which it is removed
 
-  // Returns the first slot from `slot` on that no value processed so far covers.
+  // Returns the first time slot from `slot` on in which no value processed so far is in the queue.
   int32_t next_free_slot(int32_t slot) {
     slot = std::min(slot, static_cast<int32_t>(next_.size()) - 1);
     int32_t root = slot;
@@ -77,9 +79,9 @@ class PriorityQueueChecker {
     return root;
   }
 
-  // Returns the verdict for the removal `stuck`, which has no free slot in [from, to). The
-  // counterexample holds the higher-priority values that were in the queue, and the values that in
-  // turn delayed their removal.
+  // Returns the verdict for the removal `stuck`, which is impossible because a higher-priority
+  // value is in the queue throughout the time slots [from, to). The counterexample holds those
+  // values, and the values that in turn delayed their removal.
   Verdict violation_verdict(Verdict& verdict, int32_t value, int32_t stuck, int32_t from,
                             int32_t to, const char* how) {
     if (insertions_.has_unknown_removals) {

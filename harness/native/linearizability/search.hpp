@@ -76,7 +76,8 @@ struct ModelCallbacks {
 // Thrown by `step` when the model cannot intern any more states.
 struct OutOfStates {};
 
-// Limits on a search: the configurations that it may visit, and the memory that it may use.
+// Limits on a search: the number of search states (configurations) that it may visit, and the
+// memory that it may use.
 struct SearchBudget {
   int64_t configurations, bytes;
 };
@@ -84,7 +85,8 @@ struct SearchBudget {
 // Called periodically. Returns the reason to stop the search, or nullptr to continue.
 using StopCheck = std::function<const char*()>;
 
-// The interface of `Search`, independent of the window size.
+// The interface of `Search`, independent of its template argument, which limits the number of
+// concurrent operations.
 class SearchBase {
  public:
   virtual ~SearchBase() = default;
@@ -93,8 +95,8 @@ class SearchBase {
   virtual int64_t bytes() const = 0;
 };
 
-// A resumable depth-first search for a linearization of one key. WORDS is the size of the window in
-// 64-bit words.
+// A resumable depth-first search for a linearization of one key. WORDS is the size, in 64-bit
+// words, of the bit set that has one bit per concurrent operation.
 template <int WORDS>
 class Search final : public SearchBase {
  public:
@@ -156,13 +158,14 @@ class Search final : public SearchBase {
     }
     while (!frames_.empty()) {
       if (!try_next_candidate()) {
-        // Every candidate failed: cache this configuration as a nogood, and backtrack.
+        // No operation can be linearized next: cache this configuration as a dead end, and
+        // backtrack.
         nogoods_.add(window_, frontier_, state_, used_);
         frames_.pop_back();
         if (!frames_.empty()) undo_last_step();
         continue;
       }
-      // A candidate was linearized: descend, unless that leads to a known nogood.
+      // An operation was linearized: descend, unless that leads to a cached dead end.
       if (enter_configuration()) return valid_verdict();
       if (configurations_ > restart_at_) restart();
       if (configurations_ > until) return undecided_verdict("configurations");
@@ -177,14 +180,15 @@ class Search final : public SearchBase {
   }
 
   using Mask = typename NogoodCache<WORDS>::Mask;
-  // A linearized operation, and the configuration before it, for `undo_last_step`. `op_class` is
-  // its class (-1 for a completed operation), and `reads` is the result of `linearize_reads` after
-  // it.
+  // A linearized operation, and the search state before it, for `undo_last_step`. `op_class`
+  // identifies its group of identical operations of unknown outcome (-1 for a completed operation),
+  // and `reads` is the result of `linearize_reads` after it.
   struct TrailEntry {
     Mask mask;
     int32_t state, frontier, op, op_class, reads;
   };
-  // A configuration on the current path, with the range of its candidates.
+  // A level of the depth-first search, with the range of `candidates_` that holds the operations
+  // that may be linearized next.
   struct Frame {
     // `begin` and `end` index `candidates_`, and `next` counts the candidates already tried.
     // `begin` is EVICTED if the candidates must be recomputed.
@@ -193,7 +197,8 @@ class Search final : public SearchBase {
   };
   // An operation that may be linearized next.
   struct Candidate {
-    // The operation, the state after it, and its class (-1 for a completed operation).
+    // The operation, the state after it, and its group of identical operations of unknown outcome
+    // (-1 for a completed operation).
     int32_t op, to, op_class;
   };
   static constexpr int32_t EVICTED = -1;
@@ -208,29 +213,36 @@ class Search final : public SearchBase {
   bool opaque_, has_exclusions_, orders_, started_ = false;
   Verdict verdict_;
   int64_t configurations_ = 0, writes_reaching_bytes_ = 0, poll_at_ = 1024, scanned_ = 0;
-  static constexpr int64_t INITIAL_RESTART_INTERVAL = 8192;  // in configurations
+  static constexpr int64_t INITIAL_RESTART_INTERVAL = 8192;  // in search states visited
   int64_t restart_interval_ = INITIAL_RESTART_INTERVAL, restart_at_ = INITIAL_RESTART_INTERVAL;
   int32_t restarts_ = 0;  // also selects the order of candidates
-  // `completed_` counts the completed operations, `deepest_` is the furthest frontier so far, and
-  // `called_` counts the operations in `SearchPlan::by_call` that have entered the window.
+  // `completed_` counts the completed operations. `frontier_` is the length of the fully linearized
+  // prefix of them, in return order, and `deepest_` is its maximum so far. `called_` counts the
+  // operations in `SearchPlan::by_call` that the search has reached.
   int32_t completed_, frontier_ = 0, state_ = 0, deepest_ = 0, called_ = 0;
-  // Bit sets by slot: linearized (the window); called but not behind the frontier; read-only.
+  // Bit sets over the completed operations that are called but not in the linearized prefix,
+  // indexed by `SearchPlan::slot`: the ones already linearized, all of them, and the read-only
+  // ones.
   Mask window_{}, open_{}, reads_{};
-  // By slot: the operation that occupies it. By operation: the previous occupant of its slot.
+  // By index in the bit sets (slot): the operation that occupies it. By operation: the previous
+  // occupant of its slot.
   std::vector<int32_t> op_in_slot_, previous_in_slot_;
   // Counts by state of the operations that are not yet linearized: completed operations that
   // require the state, operations of unknown outcome that require it, and all that install it.
   std::vector<int32_t> required_by_completed_, required_by_unknown_, installers_;
-  typename NogoodCache<WORDS>::Counts used_;  // by class: the number of operations linearized
+  // For each class of identical operations of unknown outcome: how many are linearized.
+  typename NogoodCache<WORDS>::Counts used_;
   std::vector<TrailEntry> trail_;
   std::vector<Frame> frames_;
   std::vector<Candidate> candidates_;
-  std::vector<int32_t> candidate_of_;  // by distinct operation: its index in `candidates_`
+  // By id of a group of identical operations: the index in `candidates_` of the one to try.
+  std::vector<int32_t> candidate_of_;
   // The cached results of `ModelCallbacks::step`.
   MemoTable<int32_t> steps_;
   // The cached results of `ModelCallbacks::reaches`.
   MemoTable<bool> reached_;
-  // Non-opaque operations that install a state, in call order.
+  // The operations that install a state known in advance, without a call to the model. In call
+  // order.
   std::vector<int32_t> explicit_writes_;
   // By state: the `explicit_writes_` from which it is reachable.
   std::unordered_map<int32_t, std::vector<int32_t>> writes_reaching_;
@@ -262,13 +274,14 @@ class Search final : public SearchBase {
     return finish_verdict(0, "search");
   }
 
-  // Returns the valid verdict. The trail omits read-only operations, so the path is replayed to
-  // list the full linearization.
+  // Returns the valid verdict. `trail_` omits read-only operations, so the search path is replayed
+  // to list the full linearization.
   Verdict valid_verdict() {
     if (!orders_) return finish_verdict(1, "search");
     std::vector<TrailEntry> path = trail_;
     while (!trail_.empty()) undo_last_step();
-    while (frontier_ > 0) retreat_frontier();  // reads before the first step belong to no step
+    // Also undo the reads that were linearized at the start, which have no entry in `trail_`.
+    while (frontier_ > 0) retreat_frontier();
     window_ = {};
     collected_order_ = &verdict_.order;
     linearize_reads();
@@ -338,7 +351,8 @@ class Search final : public SearchBase {
     }
   }
 
-  // Moves the frontier past a linearized operation. Returns false at the end of the history.
+  // Extends the linearized prefix of the history, in return order, by one operation. Returns false
+  // at the end of the history.
   bool advance_frontier() {
     int32_t s = plan_.slot[plan_.by_return[frontier_]];
     clear_bit(window_, s);
@@ -364,8 +378,8 @@ class Search final : public SearchBase {
     if (ops_[i].is_read_only()) set_bit(reads_, s);
   }
 
-  // Linearizes the read-only operations that are legal in the current state, and advances the
-  // frontier. Returns how many of them require exactly that state.
+  // Linearizes the read-only operations that are legal in the current state, and extends the
+  // linearized prefix of the history. Returns how many of them require exactly that state.
   int32_t linearize_reads() {
     int32_t taken = 0;
     for (bool changed = true; changed;) {
@@ -390,7 +404,8 @@ class Search final : public SearchBase {
   }
 
   // Linearizes operation `i`, which leads to the state `to`, and then all reads that become legal.
-  // `op_class` is its class, or -1 for a completed operation.
+  // `op_class` identifies its group of identical operations of unknown outcome, or is -1 for a
+  // completed operation.
   void linearize(int32_t i, int32_t op_class, int32_t to) {
     trail_.push_back({window_, state_, frontier_, i, op_class, 0});
     adjust_state_counts(ops_[i], -1);
@@ -417,8 +432,8 @@ class Search final : public SearchBase {
 
   // --- candidates
 
-  // Enters the configuration that the last step produced, or undoes the step if the configuration
-  // is a nogood. Returns true if the whole history is linearized.
+  // Descends into the search state that the last `linearize` produced, or undoes that call if the
+  // state is a cached dead end. Returns true if the whole history is linearized.
   bool enter_configuration() {
     if (frames_.empty()) linearize_reads();
     if (frontier_ == completed_) return true;
@@ -431,7 +446,8 @@ class Search final : public SearchBase {
       undo_last_step();
       return false;
     }
-    configurations_ += 1 + (scanned_ >> 6);  // 64 scanned nogoods count as one configuration
+    // For the budget, 64 scanned cache entries count as one visited search state.
+    configurations_ += 1 + (scanned_ >> 6);
     scanned_ &= 63;
     if (candidates_.size() > MAX_STORED_CANDIDATES) evict_candidates();
     auto begin = static_cast<int32_t>(candidates_.size());
@@ -441,7 +457,8 @@ class Search final : public SearchBase {
     return false;
   }
 
-  // Returns whether the state that the next return requires can still be installed in time.
+  // Returns whether the state that the next operation to return requires can still be installed
+  // before it returns.
   bool next_return_is_satisfiable() {
     const Op& due = ops_[plan_.by_return[frontier_]];
     if (due.required < 0 || due.required == state_ || opaque_) return true;
@@ -460,7 +477,8 @@ class Search final : public SearchBase {
   // Linearizes the next candidate of the current configuration. Returns false if none is left.
   bool try_next_candidate() {
     Frame& f = frames_.back();
-    // The recomputed order may differ, but the candidates already tried now lead to nogoods.
+    // The candidate operations were freed to save memory, so recompute them. Their order may
+    // differ, but those already tried now lead to cached dead ends.
     if (f.begin == EVICTED) {
       f.next = 0;
       f.begin = static_cast<int32_t>(candidates_.size());
@@ -483,9 +501,9 @@ class Search final : public SearchBase {
     return true;
   }
 
-  // Backtracks some distance and switches to another candidate order, after a long time without
-  // progress. The nogoods are retained and the restart interval grows, so the search remains
-  // complete.
+  // Backtracks some distance and tries the operations in another order, after a long time without
+  // progress. The cache of dead ends is retained and the restart interval grows, so the search
+  // remains complete.
   void restart() {
     restart_interval_ += restart_interval_ / 64;
     restart_at_ = configurations_ + restart_interval_;
@@ -502,7 +520,8 @@ class Search final : public SearchBase {
     restarts_++;
   }
 
-  // Frees the candidates of all frames to bound memory. A frame recomputes them when it is resumed.
+  // Frees the lists of operations to try at all levels of the search, to bound memory. A level
+  // recomputes its list when the search returns to it.
   void evict_candidates() {
     for (Frame& f : frames_) f.begin = EVICTED;
     candidates_.clear();
@@ -516,7 +535,8 @@ class Search final : public SearchBase {
            (opaque_ && state_may_recur(to));
   }
 
-  // Returns whether the current state can recur after `to`, or after a remaining explicit write.
+  // Returns whether the current state can recur after `to`, or after one of the `explicit_writes_`
+  // that is not yet linearized.
   bool state_may_recur(int32_t to) {
     if (!callbacks_->recurs) return false;
     if (!callbacks_->reaches || explicit_writes_.size() > MAX_SCANNED_WRITES || reaches(to, state_))
@@ -533,13 +553,14 @@ class Search final : public SearchBase {
     });
   }
 
-  // Returns whether the completed operation `i` is linearized beyond the frontier.
+  // Returns whether the completed operation `i` is linearized, although an operation that returns
+  // earlier is not.
   bool is_in_window(int32_t i) const {
     return op_in_slot_[plan_.slot[i]] == i && test_bit(window_, plan_.slot[i]);
   }
 
   // Returns the state that the next completed read requires. Returns -1 if there is no such read
-  // nearby, or if an explicit write can lead to that state whatever is linearized now.
+  // nearby, or if one of the `explicit_writes_` can lead to that state whatever is linearized now.
   int32_t next_required_state() {
     for (int32_t k = frontier_, end = std::min(completed_, frontier_ + 256); k < end; k++) {
       int32_t i = plan_.by_return[k];
@@ -550,7 +571,8 @@ class Search final : public SearchBase {
     return -1;
   }
 
-  // Returns whether a remaining explicit write can lead to `state` before `deadline`.
+  // Returns whether one of the `explicit_writes_` that is not yet linearized can lead to `state`
+  // before `deadline`.
   bool is_restorable(int32_t state, int32_t deadline) {
     auto leads = [&](const Op& op) {
       return op.required != OPAQUE && op.installed >= 0 && reaches(op.installed, state);
@@ -567,7 +589,8 @@ class Search final : public SearchBase {
     return false;
   }
 
-  // Returns whether opaque operations can lead from `state` to `later`.
+  // Returns whether the model can get from `state` to `later` by operations whose effect only the
+  // model knows, such as appends.
   bool reaches(int32_t state, int32_t later) {
     if (state == later) return true;
     return reached_.get(state, later, [this](int32_t from, int32_t to) {
@@ -620,7 +643,8 @@ class Search final : public SearchBase {
               [&](const Candidate& a, const Candidate& b) { return rank(a) < rank(b); });
   }
 
-  // Appends the operations of unknown outcome that may be linearized next: at most one per class.
+  // Appends the operations of unknown outcome that may be linearized next to `candidates_`. Of
+  // several identical ones, at most one is added.
   void add_unknown_candidates() {
     if (callbacks_ && callbacks_->reaches) next_required_ = next_required_state();
     int32_t deadline = ops_[plan_.by_return[frontier_]].ret;

@@ -56,7 +56,7 @@ class CoverageTree {
   }
 
  private:
-  // A count that marks a slot as returned or as padding.
+  // A count that marks a slot as padding, or as already returned by `take_uncovered_slot`.
   static constexpr int32_t TAKEN = 1 << 30;
   int32_t leaves_ = 1;
   // By node: the minimum count in its range, and the amount added to the whole range.
@@ -120,9 +120,10 @@ class StackChecker {
     Verdict verdict;
     verdict.how = "stack";
     if (!insertions_.match(ops_, values, verdict)) return verdict;
-    CoverageTree cover(slots + 1);  // the extra slot is for pops after the end
+    CoverageTree cover(slots + 1);  // the extra time slot is for values never popped
     std::vector<PendingOp> waiting;
-    // By value: the number of its operations that still need an uncovered slot.
+    // By value: how many of its push and pop still need a time slot in which no other value is
+    // certainly on the stack.
     std::vector<char> left(values, 0);
     for (int32_t value = 0; value < values; value++) {
       ValueLifetime& v = insertions_.lifetimes[value];
@@ -142,9 +143,11 @@ class StackChecker {
     std::vector<std::pair<int32_t, int32_t>> intervals;
     for (const PendingOp& o : waiting) intervals.push_back(o.interval);
     InFlightOps open(intervals);
-    std::vector<int32_t> bottom;  // values to eliminate
-    // A pop that found the stack empty needs a slot that is uncovered before any value is
-    // eliminated.
+    // values that can be at the bottom of the stack, to remove from the history
+    std::vector<int32_t> bottom;
+    // A pop that found the stack empty needs a time slot in which no value is certainly on the
+    // stack. So it can only be explained in the first round, before any value is removed from the
+    // history.
     bool first = true;
     do {
       for (int32_t value : bottom)
@@ -181,8 +184,8 @@ class StackChecker {
   // Marks an empty pop as legal, so that `is_empty_pop` no longer matches it.
   void mark_explained(int32_t i) { ops_[i].kind = -1; }
 
-  // Sets the verdict. The history is invalid if a value could not be eliminated (`left` is not 0),
-  // or if an empty pop remains unexplained.
+  // Sets the verdict. The history is invalid if some value never qualified as the bottom of the
+  // stack (its `left` is not 0), or if a pop found the stack empty when it cannot have been.
   void set_verdict(Verdict& verdict, const std::vector<char>& left) const {
     std::vector<int32_t> counterexample;
     for (size_t value = 0; value < left.size(); value++) {

@@ -48,7 +48,8 @@ class StringAppendModel {
   std::vector<std::string_view> required_;  // the strings that operations require, sorted
   std::vector<std::string> suffixes_;
   std::string text_;  // a scratch buffer, reused to avoid allocations
-  // The state for all unobservable strings, or -1 if none occurred yet.
+  // The one state for all strings that are not a prefix of any required string, or -1 if none
+  // occurred yet.
   int32_t unobservable_ = -1;
 
   bool is_prefix_of_required(const std::string& text) const {

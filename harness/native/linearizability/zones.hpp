@@ -26,7 +26,8 @@
 
 namespace harness {
 
-// Checks the linearizability of a register with unique values, by the zone algorithm.
+// Checks the linearizability of a register with unique values in linear time, by the zone algorithm
+// of Gibbons & Korach.
 class Zones {
  public:
   // Checks the operations of one key, whose state ids are below `states`.
@@ -54,7 +55,9 @@ class Zones {
     int32_t writer, next;             // the operation that installs it; the compare-and-set from it
     int32_t first_return, last_call;  // over the reads of this state
   };
-  // A block's first return `f`, its last call `s`, and the state with which it begins.
+  // The time span of a block: a write, the compare-and-sets derived from it, and the reads of their
+  // values. `f` is the block's first return, `s` its last call, and `root` the state with which it
+  // begins.
   struct Zone {
     int32_t f, s, root;
   };
@@ -158,13 +161,15 @@ class Zones {
     return true;
   }
 
-  // Returns whether a state begins a block: it is the initial state, or a plain write installed it.
+  // Returns whether a state is the initial state or comes from a plain write, rather than from a
+  // compare-and-set.
   bool begins_block(const State& v) const {
     return v.writer == INIT ||
            (v.writer >= 0 && ops_[v.writer].required == ANY && took_effect(v.writer));
   }
 
-  // Returns the initial write of a block and all of its compare-and-sets.
+  // Returns the write that installed the state `root`, and the successive compare-and-sets that
+  // derive from it.
   std::vector<int32_t> block_writes(int32_t root) const {
     std::vector<int32_t> ops{states_[root].writer};
     for (int32_t i = states_[root].next; i != NONE; i = states_[ops_[i].installed].next)
@@ -185,14 +190,16 @@ class Zones {
     return -1;
   }
 
-  // Reports that an operation of a block returned before an earlier one in its chain was called.
+  // Reports that real time contradicts the order in a chain of compare-and-sets and their reads: an
+  // operation returned before an earlier one in the chain was called.
   bool report_chain_out_of_order(int32_t last_call, int32_t first_return) {
     int32_t early = op_returned_at(first_return);
     return report_violation("out of order in a chain", {op_called_at(last_call), early}, early);
   }
 
-  // Computes the zone of each block, and checks that the operations within a block respect real
-  // time. Returns false on a violation.
+  // Computes the first return and the last call (the zone) of each block: a write, the
+  // compare-and-sets derived from it, and the reads of their values. Checks that the operations
+  // within a block respect real time. Returns false on a violation.
   bool compute_zones() {
     int32_t walked = 0, expected = 0;
     forward_.clear();
@@ -225,8 +232,8 @@ class Zones {
     return report_cas_cycle();
   }
 
-  // Reports the compare-and-sets that no block reaches, because they derive from each other in a
-  // cycle.
+  // Reports the compare-and-sets that derive from each other in a cycle, rather than from a write
+  // or the initial state.
   bool report_cas_cycle() {
     std::vector<char> reached(states_.size(), 0);
     for (int32_t root = 0; root < static_cast<int32_t>(states_.size()); root++) {
@@ -242,7 +249,8 @@ class Zones {
     return report_violation("a cycle of swaps", std::move(swaps), -1);
   }
 
-  // Reports two blocks of which each must precede the other.
+  // Reports two writes, with their dependent compare-and-sets and reads, of which each must precede
+  // the other.
   bool report_conflicting_zones(const Zone& a, const Zone& b) {
     auto counterexample = block_writes(a.root);
     for (int32_t i : block_writes(b.root)) counterexample.push_back(i);
@@ -256,6 +264,8 @@ class Zones {
   }
 
   // Checks that no two forward zones overlap, and that no backward zone lies inside a forward zone.
+  // A zone spans the first return and the last call among a write and the operations that depend on
+  // it. It is forward if that return comes first, and backward otherwise.
   bool check_zone_overlaps() {
     sort_by_rank(forward_, [](const Zone& zone) { return zone.f; });
     for (size_t i = 1; i < forward_.size(); i++)

@@ -10,7 +10,7 @@ enum { MAX_TRACKED_FDS = 1 << 16 };
 enum {
   WRITABLE = 1,  // a data file that is open for writing
   SEEKABLE = 2,  // without O_APPEND, so a write may overwrite
-  TRACKED = 4,   // an `O` line in the journal says that the file's changes are tracked
+  TRACKED = 4,   // an `O` line in the journal of disk writes says that the file is tracked
   STREAM = 8,    // the descriptor belongs to a FILE that may be positioned before the end
 };
 
@@ -29,8 +29,8 @@ static void set_fd_state(int fd, int state) {
   if (fd >= 0 && fd < MAX_TRACKED_FDS) states[fd] = state;
 }
 
-// Records in the journal that the library tracks changes to the open file from now on. Returns
-// whether it is a regular file in the data directory.
+// Records in the journal of disk writes that this library tracks changes to the open file from now
+// on. Returns whether it is a regular file in the data directory.
 bool record_tracked_file(int fd) {
   char path[PATH_BYTES];
   struct stat file;
@@ -100,8 +100,8 @@ int after_open(int fd, int flags, bool is_new) {
     append_journal_line('C', next_sequence_number(), &inode, 1,
                         file.st_nlink ? data_path_of_fd(fd, path) : 0, NULL);
   if (!writes) return fd;
-  // Appends may bypass the library safely, but overwrites may not. So a file with existing contents
-  // is announced only when its first write is seen.
+  // Appends may bypass this library safely, but overwrites may not. So a file with existing
+  // contents is recorded as tracked only when its first write is intercepted.
   bool only_appends = flags & O_APPEND || !file.st_size;
   if (only_appends && !is_new) record_tracked_file(fd);
   set_fd_state(fd, WRITABLE | (flags & O_APPEND ? 0 : SEEKABLE) | (only_appends ? TRACKED : 0));

@@ -1,8 +1,9 @@
 // Detects system calls that bypass the C library's wrapper functions.
 //
-// `syscall` is intercepted, and dispatches to the other replacements. A raw system call instruction
-// cannot be intercepted, so a seccomp filter reports it to a thread in the server. That thread
-// records that the journal is incomplete and lets the call proceed.
+// `syscall` is intercepted, and dispatches to this library's replacements for those wrappers. A raw
+// system call instruction cannot be intercepted, so a seccomp filter reports it to a thread in the
+// server. That thread records that the journal of disk writes is incomplete, and lets the call
+// proceed.
 //
 // Simpler methods do not work. SIGSYS kills a thread that blocks signals. "The file grew and no
 // sync was seen" is also true of a server that is configured not to sync. And clean pages in the
@@ -44,7 +45,7 @@ DECLARE_INTERCEPTOR(int, syncfs, int);
 DECLARE_INTERCEPTOR(int, msync, long, size_t, int);
 
 // libuv, and therefore Node.js and uvloop, creates an io_uring only to batch epoll_ctl. So a ring
-// created through `syscall` counts as a bypass only if it holds another kind of request.
+// created through `syscall` counts as untracked I/O only if it holds another kind of request.
 enum { MAX_RINGS = 64, REQUEST_BYTES = 64, NO_OPERATION = 0, EPOLL_CTL = 29 };
 // An io_uring instance, with a read-only mapping of its submission queue entries.
 static struct Ring {
@@ -54,8 +55,9 @@ static struct Ring {
 } rings[MAX_RINGS];
 static _Atomic int ring_count;
 
-// Call after io_uring_setup. Maps the ring's submission queue entries for inspection, or records a
-// bypass if that fails. `parameters` is the struct io_uring_params that the kernel has filled in.
+// Call after io_uring_setup. Maps the ring's submission queue entries for inspection. If that
+// fails, records that I/O may go untracked. `parameters` is the struct io_uring_params that the
+// kernel has filled in.
 static int after_ring_setup(int fd, const uint32_t* parameters) {
   enum { ENTRIES = 0, FLAGS = 2, DOUBLE_SIZE = 1 << 10, AT_REQUESTS = 0x10000000 };
   if (fd < 0) return fd;
@@ -74,8 +76,8 @@ static int after_ring_setup(int fd, const uint32_t* parameters) {
   return fd;
 }
 
-// Records a bypass if any ring holds a request other than epoll_ctl. All rings are inspected,
-// because a ring that the kernel polls receives requests without a system call.
+// Records that I/O went untracked if any io_uring holds a request other than epoll_ctl. All rings
+// are inspected, because a ring that the kernel polls receives requests without a system call.
 static void inspect_rings(void) {
   for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++) {
     const volatile uint8_t* requests = disk->bypassed & 1 << ASYNCHRONOUS ? NULL : ring->requests;
@@ -91,7 +93,8 @@ static bool is_inspected_ring(int fd) {
   return false;
 }
 
-// Routes a call of `syscall` to the matching replacement, or straight to the kernel.
+// Routes a call of `syscall` to this library's replacement for the matching C library function, or
+// straight to the kernel.
 static long dispatch_syscall(long call, long a, long b, long c, long d, long e, long f) {
   // clang-format off
   switch (call) {
@@ -237,7 +240,8 @@ static int install_filter(void) {
   return listener;
 }
 
-// Records a bypass for a reported system call, unless its descriptor is not a data file.
+// Records that a system call caught by the seccomp filter bypassed this library, unless its
+// descriptor is not a data file.
 static void inspect_direct_call(const struct SeccompNotification* seen) {
   char link[64], path[PATH_BYTES];
   const struct WatchedCall* watched = WATCHED;
@@ -251,7 +255,7 @@ static void inspect_direct_call(const struct SeccompNotification* seen) {
   record_bypass(watched->kind);
 }
 
-// Set once the thread has tried to install the filter.
+// Set once `run_supervisor_thread` has tried to install the seccomp filter.
 static _Atomic bool is_ready;
 
 // The thread that installs the filter, and then inspects each reported call and lets it proceed. It

@@ -57,8 +57,8 @@ bool should_fail_write(int fd, int64_t offset, size_t length) {
   return false;
 }
 
-// Returns whether a read must fail, because it reaches the unreadable end of a data file. An
-// `offset` of -1 means the descriptor's current position.
+// Returns whether a read must fail, because it reaches the tail of a data file that an injected
+// fault has made unreadable. An `offset` of -1 means the descriptor's current position.
 bool should_fail_read(int fd, int64_t offset, size_t length) {
   struct stat file;
   if (!disk || !disk->unreadable || !is_data_file(fd, &file)) return false;
@@ -215,8 +215,8 @@ INTERCEPT_ALIAS(posix_fallocate64, posix_fallocate);
 
 // --- changes that the journal cannot track
 
-// Records a bypass for a shared, writable mapping of a data file, whose writes cannot be
-// intercepted.
+// Records that writes go untracked if a data file gets a shared, writable mapping, whose writes
+// cannot be intercepted.
 void before_mmap(int fd, int protection, int flags) {
   struct stat file;
   if (protection & PROT_WRITE && flags & MAP_SHARED && !(flags & MAP_ANONYMOUS) &&
@@ -231,8 +231,9 @@ INTERCEPT(void*, mmap, void* at, size_t length, int protection, int flags, int f
 }
 INTERCEPT_ALIAS(mmap64, mmap);
 
-// Records a bypass for a POSIX asynchronous request on a data file, because the C library executes
-// it in its own threads. The descriptor is the first field of the request. Returns `request`.
+// Records that I/O goes untracked if a POSIX asynchronous request is for a data file, because the C
+// library executes it in its own threads. The descriptor is the first field of the request. Returns
+// `request`.
 static int* record_aio_bypass(int* request) {
   struct stat file;
   if (request && is_data_file(*request, &file)) record_bypass(ASYNCHRONOUS);
@@ -253,8 +254,8 @@ INTERCEPT_ALIAS(aio_fsync64, aio_fsync);
 
 // --- syncs
 
-// Delays a sync by one to two times `slow_ms`, or until the fault ends. The journal sequence number
-// `number` seeds the jitter.
+// Delays a sync by one to two times `slow_ms`, or until the slow-sync fault ends. `number`, the
+// sync's sequence number, seeds the jitter.
 static void delay_slow_sync(int64_t number) {
   int64_t ms = disk->slow_ms;
   int64_t until = true_monotonic_ns() + ms * MILLION + ms * (number * 2654435761 % MILLION);
