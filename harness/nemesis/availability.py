@@ -51,7 +51,7 @@ def unavailable_reason(
 
 
 def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:
-    """Return a hint that names the registered classes with a capability."""
+    """Return a hint that names the entry points in `group` that implement `kind`."""
     kinds = kind if isinstance(kind, tuple) else (kind,)
     members = [_own_members(each) for each in kinds]
     return _format_supported_by_hint(
@@ -71,7 +71,7 @@ def _format_supported_by_hint(group: str, supports: Callable[[Any], object]) -> 
 
 
 def _own_members(kind: type[Any]) -> list[str]:
-    """Return the members that a capability adds to the protocol that it extends."""
+    """Return the public members that the protocol `kind` adds to its base protocol."""
     return [m for m in vars(kind) if not m.startswith("_")]
 
 

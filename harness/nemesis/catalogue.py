@@ -38,7 +38,7 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
 
 
 def all_faults() -> list[Fault]:
-    """Return all registered faults, sorted by layer and name.
+    """Return all registered faults, sorted by their start order (`Layer`) and name.
 
     Faults of a built-in plug-in are omitted if its client library is not installed.
     """

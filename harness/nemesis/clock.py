@@ -59,6 +59,7 @@ class ClockJump(Definition):
         )
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        """Choose a random node, and the size and direction of the jump."""
         # Halving up to 11 times spreads the jumps over several orders of magnitude.
         ms = max(1, chance.scaled(60_000) >> chance.rng.randrange(12))
         return {**super().draw(chance, system), "ms": ms * chance.rng.choice((-1, 1))}
@@ -274,7 +275,7 @@ async def monotonic_clock(system: System[Environment, Database], node: str) -> s
 async def note_unaffected_clock(
     effect: Effect, system: System[Any, Any], node: str, clock: str | None
 ) -> Effect:
-    """Record in an effect that the fault could not change the server's monotonic clock, if so.
+    """Add to a fault's result that it could not change the server's monotonic clock, if so.
 
     The preloaded library replaces `clock_gettime`, but cannot intercept a server that reads the
     CPU's counter directly.
@@ -305,6 +306,9 @@ def _reserve_clock_rate(system: System[Any, Any], node: str) -> None:
 
 
 def _offset_effect(node: str, ahead_ns: int) -> Effect:
-    """Return the effect of a wall clock that was ahead, or behind if `ahead_ns` is negative."""
+    """Return the measured result of a fault that put a wall clock `ahead_ns` ahead.
+
+    A negative `ahead_ns` means that the clock was behind.
+    """
     measured = {"node": node, "ahead_ms": round(ahead_ns / 1e6, 3)}
     return Effect(abs(ahead_ns) >= MIN_EFFECTIVE_OFFSET_NS, measured)

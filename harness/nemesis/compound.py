@@ -82,7 +82,10 @@ class CompoundFaultState:
         return injection
 
     async def _heal(self) -> Effect:
-        """Heal every step, even if one fails. The fault is effective only if all steps were."""
+        """Heal every step of the fault, even if one fails.
+
+        The fault counts as having affected the system only if every step did.
+        """
         effective, failure = True, None
         measured: dict[str, Any] = {}
         for heal in self.parts:
@@ -111,7 +114,11 @@ class Compound(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        """Describe an injection. In a template, `{partition}` describes the recorded grudge."""
+        """Describe an injection for a report.
+
+        In the fault's sentence template, `{partition}` stands for a description of the recorded
+        grudge.
+        """
         partition = grudges.describe(did["grudge"]) if "grudge" in did else None
         return super().describe({**did, "partition": partition})
 
@@ -120,14 +127,20 @@ class Compound(Definition):
 
 
 async def select_victim(run: CompoundFaultState) -> None:
-    """Set `node`, and its `peers`: the log replicas, or the other nodes if there is no log."""
+    """Store the victim of the fault as `node` in `run.values`, with its `peers`.
+
+    The peers are the transaction log's replicas, or the other nodes if there is no log.
+    """
     node = victims.resolve(run.values["victim"], run.system)
     peers = run.system.azs or [n for n in run.system.env.nodes if n != node]
     run.values |= victim_fields(run.system, node) | {"peers": peers}
 
 
 async def select_migrating_primary(run: CompoundFaultState) -> None:
-    """Set `node` to the primary of the migration's source or target shard."""
+    """Select the primary of the slot migration's source or destination shard as the victim.
+
+    The primary is stored as `node` in `run.values`.
+    """
     shard = run.system.target.topology().shard_named(run.values[run.values["whose"]])
     if shard is None or shard.primary is None:
         raise NoPrimary
@@ -162,14 +175,17 @@ def links_around_victim(run: CompoundFaultState) -> Grudge:
 
 
 def links_within_log(run: CompoundFaultState) -> Grudge:
-    """Return the links between one log replica, whose loss is tolerated, and the other replicas."""
+    """Return the links between one transaction log replica and the log's other replicas.
+
+    The replica is one whose loss the target tolerates.
+    """
     return grudges.isolate_host(
         run.system.azs, expendable_log_replica(run.system, run.values["number"])
     )
 
 
 def links_around(name: str) -> Links:
-    """Return a selector of all links between the process `values[name]` and the other processes."""
+    """Return a function whose grudge isolates the process `run.values[name]` from all others."""
     return lambda run: grudges.isolate_host(list(run.system.env.processes), run.values[name])
 
 
@@ -235,7 +251,10 @@ async def kill(run: CompoundFaultState) -> None:
 
 
 async def kill_on_heal(run: CompoundFaultState) -> None:
-    """Kill the victim just before the partition heals, so that its held packets never arrive."""
+    """Kill the victim just before the partition heals.
+
+    The packets that the partition held back from the victim then never arrive.
+    """
     system, node, heal_partition = run.system, run.values["node"], run.parts.pop()
 
     async def heal() -> Effect:
@@ -251,7 +270,10 @@ async def kill_on_heal(run: CompoundFaultState) -> None:
 
 
 async def kill_during_partition(run: CompoundFaultState) -> None:
-    """Kill the victim now, and discard its held packets. It restarts after the partition heals."""
+    """Kill the victim now, and discard its packets that the partition is holding back.
+
+    The victim restarts after the partition heals.
+    """
     await kill_on_heal(run)
     await run.system.env.kill(run.values["node"], drop_held=True)
     run.system.down.add(run.values["node"])
@@ -288,8 +310,8 @@ async def pause_replicas(run: CompoundFaultState) -> None:
 
 
 async def resume_replicas(run: CompoundFaultState) -> None:
-    # The heal function stays in `parts`, because its effect reports whether a paused replica
-    # replied.
+    # The function that resumes the replicas stays in `parts` and runs again on healing, because its
+    # result reports whether a paused replica replied.
     await run.parts[0]()
 
 
@@ -303,7 +325,8 @@ async def _kill_log_replica(run: CompoundFaultState) -> LostReplica:
     replica = LostReplica(run.system, run.values["process"])
 
     async def heal() -> Effect:
-        # A later step restarts the replica, so finding it alive does not mean "no effect".
+        # A later step restarts the replica, so finding it alive does not mean that the fault had no
+        # effect.
         return Effect(True, (await replica.heal()).measured)
 
     run.parts.append(heal)
@@ -410,6 +433,8 @@ class SplitAndKill(Compound):
 
 
 def _random_ms_up_to_leases(count: int) -> Callable[[DrawContext, System[Any, Any]], int]:
+    """Return a function that chooses a duration of up to `count` leader leases, in ms."""
+
     def draw(chance: DrawContext, system: System[Any, Any]) -> int:
         lease_ms = system.target.features.lease_ms or DEFAULT_LEASE_MS
         return chance.rng.randint(1, count * lease_ms)
@@ -476,6 +501,7 @@ class MoveAndKill(Compound):
     sentence, detail = "{node} was killed", f"while {MoveSlots.sentence}"
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        """Choose the slots to migrate, which shard's primary to kill, and when."""
         whose = chance.rng.choice(("source", "target"))
         share = chance.rng.random() ** 2 if whose == "source" else 1 - chance.rng.random() / 2
         after_ms = round(MIGRATION_MS * share)

@@ -65,12 +65,12 @@ def integer(minimum: int, maximum: int | None = None) -> Any:
 
 
 def uniform(minimum: int, maximum: int) -> Draw:
-    """Return a `Parameter.draw` for a random integer. Both bounds are inclusive."""
+    """Return a function that chooses a random integer argument. Both bounds are inclusive."""
     return lambda chance, system: chance.rng.randint(minimum, maximum)
 
 
 def one_of(*values: Any) -> Draw:
-    """Return a `Parameter.draw` that chooses one of the values at random."""
+    """Return a function that chooses one of the values at random, as a fault's argument."""
     return lambda chance, system: chance.rng.choice(values)
 
 
@@ -131,7 +131,7 @@ class Definition:
         return next(filter(None, reasons), None)
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
-        """Return a random value for each parameter that has a `draw` function."""
+        """Return a random value for each parameter that has a random generator."""
         sampled = {
             name: parameter.draw(chance, system)
             for name, parameter in self.parameters.items()
@@ -144,7 +144,10 @@ class Definition:
         """Raise `UsageError` if the arguments that the user omitted cannot be chosen at random."""
 
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
-        """Return the time that a plan reserves for `inject`: the sum of the `waits` arguments."""
+        """Return the time that a fault plan reserves for `inject`, in ms.
+
+        It is the sum of the arguments named in `waits`, for which `inject` sleeps.
+        """
         return sum(int(arguments[name]) for name in self.waits)
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injected:
@@ -161,7 +164,10 @@ class Definition:
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        """Describe an injection from its details. Raises `KeyError` if `did` lacks a field."""
+        """Describe an injection, given its details from the history, `did`.
+
+        Raises `KeyError` if `did` lacks a field.
+        """
         detail = ""
         with contextlib.suppress(KeyError):
             detail = fill_template(cls.detail, did)
@@ -169,6 +175,8 @@ class Definition:
 
 
 class _SentenceFormatter(string.Formatter):
+    """Formats the sentences that describe faults; see `fill_template`."""
+
     SPECS: ClassVar[Mapping[str, Callable[[Any], str]]] = {
         "duration": format_duration_ms,
         "list": join_with_and,
@@ -181,7 +189,9 @@ class _SentenceFormatter(string.Formatter):
 
 
 def fill_template(template: str, did: Mapping[str, Any]) -> str:
-    """Format a template with the fields of `did`. Raises `KeyError` for a missing or null field.
+    """Format the sentence that describes a fault, with the injection's details `did`.
+
+    Raises `KeyError` for a missing or null field.
 
     In addition to `str.format`, it has `{victim}` ("n1, the primary,"), `{links}` ("the links to
     n1"), `{ms:duration}` ("7.9 s"), `{nodes:list}` ("n1 and n2") and `{nodes:were}` ("n1 was").

@@ -54,7 +54,8 @@ DETECTION_TIMEOUT_NS = 5 * 10**9
 BIT_POSITIONS = 1 << 20  # the resolution of a bit's position in a file
 # Patterns in process logs; each captures a file name.
 CORRUPTION_DETECTED_PATTERN = re.compile(r"(\S+) is damaged at byte")
-# The file was removed unread, or its end was torn, so the flipped bit may be in no record.
+# Matches log lines which show that a corrupted file was removed unread, or had a torn end. The
+# flipped bit may then be in no record.
 FILE_NOT_READ_PATTERN = re.compile(
     r"(\S+)(?: is obsolete|: truncated at a torn write|: rewrote the trailer)"
 )
@@ -81,9 +82,9 @@ BIT_POSITION = Parameter(
 
 
 def expendable_log_replica(system: System[Any, Any], number: int) -> str:
-    """Return the `number`th log replica, from 1, among those whose loss is tolerated now.
+    """Return a replica of the transaction log whose loss the target tolerates now.
 
-    Raises `Skipped` if there is none.
+    `number` counts from 1 among those replicas. Raises `Skipped` if there is none.
     """
     candidates = [p for p in system.azs if p not in system.down and system.tolerated([p])]
     if not candidates:
@@ -105,6 +106,7 @@ def _resolve_disk_victim(victim: str, system: System[Any, Any]) -> str:
 
 
 def _check_syncs_unchanged(system: System[Any, Any]) -> None:
+    """Raise `Skipped` if another active fault has already slowed down fsync."""
     if SYNC_LATENCY_RESOURCE in system.borrowed:
         raise Skipped("another fault has slowed down syncs and not healed yet")
 
@@ -203,8 +205,8 @@ class DiskError(Definition):
     healing restarts the process.
     """
 
-    # This fault is scheduled with the network faults, so that a power failure can follow in the
-    # same cycle and expose the unsynced data.
+    # This fault is scheduled with the network faults, so that a power failure can follow while it
+    # is still active and expose the unsynced data.
     traits = replace(DATA_DESTROYING_TRAITS, layer=Layer.LINKS, in_all=False, preloads=True)
     tags = frozenset({"lasting"})
     requires: ClassVar[Sequence[Requirement]] = (FAILS,)
@@ -385,6 +387,7 @@ class Damage(Definition):
     sentence, detail = "{process} was killed", "and a bit was flipped in its file {file}"
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        """Choose a random log replica and bit, which is in the last records half of the time."""
         sampled = super().draw(chance, system)
         return {**sampled, "last": sampled["place"] % 2 == 1}
 
@@ -407,6 +410,7 @@ class LogTail:
 
     @classmethod
     async def of(cls, env: Environment) -> LogTail:
+        """Start collecting the log output of all processes of `env` from now on."""
         return cls(env, await env.logs())
 
     async def read(self) -> dict[str, str]:
@@ -469,7 +473,7 @@ class LostReplica:
         )
 
     async def _add_detection_result(self, effect: Effect, logs: LogTail) -> Effect:
-        """Add to an effect whether the replica reported the corruption.
+        """Add to the fault's measured result whether the replica reported the corruption.
 
         An unreported corruption counts as no effect if the bit was in a file that was about to be
         removed, or may have been in an unfinished write.

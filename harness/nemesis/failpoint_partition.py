@@ -72,8 +72,10 @@ class Ambush(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        """Describe the partition. If a failpoint triggered it, `did` includes the node and the
-        failpoint, which `Events.faults` copies from the effect.
+        """Describe the partition, given its details from the history, `did`.
+
+        If a failpoint triggered the partition, `did` includes the node and the failpoint.
+        `Events.faults` copies them from the result that was measured on healing.
         """
         if "node" not in did:
             return FaultSentence("a partition was set to start at a failpoint")

@@ -62,6 +62,7 @@ class MoveReplica(Definition):
     sentence = "replica {node} moved from {left} to {for}"
 
     def draw(self, chance: DrawContext, system: System[Environment, MovesReplicas]) -> Arguments:
+        """Choose a random shard's first replica, and the primary of another shard to move it to."""
         shards = system.target.topology().shards
         source_shard = chance.rng.choice([each for each in shards if each.nodes[1:]])
         destination_shard = chance.rng.choice([each for each in shards if each is not source_shard])
@@ -134,6 +135,7 @@ class Membership(Definition):
     sentence, detail = "{node} left {left}", "and formed the new shard {founded}"
 
     def draw(self, chance: DrawContext, system: System[CanKill, ChangesMembers]) -> Arguments:
+        """Choose a random replica, and whether it forms a new shard while it is away."""
         topology = system.target.topology()
         shard, suffix = victims.choose_shard(chance.rng, topology)
         return {
@@ -155,9 +157,10 @@ class Membership(Definition):
 
 
 def _removable_replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
-    """Return the replica in a role, and its shard. Raises `Skipped` if none can be removed.
+    """Return the replica that a role such as `replica 2` names, and its shard.
 
-    The replica and its primary must both be up; otherwise another replica is chosen.
+    The replica and its primary must both be up; otherwise another replica is chosen. Raises
+    `Skipped` if none can be removed.
     """
     shards = system.target.topology().shards
     candidates = {

@@ -138,7 +138,10 @@ class SlotMigration(NamedTuple):
 
 
 class RepeatingMigration:
-    """An active fault that migrates slots back and forth. `did` describes the first migration."""
+    """An active fault that migrates slots back and forth.
+
+    `did`, the details that the history stores, describes the first migration.
+    """
 
     def __init__(self, system: System[Environment, MovesSlots], first: SlotMigration) -> None:
         self.did = first._asdict()

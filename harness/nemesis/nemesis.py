@@ -21,10 +21,11 @@ ELECTION_WAIT_S, INJECT_RETRY_INTERVAL_S = 3.0, 0.05
 
 
 class Nemesis:
-    """Executes the operations `start-FAULT` and `stop-FAULT`, as the interpreter's last worker.
+    """Executes the operations `start-FAULT` and `stop-FAULT`, alongside the clients.
 
-    Their completions are always `info`, because a fault guarantees nothing. The value records what
-    was done or measured. Faults are identified by number, so that several of one kind may overlap.
+    It is the interpreter's last worker. The completions are always `info`, because a fault
+    guarantees nothing. The value records what was done or measured. Faults are identified by
+    number, so that several of one kind may overlap.
     """
 
     def __init__(
@@ -109,7 +110,7 @@ class Nemesis:
 
 
 def _mark_overlap(system: System[Any, Any], count: int) -> None:
-    """Record coverage marks for the combination of active faults."""
+    """Record which combinations of faults are active, for the report of test coverage."""
     sometimes("a fault began while another one lasted")
     if count > 2:
         sometimes("three faults lasted at once")

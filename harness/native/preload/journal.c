@@ -13,7 +13,8 @@
 // The flags for opening a directory.
 enum { DIRECTORY_FLAGS = O_RDONLY | O_DIRECTORY | O_CLOEXEC };
 
-// Returns `path` relative to the data directory, or NULL if it is not a data path.
+// Returns `path` relative to the server's data directory, or NULL if it is outside that directory
+// or among this library's own files.
 const char* relative_data_path(const char* path) {
   size_t length = strlen(data_directory);
   if (strncmp(path, data_directory, length) != 0) return NULL;
@@ -33,14 +34,14 @@ static ssize_t read_fd_path(int fd, char* path) {
   return length;
 }
 
-// Returns the path of an open file relative to the data directory, or NULL if it is not a data
-// path. The result points into `path`, a buffer of PATH_BYTES.
+// Returns the path of an open file relative to the data directory, or NULL if the file is not among
+// the server's data. The result points into `path`, a buffer of PATH_BYTES.
 const char* data_path_of_fd(int fd, char* path) {
   return disk && read_fd_path(fd, path) > 0 ? relative_data_path(path) : NULL;
 }
 
-// Returns the path of `name` in the directory `dir`, relative to the data directory, or NULL if
-// it is not a data path. The file need not exist.
+// Returns the path of `name` in the directory `dir`, relative to the data directory, or NULL if it
+// is not among the server's data. The file need not exist.
 const char* data_path_at(int dir, const char* name, char* path) {
   if (!disk) return NULL;
   int end = strlen(name);
@@ -101,7 +102,8 @@ void record_synchronous(const struct stat* file) {
   append_journal_line('K', next_sequence_number(), (int64_t[]){file->st_ino}, 1, NULL, NULL);
 }
 
-// Records that a call bypassed the library. Each kind of bypass is recorded only once.
+// Records that the server changed or synced a file in a way that this library cannot track. Each
+// kind of bypass is recorded only once.
 void record_bypass(enum Bypass kind) {
   if (!(atomic_fetch_or(&disk->bypassed, 1 << kind) & 1 << kind))
     append_journal_line('Z', next_sequence_number(), (int64_t[]){kind}, 1, NULL, NULL);
@@ -118,8 +120,8 @@ static void record_durable_file(const struct stat* file, const char* name,
   append_journal_line('S', next_sequence_number(), (int64_t[]){file->st_ino, file->st_size}, 2,
                       NULL, NULL);
   if (listing != WHILE_RUNNING) return;
-  // The server may have the file open, but the `O` and `K` lines for it were in the previous
-  // journal.
+  // The server may have the file open, but the lines that mark it as tracked (`O`) and as
+  // synchronous (`K`) were in the previous journal.
   record_file_state('O', file, name);
   if (disk->synchronous) record_synchronous(file);
 }
@@ -169,8 +171,8 @@ void begin_journal(bool restart) {
   close(fd);
   disk->unrecorded = 0;
   if (!restart) disk->saved_bytes = 0;
-  // A program that bypassed the library may do so again before it listens, which would go
-  // undetected. So earlier bypasses carry over.
+  // A program whose I/O bypassed this library may do so again before it calls `listen`, where the
+  // detection starts. So earlier bypasses carry over to the new journal.
   int64_t bypassed = atomic_exchange(&disk->bypassed, 0);
   for (int kind = 0; kind < BYPASS_KINDS; kind++)
     if (bypassed & 1 << kind) record_bypass(kind);
@@ -214,8 +216,8 @@ void preserve_file(int dir, const char* name, int64_t number) {
     disk->unrecorded++;
 }
 
-// Removes the hard links that `preserve_file` made for sequence numbers below `before`, once those
-// removals are durable.
+// Removes the backup hard links that `preserve_file` made for sequence numbers below `before`, once
+// the unlinking or replacement of those files is durable.
 void remove_preserved_files(int64_t before) {
   int fd = open_private_file("kept", O_RDONLY | O_DIRECTORY);
   DIR* dir = fd < 0 ? NULL : fdopendir(fd);

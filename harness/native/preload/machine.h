@@ -38,18 +38,19 @@ struct DiskState {
   // - `full`: writes that extend a file fail with ENOSPC.
   // - `unreadable`: 0 for no fault, or 1 + the readable fraction of each file in millionths.
   SharedInt slow_ms, failing_sync, full, unreadable;
-  // Counters. `unrecorded` counts the lines that are missing from the journal.
+  // Counters. `unrecorded` counts the lines that are missing from the journal of disk writes.
   SharedInt syncs, failed_syncs, failed_writes, failed_reads, listens, unrecorded;
-  // The last journal sequence number; the bytes in the file `before`.
+  // The last sequence number in the journal of disk writes, and the size of the file `before`,
+  // which holds copies of overwritten bytes.
   SharedInt last_sequence_number, saved_bytes;
-  // - `bypassed`: a bit for each `Bypass` that occurred.
-  // - `unwatched`: a server is running without the filter of direct.c.
+  // - `bypassed`: a bit for each kind of untracked I/O (`Bypass`) that occurred.
+  // - `unwatched`: a server is running without the seccomp filter that detects direct system calls.
   // - `synchronous`: a file was opened with O_DSYNC.
   SharedInt bypassed, unwatched, synchronous;
 };
 
-// Ways to change or sync a data file that the journal cannot track. The values must match
-// journal.py.
+// Ways to change or sync a data file that this library cannot record in its journal of disk writes.
+// The values must match journal.py.
 enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, BYPASS_KINDS };
 
 // The clock faults of a machine, in a shared memory page.
@@ -69,12 +70,13 @@ extern char data_directory[PATH_BYTES];  // the data directory, with symlinks re
 #define INTERCEPT(type, name, ...)                                                    \
   __attribute__((visibility("default"))) type our_##name(__VA_ARGS__) __asm__(#name); \
   type our_##name(__VA_ARGS__)
-// Exports the replacement for `name` under the symbol `other` as well.
+// Exports this library's replacement for the C library function `name` under the symbol `other` as
+// well.
 #define INTERCEPT_ALIAS(other, name)                                                               \
   __attribute__((visibility("default"), alias(#name))) __typeof__(our_##name) our_##other __asm__( \
       #other)
 
-// Inside a replacement, declares `real` as the C library's original function.
+// Inside a function defined with INTERCEPT, declares `real` as the C library's original function.
 #define LOAD_ORIGINAL(name)                    \
   static __typeof__(our_##name)* _Atomic real; \
   if (!real) real = find_original(#name)

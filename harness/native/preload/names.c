@@ -14,7 +14,8 @@ static bool is_file_at(int dir, const char* name, struct stat* file) {
   return exists_at(dir, name, file) && S_ISREG(file->st_mode);
 }
 
-// Preserves a regular data file that is about to lose its name, and records the removal.
+// Saves a hard link to a regular data file that is about to lose its name, so that a simulated
+// power loss can restore it, and records the removal.
 static void record_removal(int dir, const char* name) {
   char path[PATH_BYTES];
   struct stat file;

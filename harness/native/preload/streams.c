@@ -15,7 +15,8 @@ static int mode_to_open_flags(const char* mode) {
 }
 
 static int descriptor_of(FILE* file) {
-  int saved_errno = errno, fd = disk && file ? fileno(file) : -1;  // a memory stream has none
+  // a memory stream has no descriptor
+  int saved_errno = errno, fd = disk && file ? fileno(file) : -1;
   errno = saved_errno;
   return fd;
 }

@@ -1,4 +1,4 @@
-// A proxied connection: two sockets, and a pipe in each direction between them.
+// A proxied connection: two sockets, and a byte queue (`Pipe`) in each direction between them.
 //
 // A blocked pipe buffers its bytes while the sockets stay open, as TCP does in a network partition.
 // After healing, the bytes arrive in order, even if the sender has closed or reset the connection
@@ -52,7 +52,7 @@ struct Endpoint {
   bool reads = false, writes = false;  // the events that the poller waits for
 };
 
-// How the source of a pipe ended its stream, if it has.
+// How the sender in one direction of a connection ended its stream, if it has.
 enum class Termination : uint8_t { NONE, CLOSED, RESET };
 
 // One direction of a connection. It forwards bytes from the source socket to the sink socket, and
@@ -63,8 +63,10 @@ class Pipe {
   static constexpr size_t MAX_HELD_BYTES = 16 << 20;
 
   Endpoint &source, &sink;
-  bool ended = false;   // the source closed or was reset
-  bool silent = false;  // blocked individually, independently of its flow
+  bool ended = false;  // the source closed or was reset
+  // Whether this connection alone is blocked, even if other traffic between the two processes
+  // passes.
+  bool silent = false;
 
   Pipe(Flow& flow, Endpoint& from, Endpoint& to, ProxyContext& context)
       : source(from), sink(to), flow_(flow), context_(context) {
@@ -79,7 +81,7 @@ class Pipe {
   const Flow& flow() const { return flow_; }
   // The number of queued bytes.
   size_t held_bytes() const { return held_; }
-  // Returns whether nothing more can reach the sink.
+  // Returns whether nothing more can reach the receiving socket.
   bool is_done() const { return closed_ || sink.state == Endpoint::GONE; }
   bool wants_read() const { return !ended && !full_ && !sink_full_; }
   bool wants_write() const { return sink_full_; }
@@ -110,7 +112,7 @@ class Pipe {
     deliver_due();
   }
 
-  // Queues the source's close or reset behind the held bytes.
+  // Queues the sender's close or reset behind the bytes that are still queued.
   void end(Termination how) {
     if (ended) return;
     ended = true;
@@ -152,8 +154,8 @@ class Pipe {
     deliver_due();
   }
 
-  // Drops the held bytes and all later ones, because the source was killed. A queued close or reset
-  // is still delivered.
+  // Drops the queued bytes and all later ones, because the sending process was killed. A queued
+  // close or reset is still delivered.
   void drop() {
     std::erase_if(queue_,
                   [](const QueuedItem& item) { return item.termination == Termination::NONE; });
@@ -185,7 +187,8 @@ class Pipe {
   bool discards_ = false;   // the source was killed, and its remaining bytes are dropped
   bool closed_ = false;     // the close or reset was delivered to the sink
 
-  // Queues an item, with the due time that the flow's delay and bandwidth imply.
+  // Queues data or a close, with the delivery time that the injected delay and bandwidth limit
+  // imply.
   void enqueue(std::string data, Termination termination) {
     last_due_ = flow_.arrival_time(monotonic_ns(), last_due_, data.size(), context_.rng);
     queue_.push_back({last_due_, std::move(data), termination});
@@ -257,13 +260,15 @@ class Connection {
     update_interest();
   }
 
-  // Blocks or unblocks both directions of this connection, independently of their flows.
+  // Blocks or unblocks both directions of this connection only, independently of other faults
+  // between the two processes.
   void silence(bool silent) {
     upstream_.silent = downstream_.silent = silent;
     deliver_due();
   }
 
-  // Drops the held bytes and all later bytes in the direction that belongs to `flow`.
+  // Drops the queued bytes and all later bytes in one direction: the one from the sender of `flow`
+  // to its receiver.
   void drop(Flow& flow) {
     for (Pipe* pipe : {&upstream_, &downstream_})
       if (&pipe->flow() == &flow) pipe->drop();
@@ -315,7 +320,8 @@ class Connection {
     update_interest();
   }
 
-  // Reads one chunk from a socket, and passes it through the rewriter and the recorder to its pipe.
+  // Reads one chunk from a socket, passes it through the address rewriter and the traffic recorder,
+  // and forwards it towards the other socket.
   void read(Endpoint& end) {
     static thread_local char buffer[READ_BYTES];
     ssize_t got = recv(end.fd, buffer, sizeof buffer, 0);
@@ -347,8 +353,8 @@ class Connection {
     if (recorder_) recorder_->on_closed(&end == &client_ ? 'a' : 's');
   }
 
-  // Updates the poller's interest in both sockets, or finishes the connection if both pipes are
-  // done.
+  // Updates the events that the poller waits for on both sockets, or finishes the connection if
+  // nothing more can be delivered in either direction.
   void update_interest() {
     if (finished_) return;
     if (upstream_.is_done() && downstream_.is_done()) return finish(false);

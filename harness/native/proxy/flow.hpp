@@ -17,7 +17,8 @@ struct Flow {
   bool cut = false;
   // 0 disables the respective fault
   double delay_s = 0, jitter_s = 0, bytes_per_s = 0;
-  // Byte counts: forwarded, ever held back by a block, delayed by shaping, and dropped.
+  // Byte counts: forwarded, ever held back while blocked, slowed by a delay or a bandwidth limit,
+  // and dropped.
   int64_t passed = 0, held_total = 0, delayed = 0, dropped = 0;
   std::vector<Pipe*> pipes;
 

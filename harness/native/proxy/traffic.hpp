@@ -25,8 +25,9 @@
 
 namespace harness {
 
-// Owns the proxy thread, its flows and its connections. Each public method runs as a task on that
-// thread, and blocks until the task is done.
+// Owns the proxy thread, its connections, and its flows, each of which is the traffic from one
+// process to another. Each public method runs as a task on that thread, and blocks until the task
+// is done.
 class Traffic {
  public:
   explicit Traffic(uint64_t seed) {
@@ -53,7 +54,8 @@ class Traffic {
     connections_.clear();
   }
 
-  // Creates a flow, and returns its id.
+  // Creates a flow, which holds the faults and counters of the traffic from one process to another.
+  // Returns its id.
   size_t create_flow() {
     return run_on_thread([this] {
       flows_.push_back(std::make_unique<Flow>());
@@ -106,7 +108,8 @@ class Traffic {
     });
   }
 
-  // Resets all connections whose clients send on the given flow. Returns how many there were.
+  // Resets all connections from one process to another, given the id of their client-to-server
+  // traffic. Returns how many there were.
   int64_t reset_all(size_t upstream) {
     return run_on_thread([&] {
       int64_t count = 0;
@@ -119,8 +122,8 @@ class Traffic {
     });
   }
 
-  // Blocks or unblocks the existing connections whose clients send on the given flow. New
-  // connections are not affected.
+  // Blocks or unblocks the existing connections from one process to another, given the id of their
+  // client-to-server traffic. New connections are not affected.
   void silence(size_t upstream, bool silent) {
     run_on_thread([&] {
       for (auto& [number, each] : connections_)
@@ -128,7 +131,7 @@ class Traffic {
     });
   }
 
-  // Blocks exactly the given flows, and heals all others.
+  // Blocks exactly the given flows (directed links between processes), and heals all others.
   void cut(const std::vector<size_t>& cut) {
     run_on_thread([&] {
       for (auto& flow : flows_) flow->cut = false;
@@ -137,7 +140,8 @@ class Traffic {
     });
   }
 
-  // Sets the delay, jitter and bandwidth limit of a flow. Zero disables each.
+  // Sets the delay, jitter and bandwidth limit of the traffic from one process to another. Zero
+  // disables each.
   void shape(size_t flow, double delay_s, double jitter_s, double bytes_per_s) {
     run_on_thread([&] {
       Flow& shaped = *flows_.at(flow);
@@ -148,14 +152,16 @@ class Traffic {
     });
   }
 
-  // Drops the held bytes of a flow, and all later bytes of its existing connections.
+  // Drops the queued bytes from one process to another, and all later bytes in that direction on
+  // their existing connections.
   void drop(size_t flow) {
     run_on_thread([&] {
       for (auto& [number, each] : connections_) each->drop(*flows_.at(flow));
     });
   }
 
-  // Returns the byte counters of a flow: passed, held in total, delayed, held now, dropped.
+  // Returns the byte counters of the traffic from one process to another: passed, ever held back,
+  // delayed, held back now, dropped.
   std::tuple<int64_t, int64_t, int64_t, int64_t, int64_t> stats(size_t flow) {
     return run_on_thread([&] {
       const Flow& counters = *flows_.at(flow);
@@ -265,7 +271,8 @@ class Traffic {
     return left <= 0 ? 0 : static_cast<int>(std::min<int64_t>(left / 1'000'000 + 1, 60'000));
   }
 
-  // Pumps each connection whose timer is due. Pumping removes or postpones the timer.
+  // Delivers the delayed bytes of each connection whose timer is due. Delivery removes or postpones
+  // the timer.
   void fire_timers() {
     while (!context_.timers.empty() && context_.timers.begin()->first <= monotonic_ns())
       context_.timers.begin()->second->source.connection.deliver_due();

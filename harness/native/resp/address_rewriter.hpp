@@ -90,8 +90,8 @@ class AddressRewriter {
   bool in_reply_ = false, is_buffering_ = false, has_addresses_ = false, out_of_sync_ = false;
   bool subscribed_ = false;  // Sentinels announce a new primary through Pub/Sub
 
-  // Returns whether the held reply may contain addresses. Among errors only redirections do, and
-  // among Pub/Sub messages only those on Sentinel channels, such as +switch-master.
+  // Returns whether the buffered reply may contain server addresses. Among errors only redirections
+  // do, and among Pub/Sub messages only those on Sentinel channels, such as +switch-master.
   bool may_contain_addresses() const {
     if (has_addresses_) return true;
     if (buffered_reply_[0] == '-')

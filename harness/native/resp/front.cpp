@@ -1,4 +1,5 @@
-// Python bindings of the native fast path. It needs epoll, so elsewhere `_core.Front` is absent.
+// Python bindings of the native fast path, which serves a node's client sockets in C++. It needs
+// epoll, so on other platforms `_core.Front` is absent.
 #include "resp/front.hpp"
 
 namespace nb = nanobind;

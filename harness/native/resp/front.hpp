@@ -49,7 +49,8 @@ class FastPath {
     update_interest(client);
   }
 
-  // Unregisters a socket without closing it, and discards its held reply and unsent output.
+  // Unregisters a socket without closing it. Discards its unsent output, and any reply that awaits
+  // a log commit.
   void remove(int fd) {
     Client& client = clients_.at(fd);
     poller_.watch(fd, &client, client.watched, false, false);
@@ -64,7 +65,9 @@ class FastPath {
     update_interest(client);
   }
 
-  // Marks a connection as idle with RESP version `protocol` (2 or 3), or as busy with 0.
+  // Marks a connection as idle, so that its GETs may be served without Python, in RESP version
+  // `protocol` (2 or 3). A `protocol` of 0 marks it as busy: Python has a request or reply in
+  // flight.
   void set_idle(int fd, int protocol) { clients_.at(fd).protocol = protocol; }
 
   // Sends as much as the socket accepts, and buffers the rest. Returns the number of buffered
@@ -78,7 +81,8 @@ class FastPath {
   // Returns the monotonic time at which a GET was last served here, or 0 if none was.
   int64_t last_get_ns(int fd) const { return clients_.at(fd).last_get_ns; }
 
-  // Holds the reply for an idle connection until the log position `position` is released.
+  // Holds back a reply until the transaction log is committed up to `position`; see
+  // `release_replies`. Python must have nothing else in flight for the connection.
   void hold_reply(int fd, nanobind::bytes reply, uint64_t position) {
     Client& client = clients_.at(fd);
     if (position <= released_) return send_reply(client, {reply.c_str(), reply.size()});
@@ -87,7 +91,8 @@ class FastPath {
     holding_.push_back(&client);
   }
 
-  // Sends all held replies that wait for log positions up to `position`.
+  // Sends the replies that were held back until the transaction log committed a position up to
+  // `position`.
   void release_replies(uint64_t position) {
     released_ = position;
     std::erase_if(holding_, [&](Client* client) {
@@ -98,7 +103,8 @@ class FastPath {
     });
   }
 
-  // Withdraws the held reply. Returns (reply, position), or None if no reply is held.
+  // Withdraws a connection's reply that awaits a log commit. Returns (reply, log position), or None
+  // if there is none.
   nanobind::object withdraw_held_reply(int fd) {
     Client& client = clients_.at(fd);
     if (!client.held.is_valid()) return nanobind::none();
@@ -107,7 +113,7 @@ class FastPath {
     return nanobind::make_tuple(std::exchange(client.held, {}), client.position);
   }
 
-  // Returns the number of connections with a held reply.
+  // Returns the number of connections with a reply that awaits a log commit.
   size_t count_held_replies() const { return holding_.size(); }
 
   size_t held_bytes(int fd) const {
@@ -115,7 +121,8 @@ class FastPath {
     return client.held.is_valid() ? bytes_view(client.held.ptr()).size() : 0;
   }
 
-  // Exposes the owners to Python's cycle collector, because they reference this object.
+  // Exposes the Python objects that own the client sockets to Python's cycle collector, because
+  // they reference this object.
   int traverse(visitproc visit, void* arg) const {
     for (const auto& [fd, client] : clients_) Py_VISIT(client.owner.ptr());
     return 0;
@@ -165,12 +172,12 @@ class FastPath {
 
   // The state of one client socket.
   struct Client {
-    // `protocol` is the RESP version while idle, and 0 while busy.
+    // `protocol` is the RESP version, or 0 while Python has a request or reply in flight.
     int fd = -1, protocol = 0;
     bool reads = true, watched = false;
     // `owner` is the Python transport, and `held` the reply that awaits a commit, if any.
     nanobind::object owner, held;
-    uint64_t position = 0;  // the log position that the held reply waits for
+    uint64_t position = 0;  // the log position that must commit before `held` is sent
     int64_t last_get_ns = 0;
     // Output that the socket has not accepted yet.
     std::string backlog;
@@ -190,7 +197,7 @@ class FastPath {
   nanobind::dict values_, expiring_, dirty_;
   Poller poller_;
   std::unordered_map<int, Client> clients_;
-  // The clients with a held reply.
+  // The clients with a reply that awaits a log commit.
   std::vector<Client*> holding_;
   std::vector<char> buffer_ = std::vector<char>(READ_BYTES);
   std::string replies_;

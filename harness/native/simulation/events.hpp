@@ -22,8 +22,9 @@ constexpr double MAX_TIMER_S = 1e9;  // 31 years
 constexpr uint64_t GOLDEN_RATIO_MULTIPLIER = 0x9E3779B97F4A7C15;
 // How often Python's garbage is collected, in simulated time.
 constexpr int64_t GC_INTERVAL_NS = NANOS;
-// Limits that detect a livelock: the steps that may run without simulated time advancing, and the
-// simulated time that may pass without any callback of the harness.
+// Limits that detect a livelock: the event loop steps that may run without simulated time
+// advancing, and the simulated time that may pass without any callback of the harness itself, as
+// opposed to a simulated process.
 constexpr int64_t MAX_STEPS_PER_INSTANT = 1'000'000;
 constexpr int64_t LIVELOCK_NS = 3600 * NANOS;
 
@@ -52,15 +53,17 @@ struct Processor {
   // The Python object that owns `clock`, and keeps it alive.
   nb::object clock_object;
   Clock* clock;
-  // The name by which the events of this process are ordered; see `Events`.
+  // The name that determines how this process's events are ordered among simultaneous events of
+  // others; see `Events`.
   nb::str lane;
-  // The true time at which the CPU can run the next callback.
+  // The simulator time at which the CPU can run the next callback.
   int64_t busy_until = 0;
   bool runs = true;  // false while the process is paused or dead
-  // Whether a wake event is queued for this processor.
+  // Whether an event is queued that runs the next callback when the CPU becomes free.
   bool waking = false;
-  std::deque<nb::object> inbox;    // callbacks waiting for the CPU
-  std::vector<nb::object> parked;  // callbacks that became ready while it was not running
+  std::deque<nb::object> inbox;  // callbacks waiting for the CPU
+  // callbacks that became ready while the process was paused or dead
+  std::vector<nb::object> parked;
 
   Processor(nb::object clock, nb::str lane)
       : clock_object(clock), clock(nb::cast<Clock*>(clock)), lane(lane) {}
@@ -86,7 +89,8 @@ class Events {
   int64_t now = START_NS;
 
   // `process` is the context variable that holds the running `Processor`, or None for the harness.
-  // `loop` supplies the random order of lanes and handles errors.
+  // `loop` handles errors, and supplies the random order of simultaneous events of different
+  // processes and disks.
   Events(nb::object loop, nb::object process, nb::object clock)
       : loop_(loop), process_(process), clock_object_(clock), clock_(nb::cast<Clock*>(clock)) {}
 
@@ -113,17 +117,19 @@ class Events {
 
   // --- called by the simulator
 
-  // Calls `call(*args)` at a true time, outside any process.
+  // Calls `call(*args)` at the simulator time `time`, outside any process.
   void at(int64_t time, nb::handle lane, nb::object call, nb::args args) {
     push(std::max(time, now), lane, Kind::call, call, args);
   }
 
-  // Runs a callback at a true time, even if its process is busy, but not while it is paused.
+  // Runs a callback at the simulator time `time`, even if its process is busy, but not while it is
+  // paused.
   void run_at(int64_t time, nb::handle lane, nb::object callback) {
     push(std::max(time, now), lane, Kind::run, callback, nb::object());
   }
 
-  // Runs a callback of a process at a true time, or as soon afterwards as its CPU is free.
+  // Runs a callback of a process at the simulator time `time`, or as soon afterwards as its CPU is
+  // free.
   void deliver_at(int64_t time, nb::handle lane, nb::object process, nb::object callback) {
     push(std::max(time, now), lane, Kind::deliver, callback, process);
   }
@@ -148,7 +154,8 @@ class Events {
     for (nb::object& callback : parked) deliver(process, std::move(callback));
   }
 
-  // Recomputes the true times of a clock's pending timers after its drift has changed.
+  // Recomputes the simulator times at which a clock's pending timers fire, after its drift has
+  // changed.
   void reset_timers(const Clock& clock) {
     for (Event& event : heap_)
       if (event.kind == Kind::timer && &clock_of(event.process_or_args) == &clock)
@@ -198,7 +205,8 @@ class Events {
   // - `run`, `deliver`, `call`: scheduled by `run_at`, `deliver_at` and `at`.
   enum class Kind : uint8_t { timer, wake, run, deliver, call };
 
-  // An entry of the queue. Events are ordered by `at` (a true time), `tiebreak` and `sequence`.
+  // An entry of the queue. Events are ordered by `at` (the simulator time), `tiebreak` and
+  // `sequence`.
   struct Event {
     int64_t at;
     uint64_t tiebreak, sequence;
@@ -218,7 +226,8 @@ class Events {
   bool stopping_ = false, ended_ = false;
   std::vector<Event> heap_;
   std::deque<nb::object> ready_;
-  nb::dict lane_tiebreaks_;  // by lane: the seeded number that breaks ties
+  // By name of a process or disk: a seeded random number that orders simultaneous events.
+  nb::dict lane_tiebreaks_;
 
   // The heap's comparison, which puts the earliest event on top.
   static bool is_later(const Event& a, const Event& b) {
@@ -263,10 +272,11 @@ class Events {
     return callback;
   }
 
-  // The lane of the harness's own timers.
+  // The name under which the harness's own timers are ordered, in place of a process name.
   nb::str no_lane_{""};
 
-  // Returns the seeded number of a lane, which is fetched from the Python loop once.
+  // Returns the seeded random number that orders the events of `lane`, a process or disk, among
+  // simultaneous events. It is fetched from the Python loop once.
   uint64_t lane_tiebreak(nb::handle lane) {
     if (PyObject* known = PyDict_GetItemWithError(lane_tiebreaks_.ptr(), lane.ptr()))
       return PyLong_AsUnsignedLongLong(known);
@@ -278,7 +288,7 @@ class Events {
   void push(int64_t at, nb::handle lane, Kind kind, nb::object target, nb::object process_or_args,
             int64_t deadline = 0) {
     if (ended_) return;
-    // Hashing the time with the lane varies the order of lanes from one instant to the next.
+    // Hashing in the time varies, from one instant to the next, which process or disk goes first.
     uint64_t tiebreak =
         ((static_cast<uint64_t>(at) ^ lane_tiebreak(lane)) * GOLDEN_RATIO_MULTIPLIER &
          (~0ULL >> 2)) >>
@@ -295,7 +305,7 @@ class Events {
          nb::object());
   }
 
-  // Takes the next callback from the inbox if the CPU is free.
+  // Takes the next waiting callback of a process, if its simulated CPU is free.
   void wake(nb::handle process) {
     Processor& processor = processor_of(process);
     processor.waking = false;
@@ -368,7 +378,8 @@ class Events {
     if (++steps_ > MAX_STEPS_PER_INSTANT) loop_.attr("_stand_still")();
   }
 
-  // Runs a callback in its context. If its process is paused or dead, parks the callback instead.
+  // Runs a callback in its context. If its process is paused or dead, sets the callback aside until
+  // the process resumes.
   void execute(nb::object& object) {
     Callback& callback = callback_of(object);
     if (callback.cancelled) return;

@@ -14,7 +14,7 @@ namespace harness {
 
 namespace nb = nanobind;
 
-// The latency between two ends on the same host.
+// The latency between a sender and a receiver on the same host.
 constexpr int64_t LOOPBACK_NS = 20'000;
 // TCP's initial retransmission timeout
 constexpr int64_t RETRANSMIT_NS = 200'000'000;
@@ -31,7 +31,8 @@ class Link {
   // Counters. `lost` counts the lost transmissions of segments, and the others count bytes.
   int64_t passed = 0, held_total = 0, held_now = 0, delayed = 0, dropped = 0, lost = 0;
 
-  // `delays`: the simulation's `Delays`. `rng`: the link's own random stream.
+  // `delays`: the simulated network's latency and bandwidth settings. `rng`: the link's own random
+  // stream.
   Link(nb::str source, nb::str sink, nb::object delays, nb::object rng, TraceText& trace)
       : source(std::move(source)),
         sink(std::move(sink)),
@@ -90,7 +91,7 @@ class Link {
  private:
   TraceText& trace_;  // outlives the link
   std::string line_;  // a scratch buffer, reused to avoid allocations
-  // Whether the source is also the sink.
+  // Whether the sender is also the receiver.
   bool local_;
   nb::object getrandbits_;
   int64_t low_ns_, high_ns_, slow_per_1024_, base_bytes_per_s_;
