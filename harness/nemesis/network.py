@@ -59,12 +59,12 @@ def links_of(system: System[Any, Any], process: str, way: Way = "both") -> Links
 
 
 class LinkFault(Definition):
-    """A fault that changes a setting of a process's links until it is healed.
+    """A fault that changes a setting of a process's links, such as latency, until healed.
 
     Attributes:
         level: The name of the parameter that holds the setting's value; None if the setting is only
             on or off.
-        counter: The counter in `Network.stats` whose increase is the fault's effect.
+        counter: The counter in `Network.stats` whose increase shows that the fault had an effect.
         default_way: The direction to record in the history if the arguments have no `way`.
     """
 
@@ -150,6 +150,7 @@ class SlowLinks(LinkFault):
     sentence, detail = "{links} were delayed by {delay_ms:duration}", "only {only}"
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        """Return a note for the history if only client links can be delayed, else None."""
         reason = _why_only_clients(system)
         if reason is not None and node not in system.env.nodes:
             raise Skipped(f"no client has a link to {node}, and {reason}")
@@ -179,6 +180,7 @@ class Throttle(LinkFault):
     sentence = "{links} were throttled to {kb_per_s:g} kB/s"
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        """Return a note for the history if only client links can be throttled, else None."""
         reason = _why_only_clients(system)
         return None if reason is None else f"links of clients: {reason}"
 
@@ -269,6 +271,7 @@ class HalfOpen(LinkFault):
     sentence = "the connections of {node} became half-open"
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        """Return a note for the history if only client links can be blocked, else None."""
         return None if system.cuts_nodes else "links of clients"
 
     async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:

@@ -57,10 +57,10 @@ class PartitionShape(NamedTuple):
     """A kind of partition.
 
     Attributes:
-        doc: The description of the preset `partition-KIND`.
+        doc: The description of the fault `partition-KIND`, which always uses this shape.
         draw: Returns a random grudge among hosts. The first host is a primary.
-        group: Selects the requirements in `GROUP_REQUIRES`. Shapes in the group "log" partition
-            single processes; all other shapes partition whole hosts.
+        group: Which links the shape blocks; selects the requirements in `GROUP_REQUIRES`. Shapes in
+            the group "log" partition single processes; all other shapes partition whole hosts.
         min_hosts: The number of hosts that the shape needs.
         requires: Requirements in addition to those of the group.
     """
@@ -402,7 +402,7 @@ class ActivePartition:
 def _hosts_by_role(system: System[Any, Any], first: Shard) -> list[str]:
     """Return all hosts, starting with the primary of the shard `first`.
 
-    Nodes are listed by role, and other hosts by name.
+    Nodes are listed by role, such as `primary` or `replica 1`, and other hosts by name.
     """
     shards = system.target.topology().shards
     roles: list[str] = []
@@ -423,10 +423,10 @@ def _role_names(shard: Shard, *, of_several: bool) -> list[str]:
 
 
 def _applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[str]:
-    """Return the partition shapes that can block a link in this system.
+    """Return the kinds of partition that can block a link in this system.
 
-    If another fault of the same cycle changes the primary, only shapes that block a link between
-    servers qualify.
+    If a fault that is planned to overlap the partition changes the primary, only kinds that block a
+    link between servers qualify.
     """
     if not system.cuts_nodes:
         return ["client"]
@@ -482,10 +482,10 @@ def _resolve_grudge(
 def _is_effective_and_tolerated(
     system: System[Any, Any], kind: str, grudge: Grudge, topology: Topology, chance: DrawContext
 ) -> bool:
-    """Return whether, in this topology, a grudge blocks a link in use and is tolerated.
+    """Return whether a grudge blocks a link in use and the target tolerates it, in this topology.
 
-    If another fault of the same cycle changes the primary, the grudge must block replication from a
-    primary to one of its replicas.
+    If a fault that is planned to overlap the partition changes the primary, the grudge must block
+    replication from a primary to one of its replicas.
     """
     resolved = _resolve_grudge(system, kind, grudge, topology)
     blocked = grudges.blocked_links(resolved)

@@ -223,7 +223,7 @@ class Pause(Definition):
 
         async def heal() -> Effect:
             probe.stop(node)
-            # Measure the effect first, because resuming the process changes its state.
+            # Check that the process is paused first, because resuming it changes its state.
             effective = await system.env.state(node) == "paused"
             await system.env.resume(node)
             system.paused.discard(node)

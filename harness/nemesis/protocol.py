@@ -24,9 +24,10 @@ Arguments = dict[str, Any]
 
 
 class Layer(IntEnum):
-    """The order in which the faults of a cycle begin and are healed.
+    """The order in which overlapping faults begin and are healed: links, processes, roles.
 
-    A generated cycle has at most one fault in the layer PROCESSES.
+    A generated plan consists of cycles, in each of which a few faults begin, overlap and are
+    healed. A cycle has at most one fault in the layer PROCESSES.
     """
 
     LINKS = 0
@@ -39,19 +40,20 @@ class Traits:
     """How the planner combines a fault with others.
 
     Attributes:
-        layer: The fault's position in a cycle.
-        disturbs: What the fault acts on. It cannot cause a violation on a target that depends on
-            none of these.
+        layer: When the fault begins and is healed, relative to the faults that it overlaps.
+        disturbs: What the fault acts on, such as disks. It cannot cause a violation on a target
+            that depends on none of these.
         in_all: Whether `--nemesis all` includes the fault.
         often: Whether `--nemesis all` selects the fault twice as often as others.
         stops_everything: No process runs while the fault is active.
         moves_primary: The fault makes another node the primary.
         ends_processes: Processes lose the contents of their memory.
         moves_slots: Keys migrate to other shards while the fault is active.
-        widens: The fault keeps work in flight for longer, so a hunt often adds it to other faults.
+        widens: The fault keeps work in flight for longer, so the fuzzer, `harness hunt`, often adds
+            it to other faults.
         preloads: Real processes must preload a library, so `all` omits the fault on real servers.
         partitions: The fault partitions the network so far that a second such fault would usually
-            exceed the target's fault tolerance. A hunt does not combine two of these.
+            exceed the target's fault tolerance. The fuzzer does not combine two of these.
     """
 
     layer: Layer
@@ -126,7 +128,7 @@ class DrawContext:
 
     Attributes:
         strength_percent: Scales the maximum of each argument.
-        together: The faults of the same cycle.
+        together: The faults that are planned to be active at the same time.
     """
 
     rng: random.Random
@@ -139,7 +141,7 @@ class DrawContext:
 
     @property
     def primary_moves(self) -> bool:
-        """Whether a fault of the cycle makes another node the primary."""
+        """Whether one of the faults that are planned together makes another node the primary."""
         return any(fault.traits.moves_primary for fault in self.together)
 
 

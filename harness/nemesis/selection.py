@@ -12,7 +12,10 @@ from harness.spec import ALL
 
 
 def in_order(faults: Iterable[Fault]) -> list[Fault]:
-    """Sort faults by `Layer`. Faults of the same layer keep their order."""
+    """Sort faults in the order in which they begin: link, process, then role faults.
+
+    Faults of the same `Layer` keep their order.
+    """
     return sorted(faults, key=lambda f: f.traits.layer)
 
 

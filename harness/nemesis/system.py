@@ -16,14 +16,16 @@ T_co = TypeVar("T_co", bound=Database, covariant=True)
 
 @dataclass
 class System(Generic[E_co, T_co]):
-    """A database in an environment, of the types that a fault requires.
+    """What a fault acts on: the database, its environment, and the state of the active faults.
+
+    The type parameters are the kinds of environment and database that the fault requires.
 
     Attributes:
         beyond_tolerance: Also inject faults that exceed the database's fault tolerance.
         grudges: The active grudges, by the number that `hold` returned.
         down: The processes that faults have killed.
         paused: The processes that faults have paused or disconnected.
-        wiped: The log replicas that lost their data and have not been readmitted.
+        wiped: The transaction log's replicas that lost their data and have not been readmitted.
         borrowed: Settings and shards that a fault will restore. No other fault may change them.
         keys: The keys that clients have used so far.
         failing: The processes whose disks are failing.

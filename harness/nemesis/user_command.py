@@ -112,8 +112,8 @@ class ActiveUserFault:
         self._effect: Effect | None = None  # measured once, even if healing is retried
 
     async def begin(self) -> None:
-        # Register the heal command with the guard first, so that the fault is healed even if the
-        # harness dies after injecting it.
+        # First register the heal command with the guard, a separate process that cleans up after
+        # the harness, so that the fault is healed even if the harness dies after injecting it.
         if self._guard is not None:
             assignments = [f"{name}={value}" for name, value in self._variables.items()]
             heal = ["env", *assignments, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
@@ -131,7 +131,7 @@ class ActiveUserFault:
             await _run_shell_command(self._commands["heal"], "heal", self._variables)
         except EnvironmentFailed:
             # If `begin` failed, there may be nothing to heal. The heal command stays registered
-            # with the guard, which retries it at the end of the run.
+            # with the cleanup process (`_guard`), which retries it at the end of the run.
             healed = False
             if self._begun or (await self._probe()).effective:
                 raise

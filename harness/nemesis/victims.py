@@ -53,9 +53,9 @@ def choose_replica_role(chance: DrawContext, system: System[Any, Any]) -> str:
 def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
     """Return the role of a random node, which is a primary at least half of the time.
 
-    If another fault of the same cycle changes the primary, the victim is always the primary. The
-    exception is a target whose primary performs the planned failover itself: then the victim is
-    always a replica.
+    If a fault that is planned to overlap this one changes the primary, the victim is always the
+    primary. The exception is a target whose primary performs the planned failover itself: then the
+    victim is always a replica.
     """
     rng, target = chance.rng, system.target
     shard, suffix = choose_shard(rng, target.topology())
@@ -141,7 +141,10 @@ def shard_of(role: str, system: System[Any, Any]) -> Shard:
 
 
 def choose(victim: str, candidates: list[str]) -> str:
-    """Return the candidate with the victim's name or role number. Raises `Skipped` otherwise."""
+    """Return the candidate process that `victim` names, directly or as in `replica 2`.
+
+    Raises `Skipped` if `victim` is neither a candidate nor a numbered role.
+    """
     if victim in candidates:
         return victim
     if victim.startswith("primary") or not _ROLE.fullmatch(victim):

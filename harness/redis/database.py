@@ -1,4 +1,4 @@
-"""The base class of databases that speak Redis' protocol, and their probes."""
+"""The base class of databases that speak Redis' protocol, and the queries that inspect them."""
 
 from __future__ import annotations
 
@@ -65,6 +65,7 @@ class RedisDatabase(Database):
 
     @property
     def client_discovery(self) -> bool:
+        """Whether clients can discover the topology by querying the servers."""
         return isinstance(self, SupportsDiscovery)
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
@@ -77,9 +78,11 @@ class RedisDatabase(Database):
         return RedisConnection(address, self.options.credentials, self.options.timeout_s)
 
     def probes(self, run: ProbeContext) -> Probes:
+        """Return the object that inspects this database outside the workload during a run."""
         return RedisProbes(run, self)
 
     async def monotonic_clock(self, node: str) -> str:
+        """Return the source of a node's monotonic clock according to INFO, or "" if unknown."""
         if not isinstance(self, TakesCommands):
             return ""
         info = await self.ask(node, "INFO", "server", timeout_s=INFO_TIMEOUT_S)
@@ -98,7 +101,10 @@ class RedisDatabase(Database):
         return {}
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
-        """Return how often the deliberate bug was triggered, or None; see `Probes.bug_hits`."""
+        """Return how often the bug that was enabled on purpose was triggered; None if unknown.
+
+        See `Probes.bug_hits`.
+        """
         return None
 
     async def doubts(self) -> list[str]:
@@ -110,10 +116,10 @@ class RedisDatabase(Database):
         return ()
 
     async def audit(self) -> tuple[list[LogEntry], list[Digests]] | None:
-        """Return the entries and the digests of all transaction logs; None if there is no log.
+        """Return the entries of all transaction logs, and digests for comparing data with them.
 
-        Each log has digests of its nodes, replicas and snapshots. `Digests.error` is set if a log
-        could not be read.
+        Each log has digests of the data in its nodes, replicas and snapshots. `Digests.error` is
+        set if a log could not be read. Returns None if there is no log.
         """
         return None
 
@@ -123,11 +129,17 @@ class TakesCommands(Operations):
 
     @abstractmethod
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
-        """Return a node's reply on the control path; raise for an error reply or a timeout."""
+        """Send a command to a node on the harness's admin connection, and return the reply.
+
+        Raises for an error reply or a timeout.
+        """
 
 
 class RedisProbes(Probes):
-    """The probes of a `RedisDatabase`. They connect as a client on the first client host."""
+    """Queries that inspect a `RedisDatabase` outside the workload, such as comparing replicas.
+
+    They connect as a client on the first client host.
+    """
 
     def __init__(self, run: ProbeContext, database: RedisDatabase) -> None:
         super().__init__(run)
@@ -178,6 +190,7 @@ class RedisProbes(Probes):
             await self.run.undo.enter_async_context(self._clocks.watched())
 
     def watch_takeovers(self) -> None:
+        """Start reading from the old primary after each failover, to detect split brain."""
         env = self.run.env
         if isinstance(env, CanWatchFailpoints) and self._database.features.takeover_point:
             self._stale_primary_probe = StalePrimaryProbe(
@@ -201,6 +214,7 @@ class RedisProbes(Probes):
                 )
 
     async def check_routes(self, primaries: Sequence[str | None]) -> None:
+        """Record which shard each node reports for the run's keys, and any reassigned slots."""
         run, database = self.run, self._database
         self._departed_primaries = await self._find_departed_primaries(primaries)
         if isinstance(database, MovesSlots) and len(database.topology().shards) > 1:
@@ -262,24 +276,28 @@ class RedisProbes(Probes):
                 run.note(compared)
 
     async def record_takeovers(self) -> None:
+        """Stop reading from replaced primaries, and record whether any of them served a read."""
         if self._stale_primary_probe is not None and (
             stale_reads := await self._stale_primary_probe.stop()
         ):
             self.run.note(stale_reads)
 
     async def record_doubts(self) -> None:
+        """Record evictions, and each reason for an unknown verdict."""
         for evicted in await self._database.evicted():
             self.run.note(evicted)
         for reason in await self._database.doubts():
             self.run.note(Doubt(what=reason))
 
     async def audit(self) -> None:
+        """Record the transaction logs with their digests, and the measured server clocks."""
         if (audited := await self._database.audit()) is not None:
             self.run.note_log(*audited)
         if self._clocks is not None:
             self.run.note(self._clocks.seen())
 
     def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
+        """Return how often the bug that was enabled on purpose was triggered; None if unknown."""
         return self._database.bug_hits(logs)
 
     async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:

@@ -1,7 +1,7 @@
 """Record and check the commands that your own application sends (`--application`).
 
 These workloads send no operations themselves. They implement `running.phases.RecordingWorkload`,
-through which the core runs and checks an application, or a client library (`--driver`).
+through which the harness runs and checks an application, or a client library (`--driver`).
 """
 
 from __future__ import annotations
@@ -78,24 +78,31 @@ class Application(Workload):
         return PHASES if spec.application is None else recording_phases(apply)
 
     def recording(self, run: RunContext) -> AbstractAsyncContextManager[None]:
+        """Return a context that records the commands of all programs that connect."""
         return record_user_programs(run)
 
     def variables(self, run: RunContext) -> dict[str, str]:
+        """Return the environment variables by which programs find the database."""
         return variables(environment_of(run), run.target)
 
     def decoder(self) -> Callable[[bytes], Op]:
+        """Return a new decoder for the lines of a history."""
         return InterningDecoder().decode
 
     def confirm(self, record: RunRecord, recorded: Recorded) -> Replayed | None:
+        """Replay the counterexamples on a fault-free server, to rule out defects in the model."""
         return confirm(record, recorded, self.analyzer.of(recorded).found)
 
     def refuted(self, recorded: Recorded) -> Sequence[int]:
+        """Return the indexes of the operations at which a replay showed the model to be wrong."""
         return model_defects(recorded)
 
     def redact(self, history: Path) -> None:
+        """Remove long values from a history that has been checked."""
         remove_long_values(history, self._model)
 
     def notes(self) -> Sequence[str]:
+        """Return the limitations of this run's checks, to print with the verdict."""
         unjudged: Sequence[str] = self._model.unjudged
         return unjudged
 
@@ -105,6 +112,7 @@ class Application(Workload):
         )
 
     def claims(self) -> dict[str, Checker]:
+        """Return the checkers by name."""
         return {
             **self.claims_of_database(),
             "replica-values": ReplicaValuesChecker(self._model),
@@ -152,8 +160,9 @@ class DriverWorkload(Application):
         return recording_phases(run_driver_phase)
 
     def claims(self) -> dict[str, Checker]:
-        # The calls to a driver are recorded, so exact checks replace the heuristics `interrupted`
-        # and `sent-again`, which can only observe connections.
+        """Return the checkers of the database and of the client library, by name."""
+        # The calls to the client library are recorded, so exact checks replace the heuristic checks
+        # `interrupted` and `sent-again`, which can only observe connections.
         own: dict[str, Checker] = {"driver": AtMostOnceChecker(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}

@@ -1,9 +1,11 @@
 """The checks `kept-writes` and `linearizable` of an application's recorded commands.
 
-Both checks use one analysis: a replay of the commands, and a search wherever the replay cannot
-explain a reply. `kept-writes` reports lost acknowledged writes, and `linearizable` reports the
-wrong replies that no lost write explains. The two are separate because a baseline may accept data
-loss. If a lost write violated both checks, such a baseline would hide every other violation.
+Both checks use one analysis: a replay of the commands on a model of the server, and a search
+wherever the replay cannot explain a reply. `kept-writes` reports lost acknowledged writes, and
+`linearizable` reports the wrong replies that no lost write explains.
+
+The two are separate because a user may accept data loss as a known failure, in a baseline. If a
+lost write violated both checks, such a baseline would hide every other violation.
 """
 
 from __future__ import annotations
@@ -74,7 +76,8 @@ class Analysis(msgspec.Struct):
     Attributes:
         found: The violations.
         coverage: Which acknowledged writes were checked.
-        verified: The totals of the operations that the streaming check verified.
+        verified: The totals of the operations that a first, streaming pass over the recording
+            already found correct.
         operations: The number of checked operations.
         observed: Whether some reply depends on an earlier operation.
         expected: The reply that the model expected, for each wrong reply that is reported in
@@ -111,8 +114,10 @@ class Analyzer:
         return describe_command(pair, self._traced_writes)
 
     def _traced_writes(self, call: Sequence[Any]) -> list[Sequence[Any]]:
-        """Return the commands in a script call's trace that may write, including unknown
-        commands."""
+        """Return the commands that MONITOR showed for a script call and that may write.
+
+        Unknown commands are included.
+        """
         trace = self._model.trace_of(call) or ()
         accesses = (
             self._model.key_access_of([str(arg).encode() for arg in each[:2]]) for each in trace
@@ -132,8 +137,8 @@ class Analyzer:
         changes = terms_of_primaries(recorded)
         verified = next((each.verified for each in traffic if each.verified is not None), None)
         has_existing_data = not all(each.empty for each in traffic)
-        # Key listings may include keys that the history lacks: pre-existing keys, and keys that the
-        # streaming check verified and omitted.
+        # Replies to commands such as KEYS may include keys that the history lacks: pre-existing
+        # keys, and keys that a first, streaming pass over the recording verified and omitted.
         model.shared = has_existing_data or verified is not None
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         nemesis_ops = recorded.history.nemesis_pairs()
@@ -173,8 +178,8 @@ class Analyzer:
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
         if not search.found.count:
-            # Guesses can improve coverage only if they explain every reply, which is impossible
-            # after a violation.
+            # Guessing the server's nondeterministic choices lets more writes be checked, but only
+            # if the guesses explain every reply. That is impossible after a violation.
             prepare = partial(_prepare_databases, recorded, model, traffic)
             size = len(recorded.primary_pairs)
             analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
@@ -426,7 +431,8 @@ def _describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: 
 def _counterexample_keys(keys: Iterable[bytes]) -> list[str]:
     """Return the key names to store in a counterexample, sorted and limited in number.
 
-    The names must be stored because the history labels an operation only with its group of keys.
+    The names must be stored because the history labels an operation only with the group of related
+    keys that is checked together, not with its own keys.
     """
     return sorted(map(key_text, keys))[:MAX_KEYS_IN_COUNTEREXAMPLE]
 

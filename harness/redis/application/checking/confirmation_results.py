@@ -46,9 +46,10 @@ def _as_unmodelled_operation(op: AppOperation) -> AppOperation:
 
 
 class WithConfirmation:
-    """Wraps a checker, and adds the result of the confirmation replay to its verdict.
+    """Wraps a checker, and adds to its verdict whether a real server confirmed the violation.
 
-    A verdict without a violation becomes unknown if the replay revealed a defect in the model.
+    The confirmation replays the counterexample on a fault-free server. A verdict without a
+    violation becomes unknown if that replay revealed a defect in the model.
     """
 
     def __init__(self, checker: Checker) -> None:
@@ -76,8 +77,10 @@ class WithConfirmation:
 
 
 def _confirmation_outcome(recorded: Recorded) -> tuple[str, str]:
-    """Return the outcome of the last confirmation replay, and a clause that describes the
-    outcome."""
+    """Return the outcome of the last replay of a counterexample on a fault-free server.
+
+    The second result is a clause that describes the outcome.
+    """
     events = recorded.events.of(Replayed)
     last = events[-1].what if events else Replayed(skipped="the history contains no replay")
     outcomes = Counter(reply.outcome for reply in last.replies)

@@ -149,7 +149,8 @@ class InterruptionChecker:
 def _command_identity(write: Pair) -> Hashable:
     """Return a hashable (database, command) that is equal for a write and its retry.
 
-    The call numbers that the recorder adds to some commands are removed.
+    The serial numbers (`#n`) that the recorder inserts into some commands, such as FLUSHALL, are
+    removed.
     """
     group, (recorded, *_) = write.invoke.value
     database = group[0] if type(group) in (list, tuple) else 0
@@ -165,7 +166,8 @@ def _is_unanswered(write: Pair) -> bool:
 def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
     """Yield the writes, without duplicates of commands that were recorded several times.
 
-    A command that may use any key is recorded once for each group of keys.
+    The history is split into groups of related keys, and a command that may use any key is recorded
+    once for each group.
     """
     groups: dict[Hashable, Any] = {}
     for p in writes:

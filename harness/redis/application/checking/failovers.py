@@ -46,20 +46,24 @@ from harness.redis.application.checking.replay import Replay
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
 # The maximum number of times that a primary's term is replayed while searching for lost writes.
 MAX_REPLAYS_PER_TERM: Final = 40
-# The number of rollback points to try, going backwards from the start of a fault.
+# When searching for the last write that survived a failover: the number of positions to try, going
+# backwards from the start of a fault.
 CUTS_NEAR_FAULT: Final = 64
 FAULT_DELAY_NS: Final = 50_000_000  # The time allowed for a fault to take effect.
-# Each shard has budgets for finding rollback points, counted in executed operations. This budget
-# limits the rollback points that are tried from one starting position.
+# The search for the last write that survived a failover has budgets per shard, counted in executed
+# operations. This one applies to each position from which the search starts.
 MAX_EXECUTED_PER_START: Final = 50_000
-# The operations that a shard may execute to try rollback points without reordering.
+# The operations that a shard may execute to find the last write that survived a failover, without
+# reordering concurrent operations.
 MAX_EXECUTED: Final = 100_000
-# The operations that a shard may execute to try rollback points that need reordering.
+# The operations that a shard may execute to find the last write that survived a failover, when that
+# requires reordering concurrent operations.
 MAX_EXECUTED_WITH_REORDERING: Final = 30_000
-SCRIPT_COST: Final = 20  # a script is charged to the budgets as this many operations
-# The number of operations before a rollback point that a search may reorder.
+SCRIPT_COST: Final = 20  # a script counts as this many operations in the search budgets
+# The number of operations before a failover's first lost write that a search may reorder.
 SEARCH_WINDOW: Final = 128
-# The number of rollback points that are tried with reordering, from each starting position.
+# From each starting position: the number of candidates for the last surviving write around which
+# concurrent operations are reordered.
 SEARCHES_PER_START: Final = 24
 # The maximum number of concurrent writes that are tried as the first lost write.
 MAX_ALTERNATIVES: Final = 3
@@ -70,12 +74,12 @@ Groups = Mapping[bytes, tuple[set[bytes], list[AppOperation]]]
 
 
 class _CutSearchStart(NamedTuple):
-    """The starting position of a backward search for a rollback point.
+    """Where to start searching backwards for the last operation that survived a failover.
 
     Attributes:
         term: The index in the undo log of the first operation of the old primary's term.
-        cut: The first rollback point to try, as the number of logged operations that survive.
-        tries: The maximum number of rollback points to try.
+        cut: The first candidate to try, as the number of logged operations that survive.
+        tries: The maximum number of candidates to try.
     """
 
     term: int
@@ -164,6 +168,7 @@ class _UndoableReplay(Replay):
         return op.call not in self._sent_to_old_primaries or self._written_keys.isdisjoint(op.keys)
 
     def _finalize(self, spans: Sequence[UndoSpan]) -> None:
+        """Merge the undo records of operations that will not be reordered, for `roll_back`."""
         for span in spans:
             self._executed.add(span)
 
@@ -279,14 +284,17 @@ class _ShardReplay:
         self._sent_to_old_primaries: set[int] = set()
         # Lost writes that no read has revealed yet.
         self._unrevealed_losses: list[tuple[AppOperation, dict[bytes, KeyLoss]]] = []
-        # The replies that no rollback explains, as (the `whole` mode of `_try_rollback`, invocation
-        # index). They are not tried again.
+        # The replies that no loss of writes explains, as (the argument `whole` of `_try_rollback`,
+        # invocation index). They are not tried again.
         self._unexplainable: set[tuple[bool, int]] = set()
-        self._executed_count = 0  # The number of operations executed while trying rollback points.
-        # The number of operations executed while reordering operations around rollback points.
+        # The number of operations executed while searching for the last write that survived a
+        # failover.
+        self._executed_count = 0
+        # The number of operations executed while trying other orders of the old primary's last
+        # writes.
         self._reordering_cost = 0
         self._reordering_count = 0  # The number of successful reorderings.
-        # For each primary's term: its first index in the log, and its end time in ns.
+        # For each primary's term: its first index in the undo log, and its end time in ns.
         self._terms: list[tuple[int, int]] = []
 
     def add_term(self, term: Term) -> None:
@@ -366,8 +374,8 @@ class _ShardReplay:
         """
         log, before, reordered = self._log, len(self.discarded), self._reordering_count
         groups = _connected_key_groups(operations)
-        # Try only the first unexplained reply of each key group, because its rollback may explain
-        # the group's other replies.
+        # Of each group of keys that multi-key operations link, try only the first unexplained
+        # reply. The writes that are undone for it may explain the group's other replies.
         first_by_group: dict[int, AppOperation] = {}
         for op in unexplained:
             if op.keys and (whole, op.call) not in self._unexplainable:
@@ -381,8 +389,8 @@ class _ShardReplay:
             (start, until), still_unexplained = self._terms.pop(), []
             starts = self._cut_search_starts(start, until)
             discarded_count = len(self.discarded)
-            # Try each key group once. Operations of later terms may have merged several suspects
-            # into one group.
+            # Try each group of linked keys once. Multi-key operations of later terms may have
+            # merged the groups of several unexplained replies.
             is_explained: dict[int, bool] = {}
             for suspect in unexplained:
                 keys, members = groups[next(iter(suspect.keys))]
@@ -418,8 +426,10 @@ class _ShardReplay:
         return len(self.discarded) > before or self._reordering_count > reordered
 
     def _try_total_loss(self, operations: Sequence[AppOperation]) -> bool:
-        """Undo the whole log if the new primary's replies fit an empty server; return whether they
-        do."""
+        """Undo all operations so far if the new primary's replies fit an empty server.
+
+        Returns whether they do.
+        """
         undone = [self._log.undo() for _ in range(len(self._log.done))]
         if undone and self._replies_fit_current_state(operations, OPEN - 1):
             self.discarded += undone
@@ -464,9 +474,10 @@ class _ShardReplay:
         later: Sequence[AppOperation],
         until: int,
     ) -> bool:
-        """Undo logged operations until the replies of `later` on `keys` become valid.
+        """Undo the old primary's operations, newest first, until the replies of `later` fit.
 
-        Returns whether such a rollback point exists. If not, the log is unchanged.
+        `later` holds the operations of the later primaries on `keys`. Returns whether their replies
+        become valid at some point. If not, the undo log is unchanged.
         """
         if self._executed_count > MAX_EXECUTED:
             return False
@@ -490,7 +501,7 @@ class _ShardReplay:
     def _roll_back_with_reordering(
         self, starts: Iterable[_CutSearchStart], keys: set[bytes], later: Sequence[AppOperation]
     ) -> bool:
-        """Like `_roll_back_to_cut`, but also reorder the operations around each rollback point.
+        """Like `_roll_back_to_cut`, but also reorder the old primary's last surviving writes.
 
         The old primary's replies may allow several orders of concurrent writes. Only the new
         primary's replies show which order was the real one.
@@ -512,7 +523,7 @@ class _ShardReplay:
     def _iterate_cuts(
         self, start: _CutSearchStart, keys: set[bytes], undone: list[AppOperation]
     ) -> Iterator[None]:
-        """Step backwards through the log, yielding at each candidate rollback point.
+        """Undo operations, newest first, yielding wherever replication may have stopped.
 
         Each step undoes the log through the previous operation on `keys`. The undone operations are
         appended to `undone`, newest first.
@@ -571,11 +582,11 @@ class _ShardReplay:
     def _advance_cut(
         self, first_restorable: int, keys: set[bytes], later: Sequence[AppOperation], until: int
     ) -> bool:
-        """Restore discarded operations one by one until the replies of `later` become valid.
+        """Redo operations that were assumed lost, until the replies of `later` become valid.
 
-        The rollback for a previous key group may have gone further back than necessary, and undone
-        writes that this group needs. Only the entries of `discarded` from index `first_restorable`
-        on are restored. On failure, nothing changes and False is returned.
+        The rollback for a previous group of linked keys may have gone further back than necessary,
+        and undone writes that `keys` need. Only the entries of `discarded` from index
+        `first_restorable` on are restored. On failure, nothing changes and False is returned.
         """
         log, restored = self._log, list[AppOperation]()
         while len(self.discarded) > first_restorable:
@@ -590,10 +601,10 @@ class _ShardReplay:
         return False
 
     def _cut_search_starts(self, start: int, until: int) -> list[_CutSearchStart]:
-        """Return the positions from which to search backwards for a term's rollback point.
+        """Return where to start searching backwards for a primary's last replicated write.
 
         Replication most likely stopped when a fault began, so the faults come first, the latest
-        fault before the others. The last position is the end of the term.
+        fault before the others. The last position is the end of the primary's term.
 
         Args:
             start: The index in the undo log at which the term begins.
@@ -611,10 +622,10 @@ class _ShardReplay:
     def _replies_fit_current_state(
         self, operations: Sequence[AppOperation], until: int, *, searches: bool = False
     ) -> bool:
-        """Return whether the replies up to history index `until` are valid after the logged
-        operations.
+        """Return whether the replies up to history index `until` fit the current keyspace.
 
-        The keyspace is restored afterwards, and the work is charged to the budget.
+        The keyspace is restored afterwards, and the executed operations count towards the limit on
+        the search for lost writes.
         """
         replay = _UndoableReplay(
             self._model, self._log.keyspace, self._sent_to_old_primaries, searches=searches
@@ -700,9 +711,9 @@ class _ShardReplay:
     ) -> tuple[AppOperation | None, KeyLoss]:
         """Return the first operation that overwrites `key` or should have observed `write`.
 
-        The second result is the key's loss at that moment. Operations that completed before the
-        write began are skipped, because a stale primary may acknowledge the write long after the
-        new primary first used the key.
+        The second result describes how the key differs at that moment because `write` was lost.
+        Operations that completed before the write began are skipped, because a stale primary may
+        acknowledge the write long after the new primary first used the key.
         """
         for i in range(bisect_right(uses, write.call, key=_reply_index), len(uses)):
             op, now = uses[i].op, loss._replace(actual_until=uses[i].lifetime)

@@ -17,7 +17,7 @@ MAX_REPLY_CHARS: Final = 80
 MAX_NESTED_COMMANDS: Final = 3  # maximum commands displayed for a transaction or script
 # Matches a long value that the recorder shortened to its beginning, its size and its hash.
 _SHORTENED_VALUE: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
-# Commands into which the recorder inserts a call number (`#n`) as the first argument.
+# Commands into which the recorder inserts a serial number (`#n`) as the first argument.
 _NUMBERED_COMMANDS: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
 Words = Sequence[Any]
 WritesOf = Callable[[Words], Sequence[Words]]  # returns the writes that a script call executed

@@ -22,7 +22,7 @@ from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.write_coverage import TrackingReplay, WriteCoverage
 
 MAX_ATTEMPTS: Final = 16
-# The maximum number of operations that all attempts together may replay.
+# The maximum number of operations that all replays with different guesses may execute in total.
 MAX_REPLAYED_OPS: Final = 200_000
 # For each database: its operations, and the keys whose initial value is unknown.
 Databases = Sequence[tuple[list[AppOperation], set[bytes]]]
@@ -35,10 +35,13 @@ def improved_coverage(
     windows: Sequence[RiskWindow],
     operations: int,
 ) -> WriteCoverage:
-    """Replay with guesses, and return the coverage that leaves the fewest at-risk writes unchecked.
+    """Check more writes by replaying with guesses for the server's nondeterministic choices.
+
+    Returns the coverage that leaves the fewest writes unchecked among those that a fault could have
+    lost.
 
     Args:
-        coverage: The coverage without guesses.
+        coverage: Which writes were checked without guesses.
         model: The model of the server.
         prepare: Returns a fresh copy of each database's operations, because a replay modifies them.
         windows: The intervals in which a fault could have lost writes.
@@ -55,7 +58,8 @@ def improved_coverage(
                 names = {key for each in attempt.unchecked() if each.at_risk for key in each.keys}
                 suspects = {key for key in guesses.keys if key_text(key) in names}
             else:
-                # If the unexplained reply uses no guessed key, any of the guesses may be the cause.
+                # If the unexplained reply uses no key whose value was guessed, any of the guesses
+                # may be the cause.
                 suspects = guesses.keys & unexplained or set(guesses.keys)
             if not suspects:
                 break
@@ -81,4 +85,5 @@ def _replay_databases(
 
 
 def _count_unchecked_at_risk(coverage: WriteCoverage) -> int:
+    """Return the number of unchecked writes that a fault could have lost."""
     return sum(each.writes for each in coverage.unchecked() if each.at_risk)

@@ -31,8 +31,9 @@ from harness.redis.application.checking.model import Keyspace, PartialScript, Se
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.values import commands_in
 
-# The simulation may execute MAX_STEPS operations, plus STEPS_PER_OPERATION for each operation of
-# the history. When this budget is used up, the remaining losses count as hidden.
+# Simulating lost writes may execute MAX_STEPS operations, plus STEPS_PER_OPERATION for each
+# operation of the history. When this budget is used up, the remaining losses are assumed to be
+# undetectable.
 MAX_STEPS: Final = 20_000
 STEPS_PER_OPERATION: Final = 2
 # Commands that never make two different values equal. The set is only an optimization and may be
@@ -49,7 +50,7 @@ class _SimulatedLoss(msgspec.Struct, eq=False):
 
     Attributes:
         write: The write that is assumed to be lost.
-        window: The risk window of the fault that could have lost the write.
+        window: The interval in which a fault could have lost acknowledged writes such as this one.
         values: Snapshots of the keys whose values differ without the write.
         seen: Whether a script has received a different result because of the loss.
     """
@@ -89,19 +90,24 @@ def hidden_losses(
     commands_of: Commands,
     unknown: Iterable[bytes],
 ) -> dict[AppOperation, frozenset[bytes]]:
-    """Return the writes whose loss a partly interpreted script may have hidden, each with its keys.
+    """Return the writes whose loss could have gone unnoticed, each with its keys.
+
+    A Lua script that the model can only partly interpret may read stale data without contradicting
+    the model.
 
     Args:
         model: The model of the server.
         order: The operations on one database, in the order in which the replay executed them.
         partial: The operations with a script that was not interpreted to its end.
-        at_risk: The writes that a fault could have lost, with the risk windows that contain them.
+        at_risk: The writes that a fault could have lost, each with the intervals in which such
+            faults put writes at risk.
         commands_of: Returns the commands that an operation and its scripts executed.
         unknown: The keys that may have had a value before the first operation.
     """
     if not partial or not at_risk:
         return {}
-    # Only a loss that can reach the keys of a partly interpreted script can be hidden.
+    # A lost write can go unnoticed only if it can affect the keys of a script that the model could
+    # not interpret to its end.
     keys = _connected_keys(order, {key for op in partial for key in op.keys})
     order = [op for op in order if op.whole or not keys.isdisjoint(op.keys)]
     last = max((i for i, op in enumerate(order) if op in partial), default=-1)
@@ -109,7 +115,8 @@ def hidden_losses(
         return {}
     simulation = _LossSimulation(model, model.keyspace(unknown), order, commands_of)
     for position, op in enumerate(order):
-        # After the last such script, only the losses that a script has observed still matter.
+        # After the last partly interpreted script, only the simulated losses that a script has
+        # observed still matter.
         if position > last and not simulation.has_seen_losses:
             break
         windows = at_risk.get(op, ()) if position < last else ()
@@ -132,12 +139,14 @@ class _LossSimulation:
         self._model, self._keyspace, self._commands_of = model, keyspace, commands_of
         self._end_ms = max(op.value[3] or op.value[2] for op in order)
         self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
-        # Simulated losses whose fault has not taken effect yet, by risk window and node.
+        # Simulated lost writes whose fault has not taken effect yet, by the interval in which the
+        # fault put writes at risk, and by node.
         self._pending: dict[tuple[RiskWindow, str | None], list[_SimulatedLoss]] = {}
         # For each key, the simulated losses that currently affect it. The inner dict is an ordered
         # set.
         self._active: dict[bytes, dict[_SimulatedLoss, None]] = {}
-        self._seen: set[_SimulatedLoss] = set()  # The active losses that a script has observed.
+        # The simulated lost writes that a script has observed, and that are still being tracked.
+        self._seen: set[_SimulatedLoss] = set()
         self._hidden: dict[AppOperation, frozenset[bytes]] = {}
         self._last_flush = max((i for i, op in enumerate(order) if op.whole), default=-1)
         self._last_replaced = {
@@ -165,14 +174,13 @@ class _LossSimulation:
         keys: Collection[bytes],
         windows: Sequence[RiskWindow],
     ) -> None:
-        """Execute the next operation without data loss, and once for each loss that affects its
-        keys.
+        """Execute the next operation without data loss, and once per simulated loss on its keys.
 
         Args:
             position: The index of the operation in the execution order.
             op: The operation.
             keys: The keys that the operation uses; all keys for a flush.
-            windows: The risk windows in which the operation could itself be lost.
+            windows: The intervals in which a fault could have lost this operation too.
         """
         keyspace = self._keyspace
         # A loss takes effect when another node replies, or when the fault's effect becomes visible.
@@ -329,7 +337,8 @@ class _LossSimulation:
         return op.keys if access is None or name.startswith((b"EVAL", b"FCALL")) else access[1]
 
     def _finish_loss(self, loss: _SimulatedLoss, *, is_hidden: bool) -> None:
-        """Stop simulating a loss. If the loss is hidden, add its write to the result."""
+        """Stop simulating a lost write. With `is_hidden`, report that its loss could go
+        unnoticed."""
         self._seen.discard(loss)
         for key in loss.values:
             self._active.get(key, {}).pop(loss, None)
@@ -370,7 +379,7 @@ def has_untraced_script(model: ServerModel, op: AppOperation) -> bool:
 
 
 def completed_in_window(window: RiskWindow, op: AppOperation) -> bool:
-    """Return whether an operation completed in a fault's risk window, on an affected node."""
+    """Return whether an operation completed when and where a fault could have lost writes."""
     return window.start <= _completion_time(op) < window.end and window.node in (None, _node_of(op))
 
 
