@@ -86,9 +86,10 @@ class Features:
         damage: Log messages that indicate corrupt data, which only a disk fault explains.
         broken_invariant: The prefix of the line that a process logs before it exits because one of
             its own invariants is violated. The rest of the line describes the violation.
-        marks_points: Processes report their coverage marks; see `harness.points`.
-        takeover_point: The mark that a node reaches just before it serves as the new primary. Set
-            it only if two primaries never serve at the same time.
+        marks_points: Processes report which instrumented code paths they reach (coverage marks);
+            see `harness.points`.
+        takeover_point: The coverage mark that a node reaches just before it serves as the new
+            primary. Set it only if two primaries never serve at the same time.
         ping_request: Bytes to which any running node replies; used to verify that a pause worked.
 
         hands_over: In a manual failover, the old primary transfers leadership itself.
@@ -115,7 +116,7 @@ class Features:
         by_command: The class to use instead when --command is passed.
         by_sentinels: The target to use instead when Sentinels monitor the running servers.
 
-    The last group is read from the class, before an instance exists.
+    The fields from `bugs` on are read from the database's class, before an instance exists.
     """
 
     promises: frozenset[str] = frozenset()
@@ -306,7 +307,10 @@ class Database:
         return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=rival),))
 
     async def _poll_leaders(self) -> str:
-        """Update the known leaders. Return the cause of a failure as a message suffix, or ""."""
+        """Update the known leaders.
+
+        Return "", or why the query failed, as text to append to an error message.
+        """
         self._polled_at = self.env.now()
         leaders: Sequence[str] = ()
         try:
@@ -361,7 +365,7 @@ class Database:
         )
 
     def probes(self, run: ProbeContext) -> Probes:
-        """Return the probes for a run."""
+        """Return the `Probes` that inspect this database during a run, outside the workload."""
         return Probes(run)
 
     async def monotonic_clock(self, node: str) -> str:
@@ -385,7 +389,10 @@ def _describe_error(error: Exception) -> str:
 
 
 class ProbeContext(Protocol):
-    """The part of `harness.running.context.RunContext` that probes use."""
+    """The view of the running test that `Probes` use to read its clock and record events.
+
+    It is a subset of `harness.running.context.RunContext`.
+    """
 
     env: Environment
     keys: dict[str, None]
@@ -393,9 +400,14 @@ class ProbeContext(Protocol):
 
     def now(self) -> int: ...
     def since_begin(self, time: int) -> int: ...
-    def note(self, what: EventPayload) -> None: ...
+    def note(self, what: EventPayload) -> None:
+        """Record an event in the history."""
+        ...
+
     def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None: ...
-    def tell(self, text: str) -> None: ...
+    def tell(self, text: str) -> None:
+        """Show a progress message to the user."""
+        ...
 
 
 class Probes:
@@ -409,7 +421,7 @@ class Probes:
         self.run = run
 
     def unchecked(self) -> list[str]:
-        """Return the names of the probes that checks depend on, and that this class lacks."""
+        """Return the names of the methods that checks need, but this class does not override."""
         needed = ("compare_replicas", "await_writes", "check_routes", "watch_clocks")
         return [name for name in needed if getattr(type(self), name) is getattr(Probes, name)]
 
@@ -451,7 +463,10 @@ class Probes:
         """Record a `ReplicasCompared` event for each shard that has replicas."""
 
     async def record_takeovers(self) -> None:
-        """Stop the probing that `watch_takeovers` started, and record its result."""
+        """Stop testing whether replaced primaries still serve, and record the result.
+
+        `watch_takeovers` starts that test.
+        """
 
     async def record_doubts(self) -> None:
         """Record evictions, and each reason for an unknown verdict as a `Doubt` event."""
@@ -481,8 +496,8 @@ class Operations(Database, ABC):
 
     @classmethod
     def __subclasshook__(cls, other: type) -> bool:
-        # Only the groups that the harness defines are matched by their methods. A user's subclass
-        # of a group gets the ordinary `issubclass` test.
+        # Only the subclasses of `Operations` that the harness defines are matched by their methods.
+        # A user's own subclass gets the ordinary `issubclass` test.
         methods = cls.__abstractmethods__
         if methods and cls.__module__.startswith("harness."):
             return all(hasattr(other, method) for method in methods)
@@ -578,7 +593,7 @@ class HasBus(Operations):
 
     @abstractmethod
     def bus_links(self) -> set[tuple[str, str]]:
-        """Return the cluster bus links as directed pairs, whose ends are named by `link_on`."""
+        """Return the cluster bus links as directed pairs, with ends named by `link_end_names`."""
 
 
 class HasLog(Operations):

@@ -196,15 +196,15 @@ class Cycle(msgspec.Struct, frozen=True):
 
 
 class Mix(msgspec.Struct, frozen=True):
-    """Takes each operation from a uniformly chosen part, and removes exhausted parts.
+    """Takes each operation from a uniformly chosen generator, and removes exhausted ones.
 
-    A worker chooses one part per operation, and waits for that part if it returns `Later`. If it
-    returns `PENDING`, for example because it is restricted to other workers, the following parts
-    are tried without consuming another random number.
+    A worker chooses one generator in `parts` per operation, and waits for that generator if it
+    returns `Later`. If it returns `PENDING`, for example because it is restricted to other workers,
+    the following generators are tried without consuming another random number.
     """
 
     parts: tuple[Generator, ...]
-    chosen: Mapping[int, int] = {}  # worker -> index of the part that it has chosen
+    chosen: Mapping[int, int] = {}  # worker -> index in `parts` of the generator that it has chosen
 
     def next(self, ctx: Context, /) -> Step:
         parts, chosen = self.parts, dict(self.chosen)
@@ -222,7 +222,7 @@ class Mix(msgspec.Struct, frozen=True):
                 parts = parts[:i] + parts[i + 1 :]
                 if not parts:
                     return None
-                # Removing part i shifts the indexes that the workers have chosen.
+                # Removing generator i shifts the indexes that the workers have chosen.
                 chosen = {w: (p - (p > i)) % len(parts) for w, p in chosen.items()}
                 i %= len(parts)
                 continue
@@ -232,7 +232,8 @@ class Mix(msgspec.Struct, frozen=True):
                 del chosen[ctx.worker]
                 return result, Mix(parts, chosen)
             if isinstance(result, Later):
-                # The delay applies to this worker only, since other workers may choose other parts.
+                # The delay applies to this worker only, since other workers may choose other
+                # generators.
                 delay = result if len(parts) == 1 else Later(result.time)
                 break
             i = (i + 1) % len(parts)
@@ -424,7 +425,10 @@ class AnyOf(msgspec.Struct, frozen=True):
 
 
 def _update_all(parts: tuple[Generator, ...], ctx: Context, op: Op) -> tuple[Generator, ...]:
-    """Return the parts after an update; the same tuple if none of them changed."""
+    """Pass an operation to each generator's `update`, and return their successors.
+
+    The result is the same tuple if no generator changed.
+    """
     updated = parts
     for i, part in enumerate(parts):
         changed = part.update(ctx, op)

@@ -15,18 +15,19 @@ from harness.registry import load
 
 
 class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
-    """A combination of faults and settings that a hunt tries more often than random ones.
+    """A combination of faults and settings that the fuzzer prefers to random ones.
 
     Attributes:
         nemesis: Faults to inject, in the syntax of --nemesis.
         nodes: The number of nodes, if the faults require a particular number.
         options: Target options, in addition to `Hunting.options`.
         broken: Checks that the target fails by design under these faults.
-        workloads: The workloads that suit these faults best; a hunt starts with each of them.
-        paced: Values for `Spec` fields that apply in short runs; see `TimeScale`.
+        workloads: The workloads that suit these faults best; `harness hunt` starts with each of
+            them.
+        paced: Values for `Spec` fields that apply only in short simulated runs; see `TimeScale`.
         bounds: Values for `Spec` fields, such as `max_unavailable_s`, that state a guarantee for
             exactly these faults and settings. Nothing else is randomized in such a scenario.
-        storm: Whether to run with --storm.
+        storm: Whether faults start and heal independently instead of in cycles (--storm).
     """
 
     nemesis: str
@@ -42,8 +43,10 @@ class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
 class TimeScale(msgspec.Struct, frozen=True, kw_only=True):
     """Settings with which a simulated target completes a fault cycle in about a second.
 
+    A cycle is a fault-free period, then the start of one or more faults, then their healing.
+
     Attributes:
-        interval_s: The time between the steps of a cycle; long enough for a failover.
+        interval_s: The time between these steps of a cycle; long enough for a failover.
         options: Target options with which it recovers that quickly.
     """
 

@@ -32,7 +32,9 @@ from harness.workloads.base import Workload
 
 # The exceptions that checkers raise when a history was recorded by a different workload.
 WORKLOAD_MISMATCH_ERRORS = (ValueError, TypeError, LookupError, AttributeError)
-MAX_REPLAYS = 3  # per run; removing a model defect can reveal further counterexamples
+# How often a run's counterexamples may be replayed on a fault-free server. A replay can show that
+# one was only a defect of the model, and excluding it can reveal further counterexamples.
+MAX_REPLAYS = 3
 
 
 @dataclass(frozen=True)
@@ -98,10 +100,11 @@ def _check_and_report(
 
 
 def _confirm_by_replay(checked: CheckedRun, notify: Notify, replays: int) -> CheckedRun:
-    """Replay the counterexamples of an invalid application run, and check the run again.
+    """Confirm the violations in an application's recorded traffic, and check the run again.
 
-    The commands are sent to a fault-free server, and its replies are appended to the history. This
-    must happen before `redact_long_values`, because the replay needs the original values.
+    The commands of each counterexample are replayed on a fault-free server, and its replies are
+    appended to the history. This must happen before `redact_long_values`, because the replay needs
+    the original values.
 
     Args:
         replays: The maximum number of further replays.
@@ -179,6 +182,7 @@ def execute(
 
 
 def _write_hashes(folder: Run, env: CanReplay) -> None:
+    """Store the hashes of a simulated run, with which a replay is later compared."""
     trace, events = env.trace_digest()
     folder.write_hashes(Hashes(history=history_hash(folder.history), trace=trace, events=events))
 

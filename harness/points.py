@@ -15,14 +15,17 @@ _listeners: tuple[Callable[[str], None], ...] = ()
 
 
 def sometimes(what: str) -> None:
-    """Record that a coverage mark was reached. `what` is a constant description of the event."""
+    """Record that this line of code was reached, for the fuzzer's coverage and failpoints.
+
+    Such a call is a coverage mark. `what` is a constant description of the event.
+    """
     for listener in _listeners:
         listener(what)
 
 
 @contextmanager
 def subscribe_to_marks(listener: Callable[[str], None]) -> Iterator[None]:
-    """Call a listener with each coverage mark that this process reaches during the block."""
+    """Pass the description of each `sometimes` call during the block to a listener."""
     global _listeners
     before = _listeners
     _listeners = (*before, listener)
@@ -34,7 +37,7 @@ def subscribe_to_marks(listener: Callable[[str], None]) -> Iterator[None]:
 
 @contextmanager
 def collect_marks() -> Iterator[set[str]]:
-    """Yield a set that collects the coverage marks reached during the block."""
+    """Yield a set that collects the descriptions of all `sometimes` calls during the block."""
     reached: set[str] = set()
     with subscribe_to_marks(reached.add):
         yield reached

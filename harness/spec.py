@@ -111,8 +111,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         concurrency: The number of workers.
         rate: Total invocations per second; 0 for no limit.
         time_limit_s: The length of the phase with faults.
-        interval_s: The mean wait between the steps of a fault cycle. None means 1.5, or less in
-            short runs so that a whole cycle fits.
+        interval_s: The mean wait between the steps (starting or healing faults) of a fault cycle.
+            None means 1.5, or less in short runs so that a whole cycle fits.
         rest_s: The mean fault-free time before each cycle; None for the interval.
         storm: Start and heal faults independently instead of in cycles.
         timeout_s: The timeout of an operation; None for a random timeout per client.
@@ -349,7 +349,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def fault_interval_s(self) -> float:
-        """Mean wait between the steps of a fault cycle."""
+        """The mean wait between the nemesis's steps, which start or heal faults."""
         return self.interval_s or min(1.5, self.time_limit_s / 10)
 
     @property
@@ -380,7 +380,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             str(self.seed),
         ]
         if self.workload == APPLICATION and self.application is None:
-            # This history was recorded from a background database.
+            # This history was recorded from a database that `harness up` ran in the background.
             args = ["harness", "up", "--target", self.target]
         defaults = Spec()
         # Omit the fields that were generated from the seed, since the seed reproduces them.

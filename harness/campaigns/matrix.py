@@ -1,7 +1,8 @@
 """`harness matrix`: one run for each combination of targets, workloads, faults and seeds.
 
-Each cell is a `harness run` in a new process. A cell is complete when it has a verdict. `--resume`
-repeats the cells that were interrupted or could not start, and leaves their old folders in place.
+Each combination, called a cell, is a `harness run` in a new process. A cell is complete when it has
+a verdict. `--resume` repeats the cells that were interrupted or could not start, and leaves their
+old folders in place.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     options: tuple[str, ...] = ()
 
     def cells(self) -> Iterator[Cell]:
+        """Yield every combination of target, workload, faults and seed."""
         combinations = itertools.product(
             self.targets, self.workloads, self.nemeses, range(self.seed, self.seed + self.seeds)
         )
@@ -60,7 +62,7 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class Cell(NamedTuple):
-    """One run of a matrix."""
+    """One run of a matrix: a combination of target, workload, faults and seed."""
 
     target: str
     workload: str
@@ -96,7 +98,7 @@ class Cell(NamedTuple):
 
 
 class CellResult(NamedTuple):
-    """How the run of a cell ended.
+    """How one run of a matrix ended.
 
     Attributes:
         path: The run's folder, relative to the matrix's; None if the run has no verdict.
@@ -112,7 +114,7 @@ class MatrixState(msgspec.Struct, kw_only=True):
     """The content of `matrix.json`.
 
     Attributes:
-        runs: The `CellResult.path` of each cell, in the order of `cells`.
+        runs: The folder of each run (`CellResult.path`), in the order of `cells`.
     """
 
     format: int = FORMAT
@@ -125,10 +127,11 @@ class MatrixState(msgspec.Struct, kw_only=True):
 
     @property
     def cells(self) -> list[Cell]:
+        """Return every combination of target, workload, faults and seed to run."""
         return [cell for matrix in self.matrices for cell in matrix.cells()]
 
     def completed(self, folder: Path) -> dict[int, Run]:
-        """Return the runs whose verdict is still on disk, by the index of their cell."""
+        """Return the runs whose verdict is still on disk, by their index in `cells`."""
         runs = {i: Run(folder / path) for i, path in enumerate(self.runs) if path is not None}
         return {index: run for index, run in runs.items() if run.results.exists()}
 
@@ -172,17 +175,17 @@ def read_state(folder: Path) -> MatrixState:
 def run_matrix(
     state: MatrixState, folder: Path, executor: Executor, on_start: Callable[[int], None]
 ) -> Iterator[tuple[int, CellResult]]:
-    """Run the cells that have no verdict yet, and yield the index and the result of each.
+    """Execute the matrix's runs that have no verdict yet, and yield each index and result.
 
-    A result is stored before it is yielded. `on_start` receives the index of a cell when its run
-    starts.
+    A result is stored before it is yielded. `on_start` receives the index of a run in `state.cells`
+    when that run starts.
     """
     cells, completed = state.cells, state.completed(folder)
     STATE.write(folder, state)
     errors: list[Entry] = []
-    # Discard the earlier errors, because their cells are about to be repeated.
+    # Discard the earlier errors, because the runs that had them are about to be repeated.
     (folder / FAILED_RUNS_FILE).unlink(missing_ok=True)
-    # Read the capacity only once. If the remote scheduler is lost later, each remaining cell then
+    # Read the capacity only once. If the remote scheduler is lost later, each remaining run then
     # fails with an error, and the matrix's overview is still written.
     capacity = executor.capacity()
     executor = replace(executor, capacity=lambda: capacity)
@@ -202,8 +205,8 @@ def run_matrix(
 
 
 def _run_cell(cell: Cell, folder: Path) -> CellResult:
-    """Run `harness run` for a cell in a subprocess, and return how the run ended."""
-    # The matrix writes the summary of a GitHub job itself.
+    """Execute one run of the matrix as a `harness run` process, and return how it ended."""
+    # Keep the child from writing a GitHub Actions job summary: the matrix writes one for all runs.
     code, stdout, stderr = run_process(cell.argv(folder), {**os.environ, "GITHUB_STEP_SUMMARY": ""})
     try:
         report = Path(json.loads(stdout)["report"])
@@ -217,7 +220,7 @@ def _run_cell(cell: Cell, folder: Path) -> CellResult:
 
 
 def _receive_remote_result(future: Future[tuple[CellResult, bytes]], folder: Path) -> CellResult:
-    """Return the result of a remote cell, and extract its files into the matrix's folder."""
+    """Return the result of a run on a remote worker, and extract its files into `folder`."""
     try:
         result, files = future.result()
     except Exception as e:  # for example, the run has killed every worker that tried it

@@ -25,7 +25,7 @@ PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):
-    """The properties of a violation by which a hunt groups equivalent failures.
+    """The properties of a violation by which the fuzzer groups equivalent failures.
 
     See `ViolationRecord` for the fields. Hunts of release 0.3 recorded no `id`, so their groups are
     identified by `kind`.
@@ -54,7 +54,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         violations: The check and the kind of each violation, the most severe first. Checks that the
             target fails by design are omitted.
         signatures: The same violations, with their ids and causes.
-        reached: The coverage marks that the run reached; see `harness.points`.
+        reached: The instrumented code paths (coverage marks) that the run reached; see
+            `harness.points`.
         cpu_s: The CPU time of the run and its checks.
         folder: The run's folder, on the worker.
         error: The error that ended the run without a verdict.
@@ -76,7 +77,10 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def signature(self) -> Signature:
-        """The signature of the most severe violation. The run must have a violation."""
+        """The `Signature` that groups this run with equivalent failures.
+
+        It is that of the most severe violation, so the run must have a violation.
+        """
         claim, kind = self.violations[0]
         return self.signatures[0] if self.signatures else Signature(claim=claim, kind=kind)
 

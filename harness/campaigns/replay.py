@@ -49,8 +49,8 @@ class Replay:
     """The result of comparing a simulated run with its replay.
 
     Attributes:
-        first: The hashes of the original run.
-        second: The hashes of the replay.
+        first: The hashes of the original run's history and event trace.
+        second: The same hashes for the replay.
     """
 
     first: Hashes

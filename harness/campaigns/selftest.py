@@ -140,7 +140,8 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
             result.accused = not result.found
             pipeline.report(pipeline.load_checked_run(run))
         else:
-            shutil.rmtree(folder / search.bug, ignore_errors=True)  # including the `latest` links
+            # This also removes the `latest` symlinks, which point to the newest run.
+            shutil.rmtree(folder / search.bug, ignore_errors=True)
         result.cpu_s = round(time.process_time() - started, 1)
     return result
 

@@ -128,7 +128,7 @@ class HuntListener(Protocol):
     """Receives the progress of a hunt, for display."""
 
     def on_progress(self, state: HuntState, shrinking: int) -> None:
-        """Report progress after each job. `shrinking` is the number of groups being minimized."""
+        """Report progress after each job. `shrinking` counts the failures being minimized."""
 
     def on_group(self, group: Group, report: Path) -> None:
         """Report a new group of failures. Called again when the group has been minimized."""
@@ -217,7 +217,7 @@ class Hunt:
             files = future.result()
         except CancelledError:  # leave `shrunk` unset, so that --resume tries again
             return
-        except Exception as e:  # the group keeps its first run
+        except Exception as e:  # the failure is still reported, with its original run
             self._state.error = (
                 f"could not minimize the failing run for {group.what}: {describe_exception(e)}"
             )
@@ -274,7 +274,7 @@ def run_job(spec: Spec) -> tuple[Outcome, bytes]:
 
 
 def shrink_job(files: bytes, signature: Signature, progress: Path) -> bytes | None:
-    """Minimize an archived run. Return the result's archive, or None if the failure was lost.
+    """Minimize an archived run. Return the result's archive, or None if it does not fail again.
 
     Args:
         files: The archive of the failing run.

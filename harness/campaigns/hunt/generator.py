@@ -51,14 +51,15 @@ FIELDS_REQUIRING_FULL_RUNS = ("plan", "application", "require_ok", "require_faul
 # others need the state that earlier cycles leave.
 CYCLE_COUNTS = (1.25, 1.25, 3.25)
 OPENING_CYCLES = 2.1
-STORM_CYCLES = 4.0  # a storm lasts as long as this many cycles of one fault
+STORM_CYCLES = 4.0  # a run with --storm lasts as long as this many cycles of one fault
 NEMESIS_ALL_INTERVALS = 10  # the length of a short run with `--nemesis all`, in fault intervals
 
 # The chance that two operations hit a key within a few milliseconds grows with the square of the
 # rate. Some runs therefore have a high rate, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
-# The relative frequency of each choice; the default is 1. `register` detects the shortest windows
-# of inconsistency, and the other two workloads cover two hundred commands.
+# The relative frequency with which the fuzzer makes each choice; the default is 1. `register`
+# detects the shortest windows of inconsistency, and the other two workloads cover two hundred
+# commands.
 CHOICE_WEIGHTS: Mapping[str, int] = {
     "workload=register": 3,
     "workload=commands": 2,
@@ -80,7 +81,8 @@ SIMULATED_FAULT_WAITS: Mapping[str, Sequence[Any]] = {
     "rest_s": (0.0, 0.1),
 }
 REAL_FAULT_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
-MAX_FAULTS, MAX_STORM_FAULTS = 2, 4  # per run, plus one widening fault
+# Per run. One more fault may be added to lengthen the windows in which the others do harm.
+MAX_FAULTS, MAX_STORM_FAULTS = 2, 4
 
 # The probabilities of the generator's choices for one run.
 GUIDED_PERCENT = 50  # the run is based on an earlier run from the corpus
@@ -97,13 +99,15 @@ MAX_ATTEMPTS = 300  # attempts to generate a spec that the planner accepts
 BOUND_PRESERVING_FIELDS = frozenset({"target", "environment", "bug"})
 # The results folder for `assemble` calls that only validate a spec and write nothing.
 DRY_RUN_FOLDER = Path("/nonexistent")
-Fields = dict[str, Any]  # values for the fields of a `Spec`, plus `cycles`
+# values for the fields of a `Spec`, plus `cycles`, the number of fault cycles
+Fields = dict[str, Any]
 
 
 class SpecGenerator:
     """Generates the specs of a hunt, with consecutive seeds.
 
-    The sequence depends only on the first seed, the fixed fields and the coverage of earlier runs.
+    The sequence depends only on the first seed, the fields that the user fixed, and the coverage of
+    earlier runs.
     """
 
     def __init__(self, target: str, seed: int, fixed: Mapping[str, Any] = {}) -> None:
@@ -121,7 +125,8 @@ class SpecGenerator:
         self._rng = stream(seed, "draws")
         self._seed = seed  # seed of the next spec
         self._workloads = self._find_workloads()
-        # Preloading keys needs a protocol binding; a plain `Client` has only abstract operations.
+        # Preloading keys needs a plug-in that maps the workload to the database's commands; a plain
+        # `Client` has only abstract operations.
         self._can_preload_keys = bool(protocols_of(target, ["register"]).get("register"))
         self._faults = {fault.name: fault for fault in catalogue.all_faults()}
         self._time_scale = _time_scale_for(self._hunting, self._fixed)
@@ -138,7 +143,7 @@ class SpecGenerator:
         self._corpus = Corpus(self._workloads) if is_guided else None
 
     def record(self, number: int, spec: Spec, reached: Sequence[str]) -> None:
-        """Record the coverage marks that a run has reached. Runs are numbered from 0."""
+        """Record the instrumented code paths that a run has reached. Runs are numbered from 0."""
         if self._corpus is not None:
             self._corpus.record(number, spec, reached)
 
@@ -147,9 +152,10 @@ class SpecGenerator:
         return self._corpus is None or bool(self._opening) or self._corpus.catch_up(self._number)
 
     def next(self) -> Spec:
-        """Return the next spec. Raises `UsageError` if none fits the fixed fields."""
+        """Return the next spec. Raises `UsageError` if none fits the options that the user set."""
         error = UsageError("could not generate a valid test configuration from these options")
-        corpus = None if self._opening else self._corpus  # opening runs do not wait for coverage
+        # The predetermined first runs do not wait for the coverage of earlier runs.
+        corpus = None if self._opening else self._corpus
         for _ in range(MAX_ATTEMPTS):
             try:
                 spec = self._build_spec(self._next_fields(corpus))
@@ -187,7 +193,8 @@ class SpecGenerator:
         """Call `_find_faults`, and drop the hunt's own options if the target rejects them."""
         with contextlib.suppress(UsageError):
             return self._find_faults()
-        self._time_scale = None  # the time scale's options may conflict with the user's
+        # Give up short runs: the target options that they need may conflict with the user's.
+        self._time_scale = None
         with contextlib.suppress(UsageError):
             return self._find_faults()
         # Servers that are already running accept no options.
@@ -221,7 +228,7 @@ class SpecGenerator:
         return found
 
     def _usable_scenarios(self) -> list[HuntScenario]:
-        """Return the scenarios that fit the fixed fields and the length of the runs."""
+        """Return the target's predefined fault scenarios that fit the options and run length."""
         may_bound = self._time_scale is not None and self._fixed.keys() <= BOUND_PRESERVING_FIELDS
         scenarios = [
             scenario for scenario in self._hunting.trials if may_bound or not scenario.bounds
@@ -233,7 +240,9 @@ class SpecGenerator:
         )
 
     def _opening_runs(self) -> list[Fields]:
-        """Return the spec fields of a hunt's first runs, which pair scenarios with workloads.
+        """Return the spec fields of a hunt's first runs, which are not random.
+
+        They pair the target's predefined fault scenarios with workloads.
 
         Scenarios with expected failures are left out.
         """
@@ -270,14 +279,16 @@ class SpecGenerator:
         merged["options"] = {name: text for each in options for name, text in each.items()}
         cycles, nemesis = merged.pop("cycles", 1), merged["nemesis"]
         if fixed.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in fixed:
-            merged.pop("beyond_tolerance", None)  # it applies only to a scenario's own faults
+            # Exceeding the fault tolerance is allowed only for a scenario's own faults, not for the
+            # user's.
+            merged.pop("beyond_tolerance", None)
         if merged.get("storm") and "rest_s" not in fixed:
             merged.pop("rest_s", None)
         if self._time_scale is None:
             merged = _default_timing(nemesis) | merged
         else:
             faults = [self._faults.get(name) for name in nemesis.split(",")]
-            # In a storm the faults overlap, so their number does not affect the run's length.
+            # With --storm the faults overlap, so their number does not affect the run's length.
             if merged.get("storm"):
                 faults, cycles = faults[:1], STORM_CYCLES
             interval_s = merged.setdefault("interval_s", self._time_scale.interval_s)
@@ -351,8 +362,8 @@ class SpecGenerator:
     def _add_fault(self, chosen: list[str], fields: Fields, *, widens: bool = False) -> list[str]:
         """Return `chosen` plus a compatible fault, if there is one.
 
-        The settings that the new fault needs are added to `fields`. With `widens`, the new fault is
-        a widening fault, which lengthens the windows in which other faults do harm.
+        The settings that the new fault needs are added to `fields`. With `widens`, the new fault
+        must be one that lengthens the windows in which other faults do harm.
         """
         others = [self._faults[name] for name in chosen if name in self._faults]
         fitting = [
@@ -423,7 +434,10 @@ def can_simulate(spec: Spec) -> bool:
 
 
 def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | None:
-    """Return the target's time scale for short runs, or None if the user's options rule it out."""
+    """Return the target's settings for short simulated runs, or None if they do not apply.
+
+    The user's options may rule them out.
+    """
     pace = hunting.pace
     if (
         pace is None
@@ -435,7 +449,7 @@ def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | N
 
 
 def _default_timing(nemesis: str) -> dict[str, float]:
-    """Return the time limit and the fault interval of a run on the default time scale."""
+    """Return the time limit and the fault interval of a run of normal length."""
     if nemesis in (ALL, NONE):
         return {"time_limit_s": DEFAULT_TIME_LIMIT_S}
     steps = nemesis.count(",") + 2  # each fault begins in its own step; a last step heals them all

@@ -1,4 +1,4 @@
-"""Groups the failures of a hunt by the check, id and cause of their most severe violation.
+"""Groups a hunt's failures by the check, type and cause of their worst violation.
 
 Each group has a folder. `found` is the group's first run and `shrunk` is its minimized version;
 both are ordinary runs with reports. A regression test repeats both, and `again.txt` has the command
@@ -26,16 +26,17 @@ from harness.violations import type_of
 from harness.violations.table import slug
 
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
-PROGRESS = "minimizing.txt"  # the latest progress line, while the group is being minimized
+PROGRESS = "minimizing.txt"  # holds the latest progress message while a failure is minimized
 CRASHED = "crashed"  # the folder for runs with a crash but no violation
 
 
 class Group(msgspec.Struct, kw_only=True):
-    """A group of failing runs with the same `Signature`.
+    """A group of failing runs with the same failed check, type of violation and cause.
 
     Attributes:
         folder: The group's folder, relative to the folder of the hunt.
-        headline: The headline of the minimized run if there is one, otherwise of the first run.
+        headline: The one-line verdict of the minimized run if there is one, otherwise of the first
+            run.
         command: The command line that repeats the run that `headline` describes.
         number: The number of the first run, from 0.
         spent_s: The part of the time budget that was used when the first run finished.
@@ -91,7 +92,8 @@ class FailureGroups:
             files: The archive of the run; empty if it was stored before the hunt was resumed.
         """
         signature = outcome.signature
-        # Two groups from release 0.3 may map to the same id. Each keeps the runs of its own kind.
+        # Release 0.3 grouped failures by the text `kind`, and two kinds may map to the same
+        # violation id. Each such group keeps the runs of its own kind.
         matching = [
             each
             for each in self._groups
@@ -132,7 +134,7 @@ class FailureGroups:
         self._unpack_and_report(files, Run(self._folder / CRASHED / str(seed)))
 
     def signature(self, group: Group) -> Signature:
-        """Return the signature of a group's first run."""
+        """Return the failed check, type of violation and cause of a group's first run."""
         return next(signature for signature, each in self._groups.items() if each is group)
 
     def first_run(self, group: Group) -> Path:
@@ -156,7 +158,7 @@ class FailureGroups:
         """Return an unused folder name for a new group.
 
         A resumed hunt must derive the same names as before, so the groups of release 0.3 are still
-        named by their kind.
+        named by `kind`, the older name of their violation type.
         """
         name = slug(
             " ".join(
@@ -182,7 +184,7 @@ class FailureGroups:
         return checked
 
     def _update_from_run(self, group: Group, which: str, checked: CheckedRun) -> None:
-        """Take the group's headline and command from a run, and write the regression test."""
+        """Set a group's one-line verdict and command from a run, and write its regression test."""
         record = checked.record
         group.headline = outcome_of(checked).headline
         group.command = record.command

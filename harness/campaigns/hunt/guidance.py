@@ -1,4 +1,6 @@
-"""Guides a hunt by the coverage marks that its runs have reached (see `harness.points`).
+"""Guides the fuzzer by the code that its runs have reached.
+
+Coverage is measured with marks, which are instrumented lines of code (see `harness.points`).
 
 Faults and settings that reached rare marks are tried again with a workload that has not reached
 those marks yet. This is the corpus of a coverage-guided fuzzer, with pairs of workload and mark in
@@ -58,7 +60,7 @@ class Corpus:
         self._pending: dict[int, _CorpusEntry] = {}  # finished runs that are not added yet
         self._next = 0  # the number of the run to add next
         self._runs_per_mark: Counter[str] = Counter()
-        # The pairs of workload and coverage mark that some run has reached.
+        # The pairs of workload and instrumented code path that some run has reached.
         self._covered: set[tuple[str, str]] = set()
         self._entries: list[_CorpusEntry] = []
 
@@ -105,7 +107,7 @@ class Corpus:
     def _workload_weights(self, entry: _CorpusEntry) -> list[float]:
         """Return, for each workload, the coverage that it may gain from this entry's settings.
 
-        Rare marks weigh more, and an entry weighs less each time it is mutated.
+        Rarely reached code weighs more, and an entry weighs less each time it is mutated.
         """
         return [
             sum(

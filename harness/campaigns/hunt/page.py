@@ -23,7 +23,7 @@ PAGE: Final = "index.html"
 
 
 class RegressionTest(NamedTuple):
-    """The pytest file of a group.
+    """The pytest file that reproduces one group of equivalent failures.
 
     Attributes:
         links: The URL of the test, and of its fault plan if it has one, by file name.
@@ -40,7 +40,8 @@ class Failure(NamedTuple):
     """A group of failures, with its files.
 
     Attributes:
-        reports: The URL of each report that exists, by `FOUND` or `SHRUNK`.
+        reports: The URL of each report that exists, for the original run (`FOUND`) and the
+            minimized run (`SHRUNK`).
         commands: The URL of the file with the command of every run in the group.
         test: None if the file was removed.
     """

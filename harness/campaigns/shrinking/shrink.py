@@ -1,8 +1,9 @@
 """Minimizes a failing simulated run by delta debugging.
 
-The search removes faults, client operations, idle time, nodes and settings. Each trial is a
-separate run that replays the recorded operations at their recorded times, so removing one operation
-changes no other. A trial fails if it reproduces the most severe violation of the original run.
+The search removes faults, client operations, idle time, nodes and settings. A candidate is a
+reduced version of the run. It is tested by a trial, a separate run that replays the recorded
+operations at their recorded times, so removing one operation changes no other. A trial fails if it
+reproduces the most severe violation of the original run.
 
 The invariant is that the current candidate always fails: a step accepts a smaller candidate only
 after a trial has confirmed it. `steps.minimize` applies the steps in a fixed order, and does not
@@ -56,7 +57,7 @@ class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         claim: The check that had to keep failing; `id` and `kind` identify its violation.
-        trials: The number of candidates that were run.
+        trials: The number of reduced versions that were run.
         results: The verdict on the minimized run.
     """
 
@@ -85,8 +86,9 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
     original = Candidate(_spec_without_faults(record), tuple(record.plan), None)
     trials = CandidateRunner(violation_to_keep, say, by_design=not unexpected)
     try:
-        # Prefer a candidate that lists its operations, because only then can steps remove them.
-        # If no such candidate fails, the workload generates the operations, as in the original.
+        # Prefer a candidate that replays an explicit list of operations, because only then can
+        # single operations be removed. If no such candidate fails, the workload generates the
+        # operations, as in the original.
         candidate = initial_operations(trials, original, ranking)
         if candidate is None and trials.fails(original):
             candidate = original
@@ -99,7 +101,7 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
         candidate = minimize(trials, candidate, shards)
     finally:
         trials.close()
-    # Trials delete their folders, so run the final candidate again to store its results.
+    # The search keeps no files of its runs, so run the final candidate again to store its results.
     plan = into.path / PLAN
     spec = msgspec.structs.replace(candidate.spec, plan=str(plan))
     results = pipeline.run(spec, into, plan=candidate.plan, say=say)
@@ -120,7 +122,7 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult
 
 
 def _spec_without_faults(record: RunRecord) -> Spec:
-    """Return a run's spec without its faults, which a candidate lists separately.
+    """Return a run's spec without its faults, which the minimizer lists separately.
 
     The nemesis `all` stays, so that the seed generates the same simulator configuration.
     """
