@@ -73,7 +73,7 @@ def element_of(value: Any) -> Any:
 
 
 def is_transaction(value: Any) -> bool:
-    """Return whether an operation's value is a list of [action, key, value] steps."""
+    """Return whether a value is a list of [action, key, value] micro-operations."""
     return (
         isinstance(value, list)
         and bool(value)

@@ -14,8 +14,8 @@ from typing import Any, Final
 
 POLL_INTERVAL_S: Final = 0.02
 REPEAT_INTERRUPT_S: Final = 0.5  # wait before raising again if `BudgetExceeded` was swallowed
-# A native search stops by itself at the limit. The timer interrupts a check only at this multiple
-# of the limit, which gives the search time to do so.
+# The C++ linearizability search stops by itself at the limit. The timer interrupts a check only at
+# this multiple of the limit, which gives the search time to do so.
 GRACE_FACTOR: Final = 1.1
 
 

@@ -53,7 +53,7 @@ class Coverage:
             skipped is acceptable if another kind had an effect.
         min_ok: The required total of successful operations.
         min_faults: The required number of effective faults, by kind.
-        tested: The run's scope, used to name faults by their actual effect.
+        tested: A summary of what the run tested, used to name faults by their actual effect.
         untested: Descriptions of anything else that the user requested and the run did not test.
     """
 

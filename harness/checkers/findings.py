@@ -85,8 +85,8 @@ class Finding(msgspec.Struct, kw_only=True):
         value: The affected value.
         first: The operation that the violation starts with, by the index of its invocation.
         wrong: The operation whose reply is wrong.
-        heading: The start of the headline, if the type defines a heading.
-        summary: The rest of the headline.
+        heading: The start of the run's one-line verdict, if the type defines a heading.
+        summary: The rest of that line.
     """
 
     id: str = ""
@@ -153,16 +153,17 @@ class Findings:
         more: Iterable[Row] = (),
         **fields: Any,
     ) -> None:
-        """Add a violation. The templates of its type in table.toml receive the keyword arguments.
+        """Add a violation. The keyword arguments fill the message templates of its type.
 
         Args:
-            type: The entry of table.toml.
+            type: The type of violation, as defined in table.toml of `harness.violations`.
             involved: The operations of the counterexample, each with a description.
-            key: The key that the sentence starts with.
+            key: The key that the violation's message starts with.
             keys: The affected keys, if they are neither `key` nor those of the operations.
             nodes: Affected nodes in addition to those of the operations.
             lost: The acknowledged writes that were lost.
-            more: Extra table rows, for events within an operation.
+            more: Extra rows for the table of operations in the report, for events within an
+                operation.
 
         See `Finding` for the other arguments.
         """

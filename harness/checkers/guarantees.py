@@ -30,7 +30,9 @@ def apply_guarantees(
     recorded: Recorded,
     workload_checkers: Mapping[str, Checker],
 ) -> dict[str, Verdict]:
-    """Return the verdicts, with failures that no guarantee covers turned into measurements.
+    """Return the verdicts, with failures that the target's guarantees allow only reported.
+
+    Such a failure becomes a measurement, which does not make the run invalid.
 
     Args:
         claims: The verdicts by check id.
@@ -69,12 +71,12 @@ def apply_guarantees(
 
 
 def applicable_record(record: RunRecord, recorded: Recorded) -> RunRecord:
-    """Return a run's record without the explanations that do not apply to its history.
+    """Return a run's metadata without the caveats that do not apply to its history.
 
-    The record is written before the run, from the planned faults. The guarantee for a kind of fault
-    is dropped if that fault was always skipped. The note on missing persistence (`volatile`) is
-    dropped if only the user's fault commands could have stopped a server, and no server is known to
-    have stopped.
+    The metadata (`record`) is written before the run, from the planned faults. The guarantee for a
+    kind of fault is dropped if that fault was always skipped. The note on missing persistence
+    (`volatile`) is dropped if only the user's fault commands could have stopped a server, and no
+    server is known to have stopped.
     """
     if record.asked is None:
         return record

@@ -38,7 +38,7 @@ MAX_BYPASS_REASONS = 3
 
 
 class KeyedWorkload(Protocol):
-    """The part of a workload's interface that is needed to determine a run's scope.
+    """The part of a workload's interface that is needed to determine what a run tested.
 
     Attributes:
         reads: The kinds of operation that are read-only.
@@ -82,7 +82,11 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
 
 
 def omitted_operations(recorded: Recorded) -> dict[str, int]:
-    """Return, by kind, how many successful operations were left out of a sampled history."""
+    """Return, by kind, how many successful operations the history omits.
+
+    For a large recording of an application, the history keeps only a sample of the operations that
+    were already verified.
+    """
     found = (event.what.verified for event in recorded.events.of(TrafficSeen))
     return next((verified.omitted for verified in found if verified is not None), {})
 
@@ -251,7 +255,7 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
     }
 
     def at_risk(window: RiskWindow) -> int:
-        """Count the writes in a window whose loss a later read of their keys would have shown."""
+        """Count the writes at risk in a failover whose loss a later read would have shown."""
         return sum(
             any(last_read.get(k, -1) > window.visible_at for k in workload.keys_of(w.pair.invoke))
             for w in ledger.acknowledged_by(window.node, window.start, window.end)

@@ -38,7 +38,7 @@ class Edge(msgspec.Struct, frozen=True, kw_only=True):
         kind: ww, wr, rw, process or realtime.
         operations: The invocation indices of both operations.
         key: The key on which the dependency was observed.
-        value: A value of `key` that shows the dependency; see `isolation.facts`.
+        value: A value of `key` that shows the dependency; see `isolation.dependency_facts`.
         later: A later value of `key` that shows it.
         because: The edges from which this edge was inferred.
     """
@@ -79,11 +79,12 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The type of violation that a witness shows. `Finding` documents the shared fields.
+    """The type of violation that a counterexample shows. `Finding` documents the shared fields.
 
     Attributes:
-        was_read: Whether the operation `first` read the missing value, rather than writing it.
-        may_be_lost: Whether no later operation returned the missing value.
+        was_read: For a stale or lost value, whether the earlier operation `first` read it, rather
+            than writing it.
+        may_be_lost: Whether no later operation returned the stale or lost value.
     """
 
     id: str
@@ -128,7 +129,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
     diagnosis: Diagnosis | None = None
 
     def as_json(self) -> dict[str, Any]:
-        """Return the witness in the format of results.json. It must have `shown` operations."""
+        """Return the counterexample in the format of results.json. `shown` must not be empty."""
         return {
             "key": self.key,
             "sentence": self.sentence,
@@ -143,9 +144,10 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def as_evidence(witness: Witness) -> dict[str, Any]:
-    """Return the evidence for a witness that has only the indices of its operations.
+    """Return the verdict's evidence for a counterexample with only operation indices.
 
-    Witnesses with `shown` operations are stored in the list `witnesses` instead.
+    Counterexamples that also describe their operations (`shown`) are stored in the list `witnesses`
+    instead.
     """
     steps = [edge.as_json() for edge in witness.edges]
     found = ({"cycle": steps} if steps else {}) | {"contradicted_by": list(witness.operations)}
@@ -153,7 +155,7 @@ def as_evidence(witness: Witness) -> dict[str, Any]:
 
 
 def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
-    """Parse the witnesses in a verdict's evidence. User-defined checks may omit fields."""
+    """Parse the counterexamples in a verdict's evidence. User-defined checks may omit fields."""
     found = [
         Witness(
             operations=[each["index"] for each in stored.get("operations", ())],
@@ -183,7 +185,7 @@ def _parse_diagnosis(stored: Mapping[str, Any]) -> Diagnosis | None:
 
 
 def has_unwritten_value(evidence: Mapping[str, Any]) -> bool:
-    """Return whether the first witness is a read of a value that was never written."""
+    """Return whether the first counterexample is a read of a value that was never written."""
     first = _parse_diagnosis(next(iter(evidence.get("witnesses", ())), evidence))
     return first is not None and first.id in ("value-never-written", "thin-air")
 
@@ -211,5 +213,5 @@ def strongest_satisfied_models(evidence: Mapping[str, Any]) -> Sequence[str]:
 
 
 def witness_size(evidence: Mapping[str, Any]) -> int | None:
-    """Return the number of operations in the smallest witness, or None if there is none."""
+    """Return the number of operations in the smallest counterexample, or None."""
     return min((len(witness.operations) for witness in witnesses(evidence)), default=0) or None

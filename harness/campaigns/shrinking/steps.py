@@ -1,6 +1,7 @@
 """The steps of a minimization. Each removes one kind of element while the violation remains.
 
-The steps that make all later trials cheaper come first: they remove most operations and idle time.
+A candidate is a reduced version of the failing run, and a trial executes one candidate. The steps
+that make all later trials cheaper come first: they remove most operations and idle time.
 
 Most steps use `ddmin`. For example, if a run with the faults [a, b, c, d] fails only because of c,
 `ddmin` tries no faults (passes), then [c, d] (fails, so a and b are dropped), then [d] (passes),
@@ -35,10 +36,12 @@ from harness.topology import Shard
 
 T = TypeVar("T")
 
-TIME_AFTER_LAST_EVENT_S = 0.5  # from the last event of the plan to the end of the run
-OPERATION_GROWTH_FACTOR = 4  # the factor by which the number of operations grows between trials
+TIME_AFTER_LAST_EVENT_S = 0.5  # from the last planned fault or operation to the end of the run
+# each attempt to reproduce the failure keeps this many times more operations
+OPERATION_GROWTH_FACTOR = 4
 OPERATIONS_PER_SECOND = 100  # a second of virtual time costs as much CPU as this many operations
-CANDIDATE_GAPS_S = (0.01, 0.05, 0.2)  # the gaps between two events to try, shortest first
+# Shorter idle times to try between two planned faults or operations, the shortest first.
+CANDIDATE_GAPS_S = (0.01, 0.05, 0.2)
 MIN_SAVING_S, MIN_SAVING_RATIO = 0.1, 0.25  # a shorter gap is tried only if it saves this much
 MERGED_CLIENT_COUNTS = (4, 8)  # when merging clients, try these numbers of clients
 MAX_CLIENT_NUMBERINGS = 12  # assignments of client numbers to try
@@ -54,14 +57,14 @@ OPTIONAL_FIELDS = (
 
 
 def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
-    """Apply every minimization step to a failing candidate, and return the smallest result.
+    """Apply every minimization step to a failing run, and return the smallest result.
 
     Args:
         shards: The shards of the original run.
     """
     if candidate.operations is None:
         return _minimize_generated(trials, candidate)
-    # Coarse steps, which make the later trials cheaper.
+    # Coarse reductions, which make all later attempts cheaper to run.
     candidate = _merge_clients(trials, candidate)
     candidate = _with_needed_faults(trials, candidate)
     candidate = _with_one_shard(trials, candidate, shards)
@@ -69,7 +72,7 @@ def minimize(trials: CandidateRunner, candidate: Candidate, shards: Sequence[Sha
     candidate = _with_fewer_operations(trials, candidate)
     candidate = _renumber_clients(trials, candidate)
     candidate = _shorten_idle_gaps(trials, candidate)
-    # Fine steps, which try single operations, pairs of clients and single settings.
+    # Fine reductions, which try single operations, pairs of clients and single settings.
     candidate = _with_needed_operations(trials, candidate)
     candidate = _with_fewer_clients(trials, candidate)
     candidate = _with_defaults(trials, candidate)
@@ -124,7 +127,7 @@ def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[
 def initial_operations(
     trials: CandidateRunner, candidate: Candidate, ranking: OperationRanking
 ) -> Candidate | None:
-    """Return a failing candidate that has only a few of the most relevant operations.
+    """Return a failing version of the run with only a few of the most relevant operations.
 
     Candidates are tried in the order of their estimated CPU cost. Returns None if the run passes
     even with all ranked operations.
@@ -227,7 +230,7 @@ def _with_needed_operations(trials: CandidateRunner, candidate: Candidate) -> Ca
 
 
 def _trim_time_limit(candidate: Candidate) -> Candidate:
-    """Return a candidate that ends soon after the last event of its plan."""
+    """Return the run with a time limit that ends soon after its last fault or operation."""
     limit = min(
         candidate.spec.time_limit_s,
         math.ceil(10 * (_last_event_time(candidate) + TIME_AFTER_LAST_EVENT_S)) / 10,
@@ -287,7 +290,7 @@ def _cap_gaps_between(candidate: Candidate, begin: float, end: float, gap: float
 
 
 def _event_times(candidate: Candidate) -> list[float]:
-    """Return the times of all events in the plan."""
+    """Return the times of the planned operations, and of the starts and ends of the faults."""
     faults = [time for fault in candidate.faults for time in (fault.at_s, fault.until_s)]
     return faults + [each.at_s for each in candidate.operations or ()]
 
@@ -310,7 +313,7 @@ def _with_fewer_clients(trials: CandidateRunner, candidate: Candidate) -> Candid
 
 
 def _merge_clients(trials: CandidateRunner, candidate: Candidate) -> Candidate:
-    """Move all operations to a few clients if possible, since every client slows a trial down."""
+    """Move all operations to a few clients if possible, since each client slows a run down."""
     for count in MERGED_CLIENT_COUNTS:
         if _min_clients(candidate.spec) <= count < candidate.spec.concurrency:
             attempt = _with_client_numbers(
@@ -481,7 +484,8 @@ def _reset_fields(spec: Spec, names: Sequence[str]) -> Spec:
     """Return a spec in which the named fields have their default values."""
     defaults = Spec()
     changes = {name: getattr(defaults, name) for name in names if not name.startswith("--")}
-    # Without a stored `world`, the nemesis `all` would generate a new simulator configuration.
+    # Without a stored simulator configuration (`world`), the nemesis `all` would generate a new
+    # one.
     if "world" in changes:
         changes["nemesis"] = NONE
     return replace(spec, **changes)

@@ -1,4 +1,4 @@
-"""Runs the candidates of a minimization, to see whether they still have the violation."""
+"""Runs reduced versions (candidates) of a failing run, to see whether they still fail."""
 
 from __future__ import annotations
 
@@ -23,8 +23,9 @@ from harness.results import Run
 from harness.running.progress import Notify
 from harness.spec import Spec
 
-CPU_BUDGET_S = 50.0  # for all trials of one minimization
-# The number of operations in the first trial; more if the violation names no key.
+CPU_BUDGET_S = 50.0  # for all runs of one minimization
+# How many operations the first attempt to reproduce a violation keeps; more if the violation names
+# no key.
 MIN_OPERATIONS, MIN_OPERATIONS_WITHOUT_KEY = 4, 64
 
 
@@ -67,7 +68,7 @@ def unexpected_violations(judged: CheckedRun) -> list[Violation]:
 
 
 class CandidateRunner:
-    """Runs the candidates of a minimization, each at most once, and looks for a violation.
+    """Looks for a violation in reduced versions of a failing run, each run at most once.
 
     Args:
         wanted: A candidate fails if it has a violation with the same check, id and cause.
@@ -92,7 +93,7 @@ class CandidateRunner:
         return self.rank(candidate) is not None
 
     def rank(self, candidate: Candidate) -> OperationRanking | None:
-        """Run a candidate, and rank its operations if it fails.
+        """Run a candidate. If it fails, rank its operations by relevance to the violation.
 
         Returns None if the candidate passes, or once the CPU budget is spent.
         """

@@ -75,9 +75,9 @@ def is_sequential(observed: AnalyzedHistory) -> bool:
 def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Graph:
     """Return the graph of the causal order.
 
-    Appends are connected to their readers through auxiliary nodes (see `isolation.graph`), which
-    avoids an edge from every append to every reader. Each distinct list that was read has one
-    auxiliary node, which follows the node of its prefix.
+    Appends are connected to their readers through auxiliary graph nodes, which stand for no
+    operation (see `isolation.graph`), which avoids an edge from every append to every reader. Each
+    distinct list that was read has one auxiliary node, which follows the node of its prefix.
     """
     graph = Graph(len(observed.transactions))
     graph.add_process_edges(observed)
@@ -85,7 +85,7 @@ def build_causal_graph(observed: AnalyzedHistory, operations: Operations) -> Gra
         for read in reads:
             if read.writer != INITIAL:
                 graph.add(read.writer, reader, WR)
-    # By key: the last list that was read, and its auxiliary node.
+    # By key: the last list that was read, and the graph node that follows all its appends.
     last: dict[Hashable, tuple[list[int], int]] = {}
     for reader, seen in sorted(operations.lists.items()):
         appends = list(seen.appends)

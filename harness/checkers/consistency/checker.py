@@ -149,7 +149,10 @@ class RepeatedValueSessions(Sessions):
     """
 
     def __init__(self, pairs: Iterable[Pair], *, keyed: bool, initial: Any, why: str) -> None:
-        """Analyze the history with guessed writers, and with only its unambiguous operations.
+        """Analyze two rewrites of the history in which every read has a unique writer.
+
+        One guesses which write each read of a repeated value saw, and the other keeps only the
+        unambiguous operations.
 
         Args:
             why: Names a repeated value; used as the reason for an unknown verdict.

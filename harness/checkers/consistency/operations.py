@@ -1,6 +1,7 @@
 """Converts operations on registers and lists to transactions, for the isolation checker.
 
-Each operation becomes one step. A successful compare-and-set becomes a read and a write.
+Each operation becomes a transaction with one micro-operation. A successful compare-and-set becomes
+a read and a write.
 """
 
 from __future__ import annotations

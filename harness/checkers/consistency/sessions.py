@@ -114,16 +114,17 @@ class Operations:
     def add_implied_edge(self, before: int, after: int) -> None:
         """Add an edge that a guarantee implies to the write order.
 
-        `before` is a write, or an auxiliary node that follows several writes.
+        `before` is a write, or a graph node that stands for several writes and follows them all.
         """
         if before != INITIAL:
             self.implied = True
             self.graph.add(before, after, IMPLIED)
 
     def add_write_to_past(self, past: list[int], writer: int) -> None:
-        """Extend `past` by a write.
+        """Add a write to `past`, the writes that later writes must follow.
 
-        `past` is a chain of auxiliary nodes, each of which follows all the writes added up to it.
+        `past` is a list of extra graph nodes, each of which follows all the writes added up to it.
+        One edge from such a node thus replaces an edge from each write.
         """
         if writer != INITIAL:
             node = self.graph.add_auxiliary_node()
@@ -134,7 +135,9 @@ class Operations:
 
     def cycle(self) -> Sequence[Edge] | None:
         """Return a cycle in the order of writes, or None."""
-        for writer in self.writes:  # so that a write before the initial state closes a cycle
+        # With an edge from the initial state to every write, a write that is ordered before the
+        # initial state forms a cycle.
+        for writer in self.writes:
             self.graph.add(INITIAL, writer, WW)
         return self.graph.cycle(WW | IMPLIED)
 

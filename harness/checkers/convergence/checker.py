@@ -29,7 +29,7 @@ from harness.models.initial import PerKey, initial_of
 from harness.violations import TYPES
 from harness.violations.wording import answered_by, at_node, node_of, process_of, render, subject
 
-MAX_SHOWN_ADDS: Final = 20  # a counter's counterexample only counts its adds beyond this
+MAX_SHOWN_ADDS: Final = 20  # with more adds, a counter's counterexample shows only their number
 OUTCOME_SUFFIXES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
 
 

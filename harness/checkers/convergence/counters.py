@@ -24,9 +24,10 @@ from harness.checkers.convergence.key_history import (
 )
 from harness.history.sentences import format_count
 
-MAX_BITSET_BITS: Final = 1 << 27  # the size limit of the bitset of all sums: 16 MiB
-MAX_SHIFTED_BITS: Final = 1 << 33  # limits the work to build the bitset of all sums
-# If the bitset of all sums is too large, this limits the sums listed for each half of the amounts.
+MAX_BITSET_BITS: Final = 1 << 27  # size limit of the bitset of all subset sums: 16 MiB
+MAX_SHIFTED_BITS: Final = 1 << 33  # limits the work to build the bitset of all subset sums
+# If the bitset of all subset sums is too large, a meet-in-the-middle search lists at most this many
+# sums for each half of the counter's adds.
 MAX_ENUMERATED_SUMS: Final = 1 << 17
 
 
@@ -43,7 +44,8 @@ class SubsetSums:
         self.least = sum(amount for amount in nonzero if amount < 0)
         self.most = sum(amount for amount in nonzero if amount > 0)
         self._unit = gcd(*nonzero) or 1
-        # Counted from `least`, omitting a negative amount is the same as adding its magnitude.
+        # Sums are offsets from the smallest sum, `least`, which includes every negative amount.
+        # Omitting a negative amount is then the same as adding its magnitude.
         self._parts = _bundle_equal_amounts(
             Counter(abs(amount) // self._unit for amount in nonzero)
         )
@@ -197,7 +199,10 @@ def _check_final_reads(
 def _divergent_final_reads(
     final: list[Call], adds: list[Call], sums: SubsetSums
 ) -> Iterator[Violation]:
-    """Yield a violation for successive final reads whose difference no late add explains."""
+    """Yield a violation for successive final reads of a counter that contradict each other.
+
+    A difference is legal only if adds that took effect late can account for it.
+    """
     for first, wrong in pairwise(final):
         change = amount(wrong) - amount(first)
         changes = [change] if first.end < wrong.start else [change, -change]

@@ -76,7 +76,7 @@ class Violation(NamedTuple):
         first: The operation that the result contradicts.
         elements: The affected elements of a set.
         context: Further operations of the counterexample.
-        fields: Further fields for the type's templates.
+        fields: Further fields for the message templates of the violation type.
     """
 
     id: str

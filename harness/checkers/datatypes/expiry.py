@@ -27,12 +27,13 @@ RELATIVE_TTL_NOTE: Final = (
     "replica keeps the key longer, even after its promotion"
 )
 DEFAULT_CLOCK_ERROR_MS: Final = 10  # clock error assumed for a history without a run record
-INDEX_SCALE: Final = 1 << 22  # multiplies history indices, to leave gaps for expiries
+# Multiplies history indices, so that synthetic `expire` operations fit between the recorded ones.
+INDEX_SCALE: Final = 1 << 22
 EXPIRE: Final = "expire"
 CLOCK_FAULT_FIELDS: Final = (
     "ppm",
     "clock_ms",
-)  # only the details of a clock fault have these fields
+)  # identify a clock fault: no other fault records these fields
 UNBOUNDED_ERROR_NS: Final = 1 << 60
 END_OF_TIME: Final = 1 << 62
 
@@ -80,7 +81,7 @@ class ClockErrors:
 
 
 class WithoutClockTolerance:
-    """Runs a checker as if clock faults did not widen the clock error bounds.
+    """Runs a checker on TTLs without allowing for the clock error that clock faults add.
 
     The result is a measurement, not a verdict. It shows the effect of clock faults on clients that
     rely on expiry times.
@@ -219,12 +220,15 @@ def check_expiring(
 
 
 class _ExpiryIndexer:
-    """Assigns expiries unique indices between the scaled indices of the recorded operations."""
+    """Gives synthetic `expire` operations unique indices in the history.
+
+    The indices of the recorded operations are multiplied by `INDEX_SCALE` to make room.
+    """
 
     def __init__(self, recorded: Recorded) -> None:
         self._times = [op.time for op in recorded.history]
         self._indices = [op.index for op in recorded.history]
-        self._offset = 0  # distance of the last expiry from its neighbour in the history
+        self._offset = 0  # distance of the last `expire` index from the adjacent recorded operation
 
     @staticmethod
     def scaled(p: Pair, rename: Callable[[Op], Op]) -> Pair:

@@ -50,7 +50,10 @@ class _Element:
 
     @property
     def entered_by(self) -> int:
-        """The history index by which the element was certainly in the queue; OPEN if unknown."""
+        """The history index by which the element was certainly in the queue; OPEN if unknown.
+
+        OPEN is an index that is later than every event.
+        """
         known = self.push is not None and self.push.type == "ok" and self.push.done is not None
         entered = self.push.done.index if known else OPEN  # type: ignore[union-attr]
         seen = (p.done.index for p in (*self.pops, *self.reads) if p.done is not None)
@@ -60,7 +63,7 @@ class _Element:
     def stayed_until(self) -> int:
         """The history index until which the element certainly stayed in the queue.
 
-        It is OPEN if no operation returned the element.
+        It is OPEN, which is later than every event, if no operation returned the element.
         """
         if self.pops:
             return self.pops[0].invoke.index

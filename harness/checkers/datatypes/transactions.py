@@ -13,7 +13,8 @@ class StrongestLevel:
     """Measures the strongest isolation level that held on the primary.
 
     This does not decide the verdict: the check `linearizable` already requires the equivalent of
-    the strongest level. Values are [group, steps]; see `harness.checkers.isolation`.
+    the strongest level. Each operation's value is [group, micro-operations], where a group is an
+    independent set of keys; see `harness.checkers.isolation`.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:

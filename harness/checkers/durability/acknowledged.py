@@ -33,7 +33,8 @@ class ReportsDependencies(TraceableWorkload, Protocol):
         reads: The read-only kinds of operation.
         blind: The kinds of operation whose replies depend on writes without identifying them, such
             as a sum.
-        protected: The checks that ignore replies which depend on unconfirmed writes.
+        protected: The checks that ignore replies which depend on writes that the write concern does
+            not protect yet.
     """
 
     reads: frozenset[str]
@@ -52,8 +53,8 @@ class AppendOnlyWorkload(Protocol):
     """A workload with append-only lists.
 
     Attributes:
-        append_action: The action name of an append's effect. The workload's `shown` method returns
-            these effects in execution order.
+        append_action: The action in the (action, key, value) tuple that identifies an append. For a
+            reply, the workload's `shown` method returns these tuples in execution order.
     """
 
     append_action: str
@@ -124,9 +125,10 @@ class AcknowledgedOnly:
         )
 
     def _replacements(self, invoke: Op, done: Op, missing: Set[Effect]) -> dict[int, Op | None]:
-        """Return replacements for the history entries of an exposed operation; None deletes one.
+        """Rewrite the history entries of an operation that depends on unconfirmed writes.
 
-        `missing` holds the unconfirmed writes that the reply observed.
+        Returns the new entries by index; None deletes an entry. `missing` holds the writes that the
+        reply observed, but that the write concern did not protect yet.
         """
         if missing and isinstance(self._workload, ListReadWorkload):
             return {done.index: self._workload.without(done, missing)}
@@ -137,7 +139,10 @@ class AcknowledgedOnly:
 
 
 class _Confirmations:
-    """The index in the history at which each write was confirmed."""
+    """The history index at which each write became protected by the write concern.
+
+    The write is then called confirmed; `AcknowledgedOnly` lists the conditions.
+    """
 
     def __init__(self, recorded: Recorded, workload: ReportsDependencies) -> None:
         self._workload = workload
@@ -155,8 +160,8 @@ class _Confirmations:
         for write in Ledger.by_kind(recorded.primary_pairs, workload.reads).writes:
             for key in workload.keys_of(write.pair.invoke) if write.pair.type != "fail" else ():
                 by_key.setdefault(key, []).append(write)
-        # By key, in parallel lists: the invocation index of each write, and the index by which that
-        # write and all earlier writes were confirmed.
+        # By key, in parallel lists: the invocation index of each write, and the index by which the
+        # write concern protected that write and all earlier writes.
         self._invoked = {key: [w.pair.invoke.index for w in ws] for key, ws in by_key.items()}
         self._all_confirmed_at = {
             key: list(accumulate(map(self._confirmation_index, ws), max))
@@ -164,7 +169,9 @@ class _Confirmations:
         }
 
     def _observations(self, recorded: Recorded) -> Iterator[tuple[int, Effect]]:
-        """Yield (reply index, effect) for each effect that an acknowledged write or final read saw.
+        """Yield (reply index, change) for what each acknowledged write or final read saw.
+
+        A change is the (action, key, value) that identifies a write.
 
         As a side effect, record the order of the list elements in all replies.
         """
@@ -184,7 +191,11 @@ class _Confirmations:
                     last[effect[1]] = effect
 
     def _confirm(self, effect: Effect, index: int) -> None:
-        """Mark an effect as confirmed, with the rest of its write and the elements before it."""
+        """Record that the write concern protects a change from history index `index` on.
+
+        The same holds for the other changes of the same write, and for earlier elements of its
+        list.
+        """
         waiting = [effect]
         while waiting:
             each = waiting.pop()
@@ -197,14 +208,17 @@ class _Confirmations:
                 waiting.append(self._predecessor[each])
 
     def _confirmation_index(self, write: Write) -> int:
-        """Return the history index at which a write was confirmed, or OPEN if it never was."""
+        """Return the history index from which the write concern protects a write.
+
+        Returns OPEN, which is later than every event, if it never does.
+        """
         if write.pair.type == "ok":
             return write.op.index
         effects = self._workload.effects(write.op)
         return max((self._confirmed_at.get(effect, OPEN) for effect in effects), default=OPEN)
 
     def unconfirmed_writes(self, done: Op) -> set[Effect]:
-        """Return the writes that a reply observed and that were not confirmed by then."""
+        """Return the writes that a reply observed before the write concern protected them."""
         return {
             effect
             for effect in self._workload.shown(done)
@@ -213,7 +227,10 @@ class _Confirmations:
         }
 
     def all_confirmed_by(self, done: Op) -> bool:
-        """Return whether every earlier write to a reply's keys was confirmed before that reply."""
+        """Return whether the write concern protected all earlier writes to a reply's keys.
+
+        They must have been protected before that reply.
+        """
         for key in self._workload.keys_of(done):
             count = bisect_left(self._invoked.get(key, ()), done.index)
             if count and self._all_confirmed_at[key][count - 1] > done.index:

@@ -1,7 +1,7 @@
-"""Causes of missing data that violate no guarantee: evictions, and writes that bypass the recorder.
+"""Causes of missing data that violate no guarantee: evictions, and unrecorded writes.
 
-It is not known which keys a full cache evicted, or which keys other programs changed. So in a run
-with either, a violation of a guarantee about data becomes unknown.
+It is not known which keys a full cache evicted, or which keys other programs changed by bypassing
+the recording proxy. So in a run with either, a violation of a guarantee about data becomes unknown.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MAX_LISTED_NAMES = 3  # commands or connections in a message; the evidence has m
 
 
 class UnrecordedTraffic:
-    """Reports the traffic of other programs that bypassed the recorder."""
+    """Reports the traffic of other programs that bypassed the recording proxy."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         why, evidence = "no other program bypassed the recording proxy", {}

@@ -1,7 +1,8 @@
 """The ledger: the writes of a history, with their outcomes and acknowledgements.
 
 Every check for lost writes reads or filters a ledger. Checks that only count writes build it from
-the kinds of operation. Checks that follow individual writes build it from their effects.
+the kinds of operation. Checks that follow individual writes build it from their effects, the unique
+(action, key, value) changes that each write makes.
 """
 
 from __future__ import annotations
@@ -16,21 +17,25 @@ from harness.history.columns import OPEN
 from harness.history.operations import Op, Pair
 
 # An observable change that identifies a write, as (action, key, value). Checkers only compare
-# effects for equality and use their keys, so a workload or its binding may choose any action names.
+# effects for equality and use their keys, so a workload or its protocol plug-in may choose any
+# action names.
 Effect = tuple[str, ...]
 
 _TIME_SORT_KEY: Final = attrgetter("time")
 
 
 class TraceableWorkload(Protocol):
-    """A workload whose writes can be identified by their unique effects."""
+    """A workload whose writes make unique changes, so a read shows which writes it saw."""
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return the effects that an operation has if it is executed, all unique to it."""
+        """Return the (action, key, value) changes that an operation makes, all unique to it.
+
+        The result assumes that the operation is executed.
+        """
         ...
 
     def shown(self, op: Op) -> list[Effect]:
-        """Return the effects that a successful operation observed."""
+        """Return the (action, key, value) changes that a successful operation observed."""
         ...
 
 
@@ -40,7 +45,8 @@ class Write(NamedTuple):
     Attributes:
         pair: The invocation and its completion.
         op: The completion if the write was acknowledged, else the invocation.
-        effects: The write's effects; empty in a ledger that was not built from effects.
+        effects: The (action, key, value) changes that identify the write; set only by
+            `Ledger.by_effects`.
     """
 
     pair: Pair
@@ -66,12 +72,12 @@ class Ledger:
 
     @classmethod
     def by_kind(cls, pairs: Iterable[Pair], reads: Container[str]) -> Ledger:
-        """Return the ledger of all operations except the kinds in `reads`."""
+        """Return a ledger that counts every operation as a write, except the kinds in `reads`."""
         return cls(Write(p, p.outcome) for p in pairs if p.invoke.f not in reads)
 
     @classmethod
     def by_effects(cls, pairs: Iterable[Pair], workload: TraceableWorkload) -> Ledger:
-        """Return the ledger of the operations that have effects."""
+        """Return a ledger of the operations that make identifiable changes, with those changes."""
         ops = ((p, p.outcome) for p in pairs)
         return cls(Write(p, op, effects) for p, op in ops if (effects := workload.effects(op)))
 

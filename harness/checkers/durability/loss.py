@@ -43,7 +43,8 @@ class Loss(msgspec.Struct, kw_only=True):
 class GrowOnlyWorkload(TraceableWorkload, Protocol):
     """A workload that never removes elements.
 
-    The first effect of an insertion appears in every later read of its key.
+    The first (action, key, value) change that `effects` returns for an insertion appears in every
+    later read of its key.
     """
 
     def keys_of(self, op: Op, /) -> Sequence[str]: ...
@@ -123,7 +124,7 @@ class LossInSeconds:
         return Verdict(valid=valid, judged=judged, why=why, evidence=evidence)
 
     def _final_reads(self, recorded: Recorded) -> tuple[set[Effect], set[str]]:
-        """Return the effects that the final reads at the primary show, and their keys."""
+        """Return the changes that the final reads at the primary show, and the keys they read."""
         start = recorded.final_index
         retained: set[Effect] = set()
         keys: set[str] = set()
@@ -138,7 +139,7 @@ class LossInSeconds:
 class _PrimaryTerms:
     """Attributes lost writes to the terms of primaries.
 
-    `retained` is the part of `ledger` that the final reads contain.
+    `ledger` has all writes, and `retained` has those that the final reads contain.
     """
 
     def __init__(self, recorded: Recorded, ledger: Ledger, retained: Ledger) -> None:

@@ -81,7 +81,10 @@ class WaitDurability:
 
 
 class _ExemptSpans:
-    """The ranges of history indices across which writes and reads are not compared."""
+    """The ranges of history indices during which a process stopped or slots migrated.
+
+    Writes and reads are not compared across such a range.
+    """
 
     def __init__(self, spans: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(spans)
@@ -89,7 +92,10 @@ class _ExemptSpans:
         self._ends = list(accumulate((end for _, end in ordered), max))  # running maximum
 
     def between(self, write: Pair, read: Pair) -> bool:
-        """Return whether a span lies between the invocation of a write and the end of a read."""
+        """Return whether a process stop or slot migration lies between a write and a read.
+
+        The interval runs from the invocation of the write to the end of the read.
+        """
         begun = bisect(self._begins, _completion_index(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
