@@ -58,7 +58,7 @@ def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:
 
 
 def _is_outage_only(results: Results) -> bool:
-    """Return whether the availability check failed, and all failed checks concern only timing."""
+    """Return whether the availability check failed, and only checks of timing failed."""
     failed = {
         name for name, check in results.claims.items() if check.judged and check.valid is False
     }

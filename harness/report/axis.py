@@ -1,7 +1,8 @@
-"""Computes the lanes of a report's time axis.
+"""Computes the rows ("lanes") that a report draws along its time axis.
 
-The lanes show lost writes, outages, faults, node roles and replication lag. The viewer draws them
-below the latency plot. Times are in µs since the clients started, as in the operation columns.
+The lanes show lost writes, outages, faults, node roles and replication lag. The page's script draws
+them below the latency plot. Times are in µs since the clients started, like the times of the page's
+operations.
 """
 
 from __future__ import annotations
@@ -27,15 +28,16 @@ LOSS_GAP_FRACTION: Final = 0.03
 # A node is not drawn as the primary across a longer gap between its replies, because it may have
 # been demoted in the meantime.
 MAX_REPLY_GAP_NS: Final = 500_000_000
-# Roles are polled, so they lag behind the clients' routing. A shorter disagreement is ignored.
+# The roles that nodes report are polled, so they lag behind the primary that clients are routed to.
+# If the two disagree for less than this time, the report does not show it.
 ROLE_POLL_DELAY_NS: Final = 300_000_000
 
 
 class Period(msgspec.Struct, kw_only=True):
-    """A time interval that is drawn as a bar on a lane of the time axis.
+    """A time interval that is drawn as a bar in a row of the time axis.
 
     Attributes:
-        kind: `lost`, `outage` or `fault`. On a node's lane: `primary` (clients were routed to the
+        kind: `lost`, `outage` or `fault`. In a node's row: `primary` (clients were routed to the
             node), `claims` (it reported the primary role, but clients were not routed to it) or
             `restart` (an instant).
         sentence: The full description of the interval.
@@ -81,7 +83,7 @@ class Axis(msgspec.Struct, kw_only=True):
 
     Attributes:
         end: When the last operation or fault ended.
-        lanes: Lost writes, outages, faults by kind, and node roles, in this order.
+        lanes: The rows: lost writes, outages, faults by kind, and node roles, in this order.
         lost: The history indices of the lost writes' invocations, delta-encoded.
     """
 
@@ -115,7 +117,7 @@ def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
 
 
 def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
-    """Return a lane with the acknowledgement times of lost writes, grouped into bursts."""
+    """Return a time-axis row that shows when lost writes were acknowledged, in bursts."""
     done = [recorded.by_index[index].done for index in lost]
     periods: list[list[int]] = []
     for time in sorted(op.time for op in done if op is not None):
@@ -132,7 +134,7 @@ def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
 
 
 def _outage_lanes(results: Results) -> Iterator[Lane]:
-    """Yield a lane with the outages, if availability was measured."""
+    """Yield a time-axis row with the outages, if availability was measured."""
     for claim in results.claims.values():
         if "windows" in claim.evidence:
             sentence = "no operation on the primary succeeded"
@@ -160,7 +162,7 @@ def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:
 
 
 def _fault_lanes(recorded: Recorded) -> list[Lane]:
-    """Return one lane for each kind of fault that was injected."""
+    """Return one time-axis row for each kind of fault that was injected."""
     lanes: dict[str, Lane] = {}
     for began, healed in recorded.events.faults():
         if began.happened:

@@ -45,8 +45,8 @@ class ClaimRow(msgspec.Struct, kw_only=True):
 
     Attributes:
         judged: Whether the check counts towards the run's verdict.
-        evidence: The fields of the evidence, as (label, text).
-        tables: The fields of the evidence that are shown as tables, by label.
+        evidence: The details that the check reported, as (label, text).
+        tables: The details that are shown as tables, by label.
     """
 
     name: str
@@ -72,9 +72,10 @@ class Document(msgspec.Struct, kw_only=True):
         operations: The number of operations.
         counts: The number of operations by function and outcome.
         series: Latency and throughput over time; see `performance.series`.
-        terms: The lost writes of a recorded application, grouped by the primary that acknowledged
-            them.
-        ladder: The consistency models that held, for each group of reads.
+        terms: The lost writes of an external application whose traffic was recorded, grouped by the
+            primary that acknowledged them.
+        ladder: The consistency models that held, for each source of reads, such as one node or the
+            primary.
         next: Suggested next steps.
     """
 
@@ -104,7 +105,7 @@ class Document(msgspec.Struct, kw_only=True):
     next: list[Advice]
 
     def embedded(self) -> Document:
-        """Return the copy to embed in the HTML page, without the data that the viewer ignores."""
+        """Return the copy to embed in the HTML page, without data that its script ignores."""
         return msgspec.structs.replace(self, series={})
 
 
@@ -121,7 +122,7 @@ def document(
         keys_of: Returns the keys that an operation uses.
         folder: The run's folder. Without it, the report has no logs.
     """
-    if results.headline is None:  # checked by an earlier release
+    if results.headline is None:  # an earlier release of the harness stored no headline
         results = with_headlines(results, recorded)
     terms = lost_writes(results)
     nodes = _node_names(record, recorded)
@@ -146,7 +147,8 @@ def document(
             timed=True,
             keys_of=keys_of,
             prefix=record.prefix,
-            # Explanations of a recorded application's commands use the server's key names.
+            # If the history is an external application's traffic, the page shows keys as the server
+            # names them.
             names_of=None if record.spec.is_recorded else key_names,
         ),
         logs=logs(folder, record, recorded, groups),
@@ -187,7 +189,7 @@ def _warnings(record: RunRecord, results: Results) -> list[str]:
 
 
 def lost_writes(results: Results) -> list[Term]:
-    """Return the lost writes of a recorded application, from the evidence of the checks."""
+    """Return an external application's lost writes, by the primary that acknowledged them."""
     return [
         msgspec.convert(each, Term)
         for claim in results.claims.values()

@@ -1,4 +1,7 @@
-"""Formats the evidence of a check as text and tables. results.json has the same data."""
+"""Formats the details that a check reports (its evidence) as text and tables.
+
+results.json has the same data.
+"""
 
 from __future__ import annotations
 

@@ -33,7 +33,8 @@ from harness.report.drawings.marks import FaultMarks, Mark
 # success as "answered".
 SUCCESS: Final = re.compile(rf"^(?:{OUTCOME_LABELS['ok']}|answered)(?:; )?")
 DEFAULT_REPR: Final = " object at 0x"  # marks a model state that has no readable representation
-MAX_DRAWN_OPERATIONS: Final = 8  # the steps before the last this many are collapsed
+# A longer explanation shows only this many final steps, and collapses the earlier ones.
+MAX_DRAWN_OPERATIONS: Final = 8
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,9 +66,11 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     """The explanation of one violation, or of a valid order of operations.
 
     Attributes:
-        before: Earlier steps, which are collapsed because the resulting state summarizes them.
+        before: Earlier steps, which the page collapses because the model's state after them
+            summarizes them.
         notes: Caveats about the counterexample.
-        others: Descriptions of other orders that also reach a dead end.
+        others: Descriptions of other attempted orders of the operations that no operation can
+            extend.
     """
 
     sentence: str
@@ -195,7 +198,8 @@ class Explainer:
             steps = list(_row_steps(rows, by_index, style)) or [
                 _operation_step(o, style) for o in operations_shown
             ]
-        # A cycle or a complete order is never collapsed.
+        # The page shows all steps of a dependency cycle, or of an order that includes every
+        # operation.
         show_all = edges or (orders and not orders[0].next)
         hidden = 0 if show_all else max(0, len(steps) - MAX_DRAWN_OPERATIONS)
         seen = {index for step in steps[hidden:] for index in step.operations}
@@ -217,8 +221,8 @@ class Explainer:
 def _transaction_on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
     """Return a transaction for drawing, reduced to its reads and writes of `key`.
 
-    The operation's value may name a key group before the reads and writes. In that case `key`
-    starts with the group.
+    The operation's value may be [group, reads and writes], where the group identifies an
+    independent set of keys. In that case `key` starts with the group, as in `2/x`.
     """
     steps = pair.value
     if not is_transaction(steps):
@@ -228,21 +232,22 @@ def _transaction_on_key(pair: Pair, key: Any, *, stuck: bool) -> Operation:
 
 
 def _merge_operations(one: Operation, other: Operation) -> Operation:
-    """Merge two operations of the evidence that are a single operation in the history."""
+    """Merge two operations of a counterexample that are one operation in the history."""
     kind = other.kind if other.kind == "stuck" else one.kind
     lines = [*one.lines, *other.lines]
     return msgspec.structs.replace(one, lines=lines, parts=(one.lines, other.lines), kind=kind)
 
 
 def _with_order_positions(operations: Sequence[Operation], order: Order) -> list[Operation]:
-    """Label each operation with its position in a complete, valid order."""
+    """Label each operation with its position in a valid order of all the operations."""
     positions: dict[int, list[str]] = {}
     for position, index in enumerate(order.order, 1):
         positions.setdefault(index, []).append(str(position))
     operations_shown = []
     for o in operations:
         own_positions, parts = positions.get(o.index, []), o.parts
-        if len(own_positions) == 2:  # a transaction that reads, and writes later
+        # a transaction whose reads and writes have separate positions in the order
+        if len(own_positions) == 2:
             reads = [line for line in o.lines if line.startswith("read ")]
             parts = reads, [line for line in o.lines if line not in reads]
         operations_shown.append(
@@ -269,7 +274,8 @@ def _counterexample_notes(witness: Witness) -> list[str]:
 def _operation_step(
     o: Operation, style: picture.DrawingStyle, *, kind: str = "did", then: str = ""
 ) -> Step:
-    ending = "" if then.startswith(o.ending) else o.ending  # `then` may be the outcome in full
+    # Omit the note on the outcome, such as "failed", if the step's result text starts with it.
+    ending = "" if then.startswith(o.ending) else o.ending
     return Step(
         kind=kind,
         who=o.who,
@@ -284,7 +290,7 @@ def _operation_step(
 def _order_steps(
     order: Order, by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Yield a step for each operation of a partial order, with the resulting state.
+    """Yield a step for each operation of a partial linearization, with the state after it.
 
     Then yield a step for each operation that cannot come next. Results of earlier releases store
     only the final state.
@@ -330,7 +336,10 @@ def _transaction_name(
 def _row_steps(
     rows: Sequence[Row], by_index: Mapping[int, Operation], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Yield the rows of a finding as steps, except faults, which `_with_marks` inserts."""
+    """Yield an explanation step for each row of a violation's table of events.
+
+    Rows of faults are skipped, because `_with_marks` inserts the faults.
+    """
     for row in rows:
         time, outcome = round(row.begin_s * 1e9), SUCCESS.sub("", row.outcome)
         if row.index is not None:

@@ -33,7 +33,7 @@ class Suite:
         properties: The details that differ between repetitions.
         began: The start time.
         seconds: The duration of a run. If it is set, the run itself is also a test case.
-        forgiven: Checks whose failures are reported as skipped.
+        forgiven: Checks that are allowed to fail. Their failures are reported as skipped.
         allow_unknown: Whether unknown verdicts are reported as skipped.
     """
 

@@ -163,7 +163,7 @@ def _parse_timestamp(text: str) -> datetime | None:
 
 
 def _select_nearest_lines(lines: Sequence[_Line], moments: Sequence[int]) -> Iterable[_Line]:
-    """Return the lines closest to any of the `moments`, up to the page's size limit."""
+    """Return the log lines closest in time to `moments`, up to the page's size limit."""
     if sum(len(line.text) for line in lines) <= MAX_TOTAL_CHARS:
         return lines
 

@@ -64,7 +64,7 @@ class Operations(msgspec.Struct, kw_only=True):
 
 
 class Compressor:
-    """Incrementally deflates data and encodes it in base64, for the viewer to unpack."""
+    """Incrementally deflates and base64-encodes data, for the page's script to unpack."""
 
     def __init__(self) -> None:
         self._deflate = zlib.compressobj(DEFLATE_LEVEL)
@@ -80,7 +80,7 @@ class Compressor:
 
 
 def packed(data: bytes) -> str:
-    """Return `data` deflated and base64-encoded, the form that the viewer unpacks."""
+    """Return `data` deflated and base64-encoded, the form that the page's script unpacks."""
     compressor = Compressor()
     compressor.add(data)
     return compressor.text()
@@ -209,7 +209,7 @@ def _to_narrowest_array(numbers: array[int]) -> array[Any]:
 
 
 class _ValueColumn:
-    """Encodes the `value` column as JSON lines; see `Operations`."""
+    """Encodes the values of a report's operations as JSON lines; see `Operations`."""
 
     def __init__(self, pairs: Sequence[Pair]) -> None:
         self.compressor = Compressor()

@@ -27,7 +27,8 @@ class FailureGroup(NamedTuple):
     """Runs that failed in the same way.
 
     Attributes:
-        what: The `failure_signature` that the runs have in common.
+        what: The target, workload and failed checks that the runs have in common; see
+            `failure_signature`.
     """
 
     what: str
@@ -93,7 +94,10 @@ def failure_signature(run: Entry) -> str:
 
 
 def group_failures(entries: Sequence[Entry]) -> list[FailureGroup]:
-    """Group the failed runs by signature: the worst verdict first, then the most frequent."""
+    """Group the failed runs by target, workload and failed checks.
+
+    The group with the worst verdict comes first, then the most frequent.
+    """
     groups: dict[str, list[Entry]] = {}
     for each in entries:
         if what := failure_signature(each):

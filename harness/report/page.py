@@ -84,11 +84,11 @@ def _setup_rows(record: RunRecord) -> dict[str, str]:
 def ladder(places: Sequence[SourceResult]) -> list[tuple[str, list[str]]]:
     """Return a table row for each consistency model that was checked, the strongest first.
 
-    A row has the model's name and one status per group of reads: `holds`, `violated`, `unknown` or
-    "".
+    A row has the model's name and one status per source of reads, such as one node or the primary:
+    `holds`, `violated`, `unknown` or "".
 
     Args:
-        places: The results for each group of reads.
+        places: The results for each source of reads.
     """
     rows = [(model, [_model_status(model, place) for place in places]) for model in ALL_MODELS]
     return [(model, statuses) for model, statuses in rows if any(statuses)]

@@ -1,8 +1,8 @@
 """Renders HTML pages from templates, with all data escaped.
 
-A page is complete as text and static drawings; the viewer script makes it interactive. The page's
-Content Security Policy allows only that script, by its hash, so the content of a history cannot run
-as code even if it were not escaped.
+A page is complete as text and static drawings; its JavaScript, the viewer, makes it interactive.
+The page's Content Security Policy allows only that script, by its hash, so the content of a history
+cannot run as code even if it were not escaped.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ def rendered(
     connect: str = "'none'",
     **data: Any,
 ) -> str:
-    """Render a page with `data`, the shared style sheet and the viewer.
+    """Render a page with `data`, the shared style sheet and the shared script.
 
     Args:
-        document: The data to embed for the viewer.
+        document: The data to embed for that script.
         connect: The `connect-src` of the page's Content Security Policy.
     """
     return _jinja_environment(template.parent).get_template(template.name).render(
@@ -50,20 +50,20 @@ def rendered(
 
 
 def render_fragment(template: Path, **data: Any) -> str:
-    """Render an HTML fragment, without the style sheet and the viewer script."""
+    """Render an HTML fragment, without the style sheet and the script of a whole page."""
     return _jinja_environment(template.parent).get_template(template.name).render(**data)
 
 
 @functools.cache
 def viewer() -> str:
-    """Return the viewer's JavaScript, which all pages share."""
+    """Return the JavaScript that makes pages interactive, which all pages share."""
     parts = [(VIEWER / f"{name}.js").read_text(encoding="utf-8") for name in SCRIPTS]
     return "\n".join([*parts, "start();"])
 
 
 @functools.cache
 def policy(connect: str = "'none'") -> str:
-    """Return the Content Security Policy: run only the viewer, and connect only to `connect`."""
+    """Return the Content Security Policy: only our script, connecting only to `connect`."""
     digest = base64.b64encode(hashlib.sha256(viewer().encode()).digest()).decode()
     return (
         f"default-src 'none'; script-src 'sha256-{digest}'; style-src 'unsafe-inline'; "

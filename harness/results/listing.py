@@ -61,6 +61,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _FormatVersion(msgspec.Struct):
+    """The field of a run's test.json that holds its format version."""
+
     format: int = 1
 
 
@@ -95,13 +97,13 @@ class _LossFields(msgspec.Struct):
 
 
 class _TermFields(msgspec.Struct):
-    """The number of a recorded application's lost writes that one primary had acknowledged."""
+    """The number of an external application's lost writes that one primary acknowledged."""
 
     writes: int
 
 
 class _EvidenceFields(msgspec.Struct):
-    """The evidence fields that a summary needs."""
+    """The details of a check in results.json that a run's summary needs."""
 
     latency_ms: dict[str, _LatencyFields] = {}
     ops_per_s: float | None = None

@@ -43,8 +43,8 @@ class RunParts:
     """The objects that make up a run.
 
     Attributes:
-        spec: Includes any generated simulator configuration, and names the target that matches the
-            servers that were discovered.
+        spec: The run's settings. Includes any generated simulator configuration, and names the
+            target that matches the servers that were discovered.
         prefix: The prefix of every key.
         faults: One instance of each kind of fault in the plan.
         concern: The acknowledgements required for each write.
@@ -71,11 +71,13 @@ def assemble(
     plan: Plan | None = None,
     trace: Path | None = None,
 ) -> RunParts:
-    """Create the parts of a run without starting anything. Raises `UsageError`.
+    """Create a run's environment, target, workload and fault plan, but start nothing.
+
+    Raises `UsageError`.
 
     Args:
         folder: The run's results folder.
-        plan: Replaces the spec's own plan.
+        plan: The fault plan to use instead of the spec's own.
         trace: The file for the trace of a simulated run.
     """
     where = "the plan"

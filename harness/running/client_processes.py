@@ -85,7 +85,7 @@ class _FinalReport(msgspec.Struct):
     """The message that a client process sends to the main process before it exits.
 
     Attributes:
-        other_keys: The result of `Workload.other_keys` in that process.
+        other_keys: The auxiliary keys that the process wrote, to be deleted after the run.
         error: Why the process failed; empty on success.
     """
 

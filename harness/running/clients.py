@@ -38,7 +38,7 @@ class WorkerFactory:
             await asyncio.gather(*(self._connected[worker].connect() for worker in batch))
 
     async def close(self) -> None:
-        """Close the unused workers. The interpreter closes the others."""
+        """Close the workers that were connected but never used. `Interpreter` closes the rest."""
         for worker in self._connected.values():
             await worker.close()
 

@@ -1,4 +1,4 @@
-"""The state that the phases of a run share: its parts, clock, history and cleanup."""
+"""The state that the phases of a run share: target, workload, clock, history and cleanup."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ class RunContext:
         keys: The keys used so far, in order of first use.
         owns_keys: Whether no other program uses these keys, so that they may be deleted.
         undo: The cleanup callbacks of the phases. They run in reverse order, however the run ends.
-        tried: The number of writes that `Probes.await_writes` sent, by node.
-        probes: The probes that the database offers.
+        tried: The number of test writes sent to each node while waiting for recovery.
+        probes: The queries that inspect the database outside the workload.
         next_process: The first process number for the next set of clients.
     """
 
@@ -40,8 +40,8 @@ class RunContext:
         self.faults, self.concern = parts.faults, parts.concern
         # Read the versions now, because a running simulation must not access the real machine.
         self.versions = versions(type(parts.target))
-        # With --storm, a fault that prevents an election ends soon, so the nemesis waits less long
-        # for elections.
+        # With --storm, faults begin and end independently, and a fault that prevents an election
+        # ends soon. So the nemesis waits less long for elections.
         storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_WAIT_S
         self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_WAIT_S, storm_s))
         self.keys = parts.system.keys
@@ -98,11 +98,11 @@ class RunContext:
         return time - self._time_origin
 
     def note(self, what: EventPayload, error: str | None = None) -> None:
-        """Record an event."""
+        """Record an event that is not an operation, such as a crash, in the history."""
         self.recorder.note(what, self.now(), error)
 
     def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None:
-        """Record the audit of a transaction log."""
+        """Record the database's transaction log and the digests of its data in the history."""
         values = Values(self.spec.seed, self.spec.value_size)
         self.recorder.note_log(values.shorten_log_entries(log), digests, self.now())
 

@@ -55,7 +55,7 @@ async def drive(run: RunContext) -> None:
 
 
 def _client_generator(run: RunContext) -> Generator:
-    """Return the clients' generator: the plan's operations if it has any, else the workload's."""
+    """Return a generator of the operations in the run's plan file, or else the workload's."""
     planned_ops = run.parts.plan.operations
     if planned_ops is not None:
         return replay_operations(planned_ops, run.workload)
@@ -79,7 +79,7 @@ async def _run_generators(
     """Run the generators to completion with new clients, and return the remaining faults.
 
     Args:
-        streams: The prefix for the names of the random streams.
+        streams: The prefix for the names of the seeded random number generators.
     """
     n, seed = run.spec.concurrency, run.spec.seed
     interpreter = Interpreter(

@@ -30,7 +30,7 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class StatusUpdate:
-    """The progress text of a phase whose operations are recorded only later."""
+    """Text for the progress line, in a phase whose operations reach the history only later."""
 
     text: str
 

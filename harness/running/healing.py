@@ -74,13 +74,13 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
 async def await_recovery(
     run: RunContext, since: int, timeout_s: float, sent: Counter[str] | None = None
 ) -> tuple[Settled, str | None]:
-    """Wait until the database has settled and accepts writes, if it has a probe for writes.
+    """Wait until the database has settled and, if the target can test that, accepts writes.
 
     Returns how long the recovery took, and an error message if the database did not recover.
 
     Args:
         since: When healing began, as returned by `env.now`.
-        sent: Counts the probe's writes by node; see `Probes.await_writes`.
+        sent: Counts the test writes by node; see `Probes.await_writes`.
     """
     stalls = _StallMeter(run.env)
     heartbeat = asyncio.create_task(stalls.watch())

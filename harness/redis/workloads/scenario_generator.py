@@ -39,9 +39,9 @@ from harness.redis.workloads.command_arguments import CONSUMERS, GROUPS, KEYS_PE
 from harness.redis.workloads.command_docs import CommandDoc, has_several_keys
 from harness.redis.workloads.command_generator import LONG_TTLS, SHORT_TTLS, CommandGenerator
 
-# Each key serves every kind of data, so that commands also meet keys of the wrong type.
+# Each key is used for every data type, so that commands also meet keys of the wrong type.
 KEY_POOL_NAMES: Final = tuple(KEYS[i] for count in KEYS_PER_KIND.values() for i in range(count))
-# The relative frequency of scenarios for each command group.
+# The relative frequency of scenarios for each Redis command group, such as `list`.
 GROUP_WEIGHTS: Final = {
     "string": 4, "list": 3, "set": 2, "sorted-set": 3, "hash": 2, "stream": 4, "bitmap": 1,
     "geo": 1, "hyperloglog": 1,
@@ -50,11 +50,13 @@ GROUP_WEIGHTS: Final = {
 # separately by `_blocking_command`.
 EXCLUDED_PREFIXES: Final = ("LCS", "PFCOUNT", "BL", "BR", "BZ")
 TTL_QUERIES: Final = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
-MODEL_TIME_MS: Final = 1_700_000_000_000  # the fixed time at which the model executes every command
+# the fixed time at which the Redis model executes every command
+MODEL_TIME_MS: Final = 1_700_000_000_000
 MAX_STEPS_BYTES: Final = 2400  # so that a scenario fits in a history line
 MAX_PAYLOAD_BYTES: Final = 600
 FIRST_CONNECTIONS: Final = ("a", "b", "c")
-# The names of the three new connections after each wait for another primary, one letter each.
+# Names of connections, one letter each. Each time that a scenario waits for a new primary, it
+# continues with the next three.
 LATER_CONNECTIONS: Final = ("def", "ghi", "jkl")
 OBSERVER_CONNECTIONS: Final = "mno"  # Each of these connections reads one of the changed keys.
 FINAL_READ_CONNECTION: Final = "z"
@@ -138,7 +140,10 @@ def generators_by_group(model: Any, commands: Sequence[CommandDoc]) -> dict[str,
 
 
 class ScenarioGenerator:
-    """Generates one scenario, tracking the state that results if no command is rejected."""
+    """Generates one multi-connection scenario of random commands.
+
+    It tracks, in a model of Redis, the data that result if no command is rejected.
+    """
 
     def __init__(
         self,
@@ -156,13 +161,13 @@ class ScenarioGenerator:
         )
         self._generator = generators[self._group].every
         self._times = SHORT_TTLS if chance(rng, 30) else LONG_TTLS
-        # The model's current state, and its state before the last change.
+        # The data in the Redis model: now, and before the scenario last changed keys.
         self._state = self._state_before_change = model.init()
         self._connections: Sequence[str] = FIRST_CONNECTIONS
         self._steps: list[Step] = []
 
     def generate(self) -> list[Step]:
-        """Return the steps: writes that fill the keys, some rounds, and final reads."""
+        """Return the scenario's steps: initial writes, rounds of racing commands, final reads."""
         if chance(self._rng, SINGLE_WRITER_PERCENT):
             self._add_expiry_replication_steps()
             return self._steps
@@ -292,7 +297,9 @@ class ScenarioGenerator:
             self._set_delay(AWAIT_REPLY)
 
     def _add_round(self, later_connections: Sequence[str]) -> None:
-        """Add a round: some connections begin a command, one changes keys, and the others finish.
+        """Add a round of racing commands to the scenario.
+
+        Some connections begin a transaction or block, one changes keys, and the others finish.
 
         Args:
             later_connections: The connections to use if the round waits for another primary.
@@ -374,7 +381,7 @@ class ScenarioGenerator:
         return begun
 
     def _change_keys(self, connection: str, wakes: Words) -> None:
-        """Change keys, usually so that the blocked command `wakes` returns."""
+        """Add steps that change keys, usually so as to wake the blocked command `wakes`."""
         rng = self._rng
         self._state_before_change = self._state
         if self._features.flushes and chance(rng, 20):
@@ -511,7 +518,7 @@ class ScenarioGenerator:
         return found
 
     def _set_delay(self, ms: int) -> None:
-        """Set the delay after the last step."""
+        """Set the delay between the scenario's latest step and the next one."""
         self._steps[-1] = replace(self._steps[-1], then_ms=ms)
 
     # --- commands
@@ -553,7 +560,7 @@ class ScenarioGenerator:
         ]
 
     def _apply_to_model(self, command: Words) -> Words:
-        """Apply a command to the tracked state, and return it."""
+        """Apply a command to the data in the Redis model, and return the command."""
         after = self._model.step(self._state, "write", freeze([list(command), None]), False)
         if not hasattr(after, "states"):  # otherwise the result is nondeterministic
             self._state = after
@@ -569,7 +576,7 @@ class ScenarioGenerator:
         return self._generator.modifying_command(self._state, self._choose_key(), MODEL_TIME_MS)
 
     def _command_revealing_change(self, connection: str) -> Words:
-        """Try to find a command whose reply differs before and after the last change.
+        """Try to find a command whose reply differs before and after the last write.
 
         A replica gets no writes, and no commands that depend on its clock.
         """

@@ -20,7 +20,7 @@ class ServerInfo(NamedTuple):
     """The properties of a server that command generation depends on.
 
     Attributes:
-        model: The model for the server's version.
+        model: The model that predicts the replies of the server's version.
         commands: The server's commands that use keys.
         ahead_ms: The server's clock minus the event loop's clock.
     """
@@ -32,7 +32,7 @@ class ServerInfo(NamedTuple):
 
 
 def model_of(server: str) -> Any:
-    """Return the model of the commands of a server, given its name and version."""
+    """Return the model that predicts a server's replies, given its name and version."""
     return load("harness.models", "redis").of(server)
 
 
@@ -108,7 +108,7 @@ def loop_ms() -> float:
 
 
 def to_model_reply(reply: Any) -> Any:
-    """Return a reply with all errors, nested ones too, as the model represents them."""
+    """Return a reply in which each error, even a nested one, is `{"error": code}`."""
     if isinstance(reply, Exception):
         return {"error": error_code(reply)}
     if isinstance(reply, list):

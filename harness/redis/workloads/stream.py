@@ -35,7 +35,7 @@ FIELD = "v"
 MAX_PENDING_ENTRIES = 100_000  # more than any stream has entries, so XPENDING returns all of them
 CONSUMERS = ("c0", "c1", "c2", "c3", "c4", "c5")  # shared by all clients
 NOACK_CONSUMERS = CONSUMERS[1::2]
-# These consumers send XACK, and claim the entries of the first consumer.
+# These consumers send XACK, and take over the first consumer's entries with XCLAIM or XAUTOCLAIM.
 ACKNOWLEDGING_CONSUMERS = CONSUMERS[2::2]
 PUSH_VARIANTS = (
     "XADD",
@@ -58,7 +58,7 @@ RECENT_DELIVERIES = 100  # XPENDING queries one of this many most recently deliv
 
 
 class WithFollowUps(msgspec.Struct, frozen=True):
-    """Adds claims, acknowledgements and queries of delivered entries to another generator.
+    """Wraps a generator, and adds XCLAIM, XACK and XPENDING of delivered stream entries.
 
     Attributes:
         follow: Given a completed operation, returns the next operation on the same entry, if any.
@@ -105,7 +105,7 @@ class WithFollowUps(msgspec.Struct, frozen=True):
 
 
 def follow_up(op: Op, claims: tuple[str, ...] = CLAIM_COMMANDS) -> Op | None:
-    """Return the claim or acknowledgement that follows `op` on the same stream entry, if any.
+    """Return the XCLAIM or XACK that follows `op` on the same stream entry, if any.
 
     Most entries of the first consumer are claimed. A third of the claimed entries are then
     acknowledged, and a third are claimed again.
@@ -164,11 +164,11 @@ class Stream(RedisQueue):
         return WithFollowUps(self._pushes_and_pops(PUSH_VARIANTS), follow, share)
 
     def ways(self) -> tuple[str, ...]:
-        """Return the variants of a pop, which for a stream are the consumer names."""
+        """Return the names of the group's consumers; each read ("pop") is sent as one of them."""
         return CONSUMERS
 
     def holder(self, way: str) -> str | None:
-        """Return the consumer for which a popped entry is pending, or None with NOACK."""
+        """Return the consumer that owns an entry after reading it as `way`; None with NOACK."""
         return way if way in CONSUMERS and way not in NOACK_CONSUMERS else None
 
     def claims(self) -> dict[str, Checker]:
@@ -221,7 +221,7 @@ class Stream(RedisQueue):
         return op.completed("ok", value=[key, left], role=role)
 
     def _is_follow_up_possible(self, op: Op) -> bool:
-        """Return whether the entry of a follow-up operation is available in this run.
+        """Return whether the entry that an XACK, XCLAIM or XPENDING names is available.
 
         A replay of another run's operations may deliver it to another consumer, or not at all.
         """
@@ -234,7 +234,8 @@ class Stream(RedisQueue):
         names = [name] if self.options.concern else keys_to_block_on(op, name)
         command = [
             "XREADGROUP", "GROUP", GROUP, consumer, "COUNT", 1,
-            # A write concern disables blocking; see `RedisQueue.prepare` for the reason.
+            # If writes must be confirmed with WAIT, do not block; see `RedisQueue.prepare` for the
+            # reason.
             *([] if self.options.concern else ["BLOCK", round(POP_TIMEOUT_S * 1000)]),
             *(["NOACK"] if consumer in NOACK_CONSUMERS else []),
             "STREAMS", *names, *[">"] * len(names),
@@ -246,7 +247,8 @@ class Stream(RedisQueue):
                 raise
             for each in names:
                 self._other_keys[each] = None
-                await _create_group(connection, each)  # nothing was delivered yet
+                # the consumer group is missing, so nothing was delivered yet
+                await _create_group(connection, each)
             reply = await self._call_blocking(connection, op, *command)
         entries = self._parse_stream_reply("XREADGROUP", reply)
         if entries and reply[0][0] != name:
@@ -356,7 +358,7 @@ class Stream(RedisQueue):
         return found
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Count the successful reads with and without NOACK, acknowledgements and claims.
+        """Count the successful reads with and without NOACK, XACKs and XCLAIMs.
 
         Histories of earlier releases lack some of these operations.
         """
@@ -372,7 +374,7 @@ class Stream(RedisQueue):
         return found
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return no effects, because entries are identified by ids that the server chooses."""
+        """Return no writes to find in the transaction log, since the server chooses entry ids."""
         return []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:

@@ -69,7 +69,8 @@ class SetsAndReads(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         if ctx.rng.randrange(100) < self.reads_percent:
-            # Estimate from the rate so far how many keys were set in the last `reach_ms`.
+            # Estimate from the rate so far how many keys are so recent that they may not have
+            # expired.
             recent_keys = self.count * self.reach_ms * 1_000_000 // max(1, ctx.time)
             key = max(0, self.count - 1 - ctx.rng.randrange(max(LIVE_KEYS, recent_keys)))
             roll = ctx.rng.randrange(100)
@@ -106,7 +107,7 @@ class Ttl(Workload):
         self._acknowledged: list[int] = []
 
     def generator(self) -> Generator:
-        # The expiry time is known to within twice the clock error.
+        # A key's expiry time is known to within twice the maximum error of the servers' clocks.
         reach_ms = SHORT_TTL_RANGE_MS[1] + 2 * self.options.clock_error_ms + READ_AFTER_EXPIRY_MS
         touches = () if self.options.exposes else tuple(TOUCH_STATEMENTS)
         return SetsAndReads(self.options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
@@ -155,7 +156,7 @@ class Ttl(Workload):
         return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
-        """Count, for each variant of touch, how often it found a live key."""
+        """Count the writes that keep a key's value and TTL and found the key live, by variant."""
         return results_by_variant(recorded, "touch")
 
     def wrote(self, op: Op) -> bool:

@@ -43,8 +43,9 @@ VARIANTS = (*write_variants.WRITE_VARIANTS, WITH_WAIT, WITH_WAIT, BEFORE_READ, B
 def live_key(slot: int, time: int) -> int:
     """Return the number of the key that is in use in `slot` at `time`.
 
-    Each of the `LIVE_KEYS` slots moves to a new key every `KEY_LIFE_NS`. The slots are staggered,
-    so that the keys are not all replaced at the same moment.
+    `LIVE_KEYS` keys are in use at a time, one in each slot (not a hash slot). Each slot moves to a
+    new key every `KEY_LIFE_NS`. The slots are staggered, so that the keys are not all replaced at
+    the same moment.
     """
     generation = (time + slot * KEY_LIFE_NS // LIVE_KEYS) // KEY_LIFE_NS
     return int(generation) * LIVE_KEYS + slot
@@ -67,7 +68,8 @@ class Writes(msgspec.Struct, frozen=True):
     written: Mapping[int, tuple[int, str | None]] = {}
 
     def next(self, ctx: Context, /) -> Step:
-        # Always consume the same random numbers, so that replies do not shift the stream.
+        # Always consume the same random numbers, so that replies do not affect later random
+        # choices.
         key = live_key(ctx.rng.randrange(LIVE_KEYS), ctx.time)
         how = ctx.rng.choice(VARIANTS)
         if ctx.worker in self.written:
@@ -200,7 +202,8 @@ class Wait(KeyedWorkload):
     def _max_replicas(self, connection: RedisConnection) -> int | None:
         """Return the most replicas that WAIT may count, or None if there is no known bound.
 
-        Redis counts a reconnected replica twice, so the bound applies only to targets with a log.
+        Redis counts a reconnected replica twice, so the bound applies only to targets with a
+        transaction log.
         """
         options = self.options
         if not options.owned or "log" not in options.promises or connection.lender is None:

@@ -23,12 +23,13 @@ from harness.history.operations import Pair
 from harness.history.sentences import format_count
 from harness.report.drawings.text_metrics import escape
 
-MAX_STEPS: Final = 4  # limits the transaction steps that a label shows
+MAX_STEPS: Final = 4  # limits the reads and writes of a transaction that a label shows
 # limits the value in a tooltip; the table of operations shows more of it
 MAX_VALUE_CHARS: Final = 200
 MAX_LIST_ITEMS: Final = 4  # a longer list is summarized
 STEP_NAMES: Final = {"r": "read", "w": "write"}
-# Functions that `operation_label_lines` labels directly, even if their value is a two-element list.
+# Kinds of operation (`f`) whose value is never labelled as an [argument, result] pair, even if it
+# is a two-element list.
 PLAIN_LABEL_FUNCTIONS: Final = frozenset({"write", "put", "get", "append", "add", "set"})
 OUTCOME_NOTES: Final = {"fail": "failed", "info": "outcome unknown"}
 
@@ -94,9 +95,10 @@ def operation(
     """Prepare an operation of a history for drawing.
 
     Args:
-        evidence: The operation as the evidence describes it, if that differs from the history.
+        evidence: The operation as the check's counterexample describes it, if that differs from the
+            history.
         did: A label supplied by the check.
-        keys: The keys whose transaction steps are shown; all keys if empty.
+        keys: The keys whose reads and writes are shown for a transaction; all keys if empty.
         keyed: Whether the value is a [key, value] pair.
     """
     invoke, done = pair.invoke, pair.done
@@ -108,7 +110,8 @@ def operation(
         and is_list
         and evidence["value"]
     ):
-        did = did or f"{evidence['value'][0]} may expire"  # a command has set a TTL
+        # the model's expiry operation, for a command that has set a TTL
+        did = did or f"{evidence['value'][0]} may expire"
     if keyed:
         key, value = evidence["value"]
         did, _, rest = operation_label_lines({**evidence, "value": value})[0].partition(" ")
@@ -148,7 +151,7 @@ def operation(
 
 
 def _has_result(evidence: Mapping[str, Any]) -> bool:
-    """Return whether the value is an [argument, result] pair, whose parts need labels."""
+    """Return whether an operation's value is an [argument, result] pair."""
     f, value = evidence["f"], evidence["value"]
     return (
         f in PAST_TENSE.keys() - PLAIN_LABEL_FUNCTIONS
@@ -181,7 +184,7 @@ def label(evidence: Mapping[str, Any]) -> str:
 def operation_label_lines(evidence: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
     """Return the label of an operation, such as `write 3`, `read 7` or `cas 1 to 2`.
 
-    A transaction gets a line for each step, limited to `keys` if they are given.
+    A transaction gets a line for each read or write, limited to `keys` if they are given.
     """
     f, value, known = evidence["f"], evidence["value"], evidence["outcome"] == "ok"
     if "label" in evidence:  # set by a user-defined check
@@ -284,14 +287,14 @@ _TOKEN: Final = re.compile(rf"(?<!{_TOKEN_CHAR})(?<!key )({_TOKEN_CHAR}+)(?!{_TO
 
 
 class ValueHighlighter:
-    """Numbers the values in labels, so that the viewer can highlight equal values together."""
+    """Gives each value in a drawing's labels an id, so that equal values light up together."""
 
     def __init__(self, numbers: Mapping[str, int]) -> None:
         self._numbers = numbers
 
     @classmethod
     def of(cls, operations: Iterable[Operation]) -> ValueHighlighter:
-        """Number the values that appear in the operations' labels."""
+        """Assign an id to each read or written value that appears in the operations' labels."""
         listed = list(operations)
         known = frozenset[str]().union(*(o.values for o in listed))
         tokens = dict.fromkeys(
@@ -300,7 +303,7 @@ class ValueHighlighter:
         return cls({token: i for i, token in enumerate(tokens) if token in known})
 
     def of_operation(self, o: Operation) -> list[int]:
-        """Return the numbers of the values in an operation's label."""
+        """Return the ids of the values in an operation's label, for highlighting equal values."""
         tokens = dict.fromkeys(token for line in o.lines for token in _TOKEN.findall(line))
         return [self._numbers[token] for token in tokens if token in self._numbers]
 

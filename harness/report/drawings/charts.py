@@ -1,6 +1,7 @@
 """Draws a run as a static SVG, for printing and for browsers without JavaScript.
 
-The drawing shows latency, throughput, and the fault and node lanes that the module `axis` computes.
+The drawing shows latency, throughput, and the rows of faults and node roles that the module `axis`
+computes.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def nice_step(span: float, count: int = 8) -> float:
 
 
 def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Markup:
-    """Draw the latency, throughput and lanes of a run as an SVG.
+    """Draw a run's latency, throughput, and rows of faults and node roles as an SVG.
 
     Args:
         series: The latency and throughput over time, as `performance.series` returns them.

@@ -57,7 +57,7 @@ def edge_label(edge: Edge) -> str:
 def draw(edges: Sequence[Edge], operations: Sequence[Operation], style: DrawingStyle) -> Markup:
     """Draw a cycle twice: as a ring for wide pages and as a column for narrow pages.
 
-    The result is empty if `ring` cannot draw the cycle.
+    The result is empty if the cycle is large, or its edges do not name their operations.
     """
     wide = ring(edges, operations, style)
     if wide is None:

@@ -44,7 +44,7 @@ class _FaultInterval(msgspec.Struct, frozen=True):
 
 
 class FaultMarks:
-    """The faults and promotions of a run, as marks for drawings."""
+    """A run's faults and promotions of replicas, for marking on a drawing's time axis."""
 
     def __init__(self, recorded: Recorded) -> None:
         self._promotions: list[Mark] = []
@@ -69,10 +69,11 @@ class FaultMarks:
     def between(
         self, operations: Sequence[Operation], loss_window: LossWindow | None = None
     ) -> list[Mark]:
-        """Return the faults and promotions that led to the impossible (or else last) operation.
+        """Return the faults and promotions that led to a counterexample's wrong operation.
 
-        These are the first promotion since the preceding operations, and the faults that were
-        active at that time. With a `loss_window`, any promotion in that interval may have lost the
+        If no operation is marked as wrong, the last one is used. The result has the first promotion
+        since the preceding operations, and the faults that were active at that time. If
+        `loss_window` says when a write was lost, any promotion in that interval may have lost the
         write, so several are returned.
         """
         if not operations:
@@ -96,7 +97,7 @@ class FaultMarks:
         active = [
             each.mark for each in self._faults if each.mark.time <= end and each.until >= begin
         ]
-        if not promoted:  # prefer faults that began within the interval
+        if not promoted:  # prefer faults that began while the counterexample unfolded
             active = [mark for mark in active if mark.time >= since][:MAX_FAULT_MARKS] or active
         return sorted([*active[-MAX_FAULT_MARKS:], *promoted], key=lambda mark: mark.time)
 

@@ -43,7 +43,8 @@ class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         timed: Whether to show timestamps rather than history indices.
         digits: The decimal places of a timestamp in seconds.
-        values: Numbers the values, so that equal ones are highlighted together.
+        values: Gives each read or written value an id, so that equal values are highlighted
+            together.
         link: An operation's URL, with `{}` for its index; empty for no links.
     """
 
@@ -78,7 +79,7 @@ def responsive(wide: Drawing | None, narrow: Markup) -> Markup:
 def style_of(
     operations: Sequence[Operation], marks: Sequence[Mark] = (), *, timed: bool, link: str = ""
 ) -> DrawingStyle:
-    """Return the style for drawing these operations and marks."""
+    """Return the style for drawing these operations, and the faults and promotions `marks`."""
     times = [t for o in operations for t in (o.call, o.ret) if t is not None]
     return DrawingStyle(
         timed=timed,
@@ -104,6 +105,8 @@ class Drawing(NamedTuple):
 class _Moment(msgspec.Struct, frozen=True, order=True):
     """A point on the time axis of a drawing: an invocation, a completion or a mark.
 
+    A mark is a fault or a promotion that the drawing shows.
+
     Attributes:
         position: The history index of the event, or of the last event before a mark.
         after: 0 for an event. Positive for a mark, so that the mark sorts after that event.
@@ -121,9 +124,10 @@ END: Final = _Moment(1 << 62, 0)
 def _ordered_moments(
     operations: Sequence[Operation], marks: Sequence[Mark]
 ) -> tuple[list[_Moment], dict[int, _Moment]]:
-    """Return all moments in order, and the moment of each mark by its index in `marks`.
+    """Return the times of all invocations, completions and `marks` of a drawing, in order.
 
-    A mark has no history index, so it is placed after the last event that precedes it.
+    Also return the time of each mark (a fault or promotion) by its index in `marks`. A mark has no
+    history index, so it is placed after the last event that precedes it.
     """
     events = set(map(_call_moment, operations))
     events |= {_Moment(o.end, 0, o.ret or 0) for o in operations if o.end is not None}
@@ -184,7 +188,7 @@ def _min_distances(
     mark_moments: Mapping[int, _Moment],
     max_label_px: int,
 ) -> list[tuple[_Moment, _Moment, float]]:
-    """Return the minimum distances between moments that the labels need, as (from, to, px)."""
+    """Return (from, to, px): the distances on the time axis that the labels need to fit."""
     spans = []
     for lane in lanes:
         for o, until, gap in _bar_extents(lane):
@@ -206,7 +210,7 @@ def _min_distances(
 def _x_positions(
     moments: Sequence[_Moment], spans: Sequence[tuple[_Moment, _Moment, float]]
 ) -> dict[_Moment, float]:
-    """Return the x position of each moment in px, as far left as the `spans` allow."""
+    """Return the leftmost x in px of each point in time, given minimum distances `spans`."""
     before: dict[_Moment, list[tuple[_Moment, float]]] = {}
     for begin, until, px in spans:
         before.setdefault(until, []).append((begin, px))
@@ -225,7 +229,7 @@ class _HorizontalLayout:
 
     Args:
         lanes: The operations of each client.
-        x: The position of each moment in px, if the drawing is `needed` px wide.
+        x: The position of each point of the time axis in px, if the drawing is `needed` px wide.
         left: The width of the client names, in px.
     """
 

@@ -50,7 +50,8 @@ def shortened(text: str, max_px: float) -> str:
     remaining_em = max_px / FONT_SIZE_PX - _char_width_em("…")
     head, tail = 0, len(text)
     while head < tail:
-        at = head if len(text) - tail >= head / 2 else tail - 1  # the head gets two thirds
+        # the start of the text gets two thirds of the space
+        at = head if len(text) - tail >= head / 2 else tail - 1
         remaining_em -= _char_width_em(text[at])
         if remaining_em < 0:
             break
