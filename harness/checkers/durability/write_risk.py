@@ -12,7 +12,7 @@ from harness.history.events import Event, FaultBegan, FaultEnded, LagSeen, Prima
 from harness.history.recorded import Recorded
 
 # A write may be unreplicated if it was acknowledged within this time before the primary stopped, or
-# before a sample first showed the replica to be behind.
+# before a lag measurement first showed the replica to be behind.
 RISK_MARGIN_NS: Final = 10**9
 Terms = Sequence[tuple[int, str]]  # (start time in ns, primary) for each term of a shard
 CATCH_UP_NS: Final = 10**9  # for how long a replica counts as behind after a fault is healed
@@ -54,7 +54,9 @@ def primary_terms(recorded: Recorded) -> dict[str, list[tuple[int, str]]]:
 
 
 def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
-    """Return the windows of all failovers, restarts of primaries and slot migrations.
+    """Return the intervals in which acknowledged writes were at risk of being lost.
+
+    They come from failovers, restarts of primaries and slot migrations.
 
     Args:
         recorded: The history.
@@ -65,7 +67,7 @@ def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
 
 
 def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
-    """Return the failovers in time order, each with its windows of writes at risk.
+    """Return the failovers in time order, each with the intervals whose writes it may lose.
 
     Args:
         reads: The kinds of operation that cannot write.
@@ -99,16 +101,16 @@ def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str,
         since, node = terms[i]
         if node == replica:
             return
-        # A primary may acknowledge writes before the history records its term, so its window starts
-        # with the previous term.
+        # A primary may acknowledge writes before the history records its term, so its writes are at
+        # risk from the start of the previous term.
         yield node, terms[i - 1][0] if i else 0, until
         until = since
 
 
 def _data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
-    """Yield the windows of faults after which data was loaded from disk or another shard.
+    """Yield the at-risk intervals for faults that reload data from disk or another shard.
 
-    Such faults put every earlier write at risk.
+    Such faults put every earlier write at risk of being lost.
     """
     record, shards = recorded.record, primary_terms(recorded)
     harms = record.asked.harms if record is not None and record.asked is not None else {}
@@ -165,7 +167,8 @@ class ReplicaLag:
         write.
         """
         samples = self._samples[: bisect_left(self._samples, promoted_at, key=lambda s: s[0])]
-        # A sample holds until the next one. A replica that does not reply has no known lag.
+        # A lag measurement holds until the next one. A replica that does not reply has no known
+        # lag.
         since, lags = promoted_at, [(time, behind.get(replica)) for time, behind in samples]
         if all(lag is None for _, lag in lags):
             return self._disturbed_since(replica, primary, promoted_at)

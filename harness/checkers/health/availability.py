@@ -128,7 +128,7 @@ class Availability:
         )
         if len(writes) <= 1:
             return overall, dict.fromkeys(writes, overall)
-        # Even steady clients may have nothing to write in one of several shards.
+        # Even clients that send continuously may have nothing to write in one of several shards.
         return overall, {
             s: _longest_outage_ns(shard_pairs, end, OUTAGE_ENDING_IDLE_NS) / 1e9
             for s, shard_pairs in writes.items()

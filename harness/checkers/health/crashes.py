@@ -121,8 +121,8 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
             if repr(text) in logged
         ]
         by_exit = [
-            # The quoted log line may come from a later start of the process, so it is used only to
-            # detect a refusal to load data.
+            # The log line that the exit event quotes may come from a later start of the process, so
+            # it is used only to detect a refusal to load data.
             crash
             for each in exits
             if each.process == process and each.code is not None

@@ -44,7 +44,8 @@ class Performance:
             if p.type == "ok" and p.done is not None:
                 latencies.setdefault(p.invoke.f, []).append((p.done.time - p.invoke.time) / 1e6)
         rate = sum(p.done is not None and p.done.time <= until for p in pairs) / seconds
-        # A sampled history omits some operations, so scale the rate up to include them.
+        # The history of a large application recording keeps only a sample of the operations, so
+        # scale the rate up to include the rest.
         rate *= 1 + sum(omitted_operations(recorded).values()) / len(pairs)
         evidence = {
             "ops_per_s": round(rate, 1),

@@ -58,7 +58,7 @@ __all__ = [
 ]
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
-UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # effectively no limit on the search
+UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # a limit on search states that is never reached
 # Only this many operations are searched for reads of initial values, to choose a hint.
 MAX_OPERATIONS_FOR_HINT: Final = 5_000
 
@@ -164,7 +164,8 @@ def _check_once(
         raise UsageError(f"{file}: a value is nested too deeply") from None
     except MODEL_ERRORS as e:
         if isinstance(e, _core.Unusual) and subject.scanned is not None:
-            # The native scanner gave up while decoding an operation, so retry with the full parser.
+            # The fast C++ file reader gave up while decoding an operation, so retry with the full
+            # parser.
             subject.scanned = None
             return _check_once(subject, check)
         found = first_unsupported_operation(subject, how.model)
@@ -386,7 +387,7 @@ def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: st
 
 def _search_budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:
     budget = replace(default_budget(operations), meter=meter)
-    if how.seconds is not None:  # a time limit replaces the limit on configurations
+    if how.seconds is not None:  # a time limit replaces the limit on search states
         budget = replace(budget, configurations=UNBOUNDED_CONFIGURATIONS)
     if how.memory_mb is not None:
         budget = replace(budget, bytes=how.memory_mb << 20)
@@ -401,7 +402,7 @@ def first_unsupported_operation(
     With a `limit`, only that many operations are tried, each alone. Otherwise all are examined.
     """
     if is_weak(model):
-        return None  # the errors of weak models already name the operation
+        return None  # isolation and consistency checks already name the operation in errors
     try:
         instance = named_models.model(model, subject.initial)
     except MODEL_ERRORS as e:
@@ -416,7 +417,7 @@ def first_unsupported_operation(
 
 
 def explanation_lines(verdict: Verdict) -> list[str]:
-    """Return lines that describe the first witness of a verdict, if it has one."""
+    """Return lines that describe the first counterexample of a verdict, if it has one."""
     witness = next(iter(witnesses(verdict.evidence)), None)
     if witness is None:
         return []

@@ -59,7 +59,7 @@ def initial_value_hint(
     """Suggest the option that may explain reads of unwritten values, unless it is already set.
 
     Args:
-        initial: The initial value that was passed, or a `PerKey`.
+        initial: The initial value that was passed, or a `PerKey` with a value for each key.
         evidence: The evidence of the invalid verdict.
         transactions: The start of the history, if its operations convert to transactions.
     """

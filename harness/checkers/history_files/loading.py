@@ -1,4 +1,7 @@
-"""Loads a history file lazily: by the native scanner, from a cache, or by the full parser."""
+"""Loads a history file lazily: by the scanner, from a cache, or by the full parser.
+
+The scanner is a fast C++ reader that gives up on unusual files.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ from harness.models.initial import PerKey
 from harness.native import _core
 
 MIN_CACHED_OPERATIONS: Final = 100_000  # smaller histories load quickly without a cache
-SAMPLE_OPERATIONS: Final = 2_000  # operations sampled to find the processes of a file
+SAMPLE_OPERATIONS: Final = 2_000  # how many of a file's first operations show its processes
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -67,7 +70,8 @@ class HistoryFileOptions:
     merge: Sequence[Path] = ()
 
 
-# Matches a value [group, steps] in JSON or EDN. Grouping must be known before the file is parsed.
+# Matches a value [group, micro-operations] in JSON or EDN, in which a group is an independent set
+# of keys. Whether a file has groups must be known before the file is parsed.
 _GROUPED_VALUE_PATTERN: Final = re.compile(
     r"""(?:"value"\s*:|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":]"""
     r"""(?:r|w|append|delete|select)["\s]"""
@@ -90,7 +94,8 @@ class HistoryUnderCheck:
         grouped = how.independent is None and _GROUPED_VALUE_PATTERN.search(read_head(self.file))
         self.how = dataclasses.replace(how, independent=True) if grouped else how
         self.ours = is_in_run(self.file)
-        # The layout is empty until the file has been scanned, parsed, or found in the cache.
+        # The detected structure of the file. It is empty until the file has been read, or found in
+        # the cache.
         self.known_layout = Layout()
         self._was_read = self._was_translated = False
         self.recorded = Recorded(self._parse_history)
@@ -127,7 +132,7 @@ class HistoryUnderCheck:
 
     @property
     def form(self) -> Format:
-        """The format, with `keyed` and `timed` as they are in this file."""
+        """The file format, adjusted to whether this file has keys and records real-time order."""
         return self._formats[0]._replace(keyed=self.layout.keyed, timed=self.layout.timed)
 
     @property
@@ -157,24 +162,24 @@ class HistoryUnderCheck:
             return frozenset()
         try:
             return frozenset(str(pair.invoke.process) for pair in self.pairs[:SAMPLE_OPERATIONS])
-        except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
+        except _core.Unusual:  # a value is nested too deeply for the C++ reader to decode it
             return frozenset()
 
     @cached_property
     def scanned(self) -> LazyHistory | None:
-        """The natively scanned operations, or None if the file needs the full parser."""
+        """The operations from the fast C++ reader, or None if the file needs the full parser."""
         how, dialect = self.how, self._formats[0].dialect
         if self._was_read or dialect is None or how.observe_differed or how.options or how.merge:
             return None
         if not self.can_be_read_again:
-            return None  # the scanner may give up after it has consumed the pipe
+            return None  # the C++ reader may give up after it has consumed the pipe
         drops_nil = not dialect.own and not how.nil_is_a_value
         found = scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
         if found is None or self._operation_renames(found.names, has_lists=False):
             return None
         try:
             scanned_layout = Layout() if self.ours else found.layout(self.file)
-        except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
+        except _core.Unusual:  # a value is nested too deeply for the C++ reader to decode it
             return None
         if scanned_layout is None:
             return None
@@ -184,8 +189,10 @@ class HistoryUnderCheck:
     # --- columns, and their cache
 
     def columns(self) -> tuple[Columns, Callable[[], Mapping[int, Pair]]]:
-        """Return the history's columns, and a function that returns its pairs by invocation
-        index."""
+        """Return the history as parallel arrays (`Columns`), and a function for its operations.
+
+        The function returns each invocation with its completion, by invocation index.
+        """
         how, recorded, scanned = self.how, self.recorded, self.scanned
         if isinstance(scanned, LazyEventHistory):
             found = scanned.columns(keyed=self.keyed, primary=self.ours)
@@ -208,12 +215,12 @@ class HistoryUnderCheck:
 
     @property
     def _is_cacheable(self) -> bool:
-        """Whether a later check with any sequential model can rely on cached columns alone."""
+        """Whether a later check with any sequential model can use the cache, not the file."""
         if self.how.merge or self._was_translated or not self.can_be_read_again:
             return False
         if self.warnings or self._has_user_model:
-            # With a user's model, the file has not been checked for written values and
-            # observations.
+            # With a user's model, nothing has verified that the file's writes have values and that
+            # its reads observed any.
             return False
         self.require_written_values()
         return self.has_observation
@@ -280,7 +287,7 @@ class HistoryUnderCheck:
 
     @cached_property
     def initial(self) -> Any:
-        """The initial value of every object, or a `PerKey`."""
+        """The initial value of every object, or a `PerKey` if the value differs by key."""
         default, listed = freeze(self.how.initial), self.how.initial_per_key
         return PerKey(listed, default) if listed else default
 
@@ -294,7 +301,7 @@ class HistoryUnderCheck:
 
     @cached_property
     def has_transactions(self) -> bool:
-        """Whether the operations are transactions, that is, lists of steps."""
+        """Whether the operations are transactions, that is, lists of micro-operations."""
         grouped = bool(self.how.independent)
         if self.scanned is not None:
             named = any(f.startswith("txn") for f in self.names)
@@ -310,8 +317,8 @@ class HistoryUnderCheck:
         if not self.has_transactions:
             return False
         if self.scanned is not None and self.file.is_file():
-            # Searching the text is much faster than decoding every operation. A JSON escape could
-            # spell either word.
+            # Searching the text for `delete` and `select` is much faster than decoding every
+            # operation. A JSON escape could spell either word.
             text = read_decompressed(self.file)
             if not any(word.encode() in text for word in (*ROW_STEPS, "\\u")):
                 return False
@@ -321,7 +328,7 @@ class HistoryUnderCheck:
 
     @property
     def has_single_steps(self) -> bool:
-        """Whether each operation is one step of a transaction, or a compare-and-set."""
+        """Whether each operation is a single read, write, append or compare-and-set."""
         return not self.has_transactions and all(
             f in SINGLE_STEP_OPERATIONS or f.startswith("cas") for f in self.names
         )

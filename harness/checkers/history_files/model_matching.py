@@ -112,7 +112,8 @@ class _ModelMatcher:
         for i, name in enumerate(applicable):
             try:
                 found[name] = self._check_with_time_share(len(applicable) - i + 1, name)
-            except (UsageError, *MODEL_ERRORS):  # caused by an operation beyond the sample
+            # The model rejects an operation that comes after the first few, on which it was tried.
+            except (UsageError, *MODEL_ERRORS):
                 continue
         return _sort_best_first(found)
 
@@ -252,7 +253,7 @@ def _candidate_model_names(subject: HistoryUnderCheck) -> list[str]:
     return [
         name
         for kind, name in kinds.items()
-        if kind is not Transactions  # this model accepts any operation without a value
+        if kind is not Transactions  # `Transactions` would accept any operation without a value
         and used.intersection(getattr(kind, "beyond", used))
         and (subject.initial is None or named_models.takes_initial(name))
     ]

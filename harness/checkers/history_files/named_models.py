@@ -32,7 +32,8 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
 
     Args:
         name: The name of a registered model, or `module:Class`.
-        initial: The initial value, a `PerKey`, or None for the model's default.
+        initial: The initial value, a `PerKey` with a value for each key, or None for the model's
+            default.
         others: Further names to list in the error about an unknown name.
         key: The independent key that the model is for, if `initial` is a `PerKey`.
     """

@@ -30,7 +30,7 @@ from harness.models.initial import PerKey, initial_of, key_name
 
 INITIAL: Final = 0  # index of the pseudo-transaction that wrote the initial state
 STEPS: Final = {"r": "r", "w": "w", "append": "append", "read": "r", "write": "w"}
-ROW_STEPS: Final = {"delete": "w", "select": "select"}  # step kinds that only tables have
+ROW_STEPS: Final = {"delete": "w", "select": "select"}  # micro-operations only for tables
 MAX_BRIEF_CHARS: Final = 16  # longest value that `Transaction.name` prints
 MAX_VALUE_CHARS: Final = 40  # values in messages are truncated above this length
 MAX_LISTED_ELEMENTS: Final = 8  # longer lists are abbreviated
@@ -151,11 +151,11 @@ class AnalyzedHistory:
 
     Attributes:
         transactions: The initial state, followed by the transactions that took effect.
-        reads: All reads, in the order of transactions and their steps.
+        reads: All reads, in the order of transactions and their micro-operations.
         versions: The version order of each key.
         overwrote: (writer, key, next writer), where the next writer had read the writer's version.
         anomalies: The non-cyclic anomalies.
-        initial: The initial value of every register, or a `PerKey`.
+        initial: The initial value of every register, or a `PerKey` if it differs by key.
     """
 
     transactions: list[Transaction]
@@ -188,10 +188,11 @@ def analyze_history(
 
     Args:
         initial: The initial value of every register.
-        grouped: The value of each operation is [group, steps], and each group has its own keys.
+        grouped: The value of each operation is [group, micro-operations], and each group has its
+            own keys.
 
     Raises:
-        ValueError: A step is malformed, or a value is written twice.
+        ValueError: A micro-operation is malformed, or a value is written twice.
     """
     done: list[Transaction] = []
     aborted: list[Transaction] = []
@@ -280,7 +281,7 @@ def parse_transaction(pair: Pair, *, grouped: bool) -> Transaction:
 
 
 def _parse_row_steps(steps: Sequence[Any], group: str, at: int, *, known: bool) -> tuple[Any, ...]:
-    """Parse the steps of a transaction that contains a delete or a select.
+    """Parse the micro-operations of a transaction that contains a delete or a select.
 
     Args:
         group: The prefix for the transaction's keys.
@@ -304,7 +305,7 @@ def format_invocation_time(op: Op) -> str:
 
 
 def normalize_steps(steps: Sequence[Any]) -> tuple[Any, ...]:
-    """Normalize the names of steps: Knossos's `read` and `write` become `r` and `w`."""
+    """Normalize micro-operation names: Knossos's `read` and `write` become `r` and `w`."""
     if all(kind in _CANONICAL_STEP_KINDS for kind, _, _ in steps):
         return tuple(steps)
     wrong = next((kind for kind, _, _ in steps if kind not in STEPS), None)
@@ -387,7 +388,10 @@ def is_delete(value: Any) -> bool:
 
 
 def plain_value(value: Any) -> Any:
-    """Return a value as the history recorded it: unwrap a `Copy`, and turn a delete into nil."""
+    """Return a value as the history recorded it.
+
+    This removes the `Copy` wrapper that makes a repeated value unique, and turns a delete into nil.
+    """
     return None if is_delete(value) else original(value)
 
 

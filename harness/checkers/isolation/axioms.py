@@ -39,7 +39,9 @@ class VisibleVersion(NamedTuple):
 
 
 class AxiomChecker:
-    """Finds violations of the levels that have a visibility axiom.
+    """Finds violations of the isolation levels that define which writes a read must see.
+
+    Such a rule is the level's visibility axiom (Biswas & Enea 2019).
 
     Attributes:
         why: For each implied edge between two writers, the read that implies it.

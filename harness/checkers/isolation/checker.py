@@ -73,8 +73,8 @@ REALTIME_SEARCH_WORK: Final = 20_000_000  # limit for searches that real-time or
 # Reads of missing keys allow many version orders, but few of these orders respect real time or
 # session order.
 GUIDING_LEVELS: Final = (STRICT, "strong-snapshot-isolation", "strong-session-serializable")
-# The levels that a nearly serial execution, with only a few stale reads, can prove. The order
-# matches the result of `_core.Transactions.nearly`.
+# The isolation levels that can be proved by finding an execution that is serial except for a few
+# stale reads. The order matches the result of `_core.Transactions.nearly`.
 STALE_READ_LEVELS: Final = (
     "strong-snapshot-isolation",
     "strong-session-snapshot-isolation",
@@ -133,8 +133,9 @@ class Isolation:
 
     Attributes:
         timed: The order of events in the history reflects real time.
-        initial: The initial value of every register, or a `PerKey`.
-        grouped: The value of each operation is [group, steps], and each group has its own keys.
+        initial: The initial value of every register, or a `PerKey` if it differs by key.
+        grouped: The value of each operation is [group, micro-operations], and each group has its
+            own keys.
     """
 
     def __init__(
@@ -148,7 +149,10 @@ class Isolation:
         self.initial = initial
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        """Return the verdict. Raises ValueError for malformed steps or a value written twice."""
+        """Return the verdict.
+
+        Raises ValueError for a malformed transaction or a value written twice.
+        """
         levels = Levels(recorded.pairs, self.initial, grouped=self.grouped, timed=self.timed)
         return levels.verdict(self.level)
 
@@ -156,7 +160,7 @@ class Isolation:
 def check(history: History, level: str) -> Verdict:
     """Check a history against one of `LEVELS`.
 
-    Raises ValueError for malformed steps or a value that is written twice.
+    Raises ValueError for a malformed transaction or a value that is written twice.
     """
     return Isolation(level).check(Recorded(history))
 
@@ -177,13 +181,14 @@ class Levels:
 
         Args:
             all: The transactions.
-            initial: The initial value of every register, or a `PerKey`.
-            grouped: The values of pairs are [group, steps], and each group has its own keys.
+            initial: The initial value of every register, or a `PerKey` if it differs by key.
+            grouped: Operation values are [group, micro-operations], and each group has its own
+                keys.
             timed: The order of events in the history reflects real time.
             core: The same transactions, if the native checker has already loaded them.
 
         Raises:
-            ValueError: A step is malformed, or a value is written twice.
+            ValueError: A micro-operation is malformed, or a value is written twice.
         """
         self._input_transactions = all
         self._initial, self._grouped, self._timed = initial, grouped, timed
@@ -338,9 +343,10 @@ class Levels:
 
     @cached_property
     def _nearly_serial_levels(self) -> Sequence[str]:
-        """The levels whose cycle conditions are proved by an execution with a few stale reads.
+        """The levels shown to have no forbidden cycle by a nearly serial execution.
 
-        Non-cyclic anomalies may still violate these levels.
+        Such an execution is serial except for a few stale reads. Non-cyclic anomalies may still
+        violate these levels.
         """
         if self._serial_levels:
             return ()
@@ -352,7 +358,10 @@ class Levels:
 
     @cached_property
     def _suspect_excerpt(self) -> tuple[Sequence[int], _core.Transactions] | None:
-        """A few transactions with an anomaly, as (their indices, their excerpt), or None."""
+        """A few transactions with an anomaly, or None.
+
+        The result is (their indices, a native checker for a history of only these transactions).
+        """
         found = [] if self._serial_levels else self._core.suspects()
         return (found, self._core.excerpt(found)) if found else None
 
@@ -383,7 +392,9 @@ class Levels:
         brief = min(work, BRIEF_SEARCH_WORK)
         if self._core.is_open and self._is_implied_by_stronger_level(level, brief):
             return Contradiction()
-        if LEVELS[level].weak:  # checking an axiom needs no search, so `work` is irrelevant
+        # A level that is defined by which writes a read must see needs no search, so `work` is
+        # irrelevant.
+        if LEVELS[level].weak:
             return _run_native_checker(self._core, level, work)
         session_level, found = f"strong-session-{level}", Contradiction()
         for limit in sorted({brief, work}):
@@ -406,8 +417,9 @@ class Levels:
             if each != level
             and level in implied_levels(each)
             and (self._timed or not LEVELS[each].timed)
-            # Under snapshot isolation, deleting a missing key is not a write. The axioms have no
-            # such exception, so the implication does not carry over.
+            # Under snapshot isolation, deleting a missing key is not a write. The weak levels, such
+            # as read atomic, have no such exception, so snapshot isolation does not imply them
+            # here.
             and not (LEVELS[each].snapshots and LEVELS[level].weak)
         )
 
@@ -450,7 +462,8 @@ class Levels:
 
         def still_violates(positions: Sequence[tuple[int, int]]) -> bool:
             core = self._native_checker_for(with_only_steps(positions))
-            # Dropping steps must not create a new anomaly, such as a read of an unwritten value.
+            # Dropping micro-operations must not create a new anomaly, such as a read of an
+            # unwritten value.
             return core.anomalies().keys() <= original_anomalies and _is_violated(core, level)
 
         # `minimize` drops from the end, so put reads last: a write must stay while it is read.
@@ -486,7 +499,10 @@ class Levels:
         return _core.Transactions(transactions, False, self._timed, None, freeze)
 
     def _shrink_violation(self, level: str, found: list[int]) -> Sequence[int]:
-        """Shrink the violation `found`, and add the readers that reveal its lists' orders."""
+        """Shrink the violating transactions `found`, and add the readers of their lists.
+
+        Those reads reveal the order of the appends.
+        """
         if len(found) > 2:
             definition = LEVELS[level]
             pair = self._core.pair(definition.kinds | RW, definition.snapshots or definition.weak)
@@ -513,9 +529,9 @@ class Levels:
     def _analyze_subset(
         self, wanted: Collection[int], sources: Collection[int] = (), items: bool = False
     ) -> AnalyzedHistory:
-        """Analyze the `wanted` transactions, together with only the writes of `sources`.
+        """Analyze the `wanted` transactions, plus only the writes of those in `sources`.
 
-        Raises ValueError if a step is malformed or a value is written twice.
+        Raises ValueError if a micro-operation is malformed or a value is written twice.
         """
         all = self._decode_subset(wanted, sources).with_unambiguous_reads(items=items)
         done = [t for t in all if not t.aborted]

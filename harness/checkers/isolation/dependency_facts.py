@@ -25,7 +25,8 @@ from harness.checkers.isolation.levels import Level
 # those without rw edges are the more severe anomalies, and those with only data edges violate more
 # levels than those that need session order or real time.
 EDGE_COSTS: Final = {WW: 1000, WR: 1001, RW: 1010, PROCESS: 1100, KEYTIME: 1200, REALTIME: 1300}
-# Facts are computed for every pair of transactions, so the number of transactions is limited.
+# Dependencies are computed for every pair of transactions, so the number of transactions is
+# limited.
 MAX_FACT_TRANSACTIONS: Final = 30
 CYCLE_NAMES: Final = ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
 ORDER_SUFFIXES: Final = {PROCESS: "-process", KEYTIME: "-realtime", REALTIME: "-realtime"}
@@ -56,7 +57,7 @@ class Fact(NamedTuple):
     because: tuple[Fact, ...] = ()
 
     def all(self) -> Iterator[Fact]:
-        """Yield this fact and, recursively, its premises."""
+        """Yield this dependency and, recursively, the dependencies from which it was derived."""
         yield self
         for fact in self.because:
             yield from fact.all()
@@ -79,13 +80,13 @@ class Facts:
     """Collects the dependency edges among a few transactions, and finds forbidden cycles."""
 
     def __init__(self, observed: AnalyzedHistory, nodes: Iterable[int]) -> None:
-        """Collect the facts among the transactions with the indices `nodes`, in quadratic time."""
+        """Collect the dependencies among the transactions `nodes`, in quadratic time."""
         self._observed = observed
         self._nodes = sorted({*nodes} - {INITIAL})
         self._direct_facts: dict[tuple[int, int, int], Fact] = {}  # by (before, after, kind)
-        # For each fact, the index of the read that shows it.
+        # For each dependency edge, the index of the read that shows it.
         self._read_index: dict[tuple[int, int, int], int] = {}
-        # Candidate rw facts, as (read index, fact, writer of the value that was read). Each holds
+        # Candidate rw edges, as (read index, edge, writer of the value that was read). Each holds
         # only if the write that the read missed is proved to be the later version.
         self._unproven_rw: list[tuple[int, Fact, int]] = []
         self._written_values: dict[Hashable, dict[int, list[Any]]] = {}  # by key, then by writer
@@ -108,8 +109,8 @@ class Facts:
         facts = [fact for fact in self._direct_facts.values() if fact.kind & level.kinds]
         graph = _FactGraph(facts, snapshots=level.snapshots)
         known: set[tuple[int, int, int]] = set()
-        # A derived fact can be the premise of another, so repeat until a cycle appears or nothing
-        # new is derived.
+        # A derived dependency can help to derive another, so repeat until a cycle appears or
+        # nothing new is derived.
         while True:
             derived = [fact for _, fact in self._derive_rw(graph)] if level.kinds & RW else []
             derived += self._derive_ww(graph) if level.kinds & RW else []
@@ -123,7 +124,7 @@ class Facts:
             known |= {fact[:3] for fact in new}
 
     def between(self, before: int, after: int) -> Iterator[Fact]:
-        """Yield the facts from `before` to `after` that need no third transaction's reads."""
+        """Yield the edges from `before` to `after` that need no third transaction's reads."""
         yield from (fact for fact in self._direct_facts.values() if fact[:2] == (before, after))
         seen = {read.writer: read for read in self._observed.reads if read.reader == after}
         for _, fact, source in self._unproven_rw:
@@ -169,9 +170,9 @@ class Facts:
                 self._record_read_fact(step, Fact(writer, read.reader, WR, read.key, value))
 
     def _record_read_fact(self, step: int, fact: Fact) -> None:
-        """Record a fact that the read with index `step` shows.
+        """Record a dependency edge that the read with index `step` shows.
 
-        Of several reads that show the same edge, a wr fact uses the first and an rw fact the last.
+        Of several reads that show the same edge, a wr edge uses the first and an rw edge the last.
         That choice reveals a read that missed a writer after an earlier read had observed the
         writer.
         """
@@ -221,7 +222,10 @@ class Facts:
         return None
 
     def _derive_rw(self, graph: _FactGraph) -> Iterator[tuple[int, Fact]]:
-        """Yield (read index, rw fact) where a path proves that the missed write is later."""
+        """Yield (read index, rw edge) for each read that provably missed a later version.
+
+        The proof is a path from the writer of the value that was read to the other writer.
+        """
         paths: dict[int, dict[int, Path]] = {}
         for step, fact, source in self._unproven_rw:
             if source not in paths:
@@ -230,7 +234,7 @@ class Facts:
                 yield step, fact._replace(because=path)
 
     def _derive_ww(self, graph: _FactGraph) -> Iterator[Fact]:
-        """Yield ww facts: a write that precedes a reader also precedes the version read."""
+        """Yield ww edges: a write that precedes a reader also precedes the version read."""
         paths: dict[int, dict[int, Path]] = {}
         for _, fact, source in self._unproven_rw:
             if fact.after not in paths:
@@ -239,7 +243,7 @@ class Facts:
                 yield _ww_from_read(fact, source, path)
 
     def _derive_write_conflicts(self, graph: _FactGraph) -> Iterator[Fact]:
-        """Yield the ww facts that snapshot isolation implies for two writers of one key.
+        """Yield the ww edges that snapshot isolation implies for two writers of one key.
 
         One of the two writers must commit before the other begins. So if A began before B
         committed, A is first.
@@ -255,7 +259,7 @@ class Facts:
     # --- levels that are defined by axioms
 
     def _axiom_violation(self, level: Level) -> Path:
-        """Return a cycle that violates a visibility axiom, such as a missed visible write."""
+        """Return a cycle that violates a weak level's rule about which writes a read must see."""
         known = [fact for fact in self._direct_facts.values() if fact.kind & level.kinds]
         graph = _FactGraph(known)
         visibility_graph = _FactGraph([fact for fact in known if fact.kind != WW])
@@ -279,7 +283,10 @@ class Facts:
     def _visibility_path(
         self, level: str, step: int, stale: Fact, visibility_graph: _FactGraph
     ) -> Path:
-        """Return the path that makes the write missed in `stale` visible to the reader, or ()."""
+        """Return the dependencies that show that a reader had to see a write, or ().
+
+        `stale` is the rw edge from the reader to the transaction whose write it missed.
+        """
         writer, reader = stale.after, stale.before
         if level == "causal":
             return visibility_graph.paths_from(writer).get(reader, ())
@@ -291,7 +298,7 @@ class Facts:
 
 
 def facts_along_cycle(observed: AnalyzedHistory, cycle: Sequence[int], level: Level) -> Path:
-    """Return one fact for each edge of a given cycle of transactions, of any length.
+    """Return the reason for each edge of a given cycle of transactions, of any length.
 
     Returns () if an edge depends on other transactions, or if the level allows the resulting cycle.
     """
@@ -317,12 +324,12 @@ def facts_along_cycle(observed: AnalyzedHistory, cycle: Sequence[int], level: Le
 
 
 def _ww_from_read(missed: Fact, source: int, path: Path) -> Fact:
-    """Return the ww fact that a write which was visible to a read precedes the version read.
+    """Return the ww edge from a write that was visible to a read, to the version read.
 
     Args:
-        missed: The candidate rw fact from the reader to the writer of the visible value.
+        missed: The candidate rw edge from the reader to the writer of the visible value.
         source: The transaction that wrote the value that the read returned.
-        path: The facts that lead from the writer of the visible value to the reader.
+        path: The edges that lead from the writer of the visible value to the reader.
     """
     reader, writer, _, key, value, later, _ = missed
     seen = Fact(source, reader, WR, key, value)
@@ -334,7 +341,9 @@ def _total_cost(facts: Iterable[Fact]) -> int:
 
 
 class _FactGraph:
-    """A graph of facts, weighted by their cost.
+    """A graph of dependencies between transactions, weighted by `EDGE_COSTS`.
+
+    The cheapest cycle is the one that is reported.
 
     With `snapshots`, each transaction has two nodes: its start and its commit. An rw edge leads
     from a start to a commit, and every other edge from a commit to a start. So no cycle has two
@@ -376,7 +385,9 @@ class _FactGraph:
         for start in self._edges:
             for node, (so_far, path) in self._shortest_paths(start).items():
                 for after, fact in self._edges.get(node, ()):
-                    closed = after in (start, start - start % 2)  # A start precedes its own commit.
+                    # A path to the transaction's start node also closes the cycle, because a start
+                    # precedes its own commit.
+                    closed = after in (start, start - start % 2)
                     if closed and (not best or so_far + fact.cost < cost):
                         best, cost = (*path, fact), so_far + fact.cost
         return best
@@ -384,7 +395,7 @@ class _FactGraph:
     def _shortest_paths(self, start: int) -> dict[int, tuple[int, Path]]:
         """Return the cost of the cheapest path to each node, and that path (Dijkstra)."""
         found: dict[int, tuple[int, Path]] = {}
-        number = count()  # breaks ties, so that the heap never compares facts
+        number = count()  # breaks ties, so that the heap never compares paths
         todo: list[tuple[int, int, int, Path]] = [(0, next(number), start, ())]
         while todo:
             cost, _, node, path = heapq.heappop(todo)
@@ -402,7 +413,7 @@ class _FactGraph:
 def cycle_name(facts: Sequence[Fact], *, snapshots: bool) -> str:
     """Classify a cycle with the names of Adya 1999 and Elle (Kingsbury & Alvaro 2020).
 
-    The premises of derived facts count as edges too.
+    The edges from which an edge of the cycle was derived count too.
 
     Args:
         snapshots: The cycle violates snapshot isolation, and so has no adjacent rw edges.

@@ -222,7 +222,7 @@ class ExcerptChecker:
         inside = range(1, graph.transactions) if not is_order_known else cyclic
         searched = [t for t in inside if t < graph.transactions]
         from harness.checkers.isolation.search import (
-            VersionOrderSearch,  # NetworkX takes 0.2 s to import.
+            VersionOrderSearch,  # imported late: NetworkX takes 0.2 s to import
         )
 
         found = VersionOrderSearch(
@@ -254,7 +254,8 @@ def unexplained_reads_result(
     """Return the result for a violation in which no order of the transactions explains the reads.
 
     Args:
-        transactions: Transactions that took effect, reduced to the steps that the violation needs.
+        transactions: Transactions that took effect, reduced to the micro-operations that the
+            violation needs.
     """
     reads = []
     for t in transactions:

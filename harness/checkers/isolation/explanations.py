@@ -86,7 +86,7 @@ def _describe_fractured_read(
 ) -> str:
     """Describe a fractured read, which mixes the writes of two transactions to the same two keys.
 
-    `one` and `other` are the ww facts that the read implies for the two keys.
+    `one` and `other` are the ww edges that the read implies for the two keys.
     """
     reader, first, second = (
         observed.transactions[t] for t in (one.reader or 0, one.before, one.after)
@@ -117,7 +117,7 @@ def _describe_fact_with_premises(
 
 
 def _describe_fact(observed: AnalyzedHistory, fact: Fact, name: TransactionNamer) -> str:
-    """Describe a fact without its premises."""
+    """Describe a dependency edge, without the edges from which it was derived."""
     one, other = observed.transactions[fact.before], observed.transactions[fact.after]
     reader = observed.transactions[fact.reader or INITIAL]
     if fact.kind == REALTIME:

@@ -43,7 +43,8 @@ KINDS: Final = {
 Successors = list[dict[int, int]]  # by node: {successor: bit mask of edge kinds}
 MAX_CYCLE_STARTS: Final = 200  # start nodes that the search for a shortest cycle tries
 MAX_VISITED_NODES: Final = 200_000  # nodes that the search for a shortest cycle may visit in total
-# Overwriters of one version that get explicit rw edges. More would reveal no further anomaly.
+# At most this many transactions that overwrite one version get explicit rw edges. More would reveal
+# no further anomaly.
 MAX_OVERWRITERS: Final = 3
 
 
@@ -56,7 +57,8 @@ class Edge(NamedTuple):
 class Graph:
     """A dependency graph whose first nodes are the transactions, followed by auxiliary nodes.
 
-    A path through auxiliary nodes has edges of a single kind, and stands for one dependency.
+    An auxiliary node joins two sets of transactions, and so replaces an edge between every pair. A
+    path through auxiliary nodes has edges of a single kind, and stands for one dependency.
     """
 
     def __init__(self, transactions: int) -> None:
@@ -116,8 +118,9 @@ class Graph:
             for before in some:
                 if before not in targets:
                     self.add(before, auxiliary, kind)
-            # A transaction in both sets would reach itself through the auxiliary node, which would
-            # be a false cycle. Such transactions get explicit edges instead.
+            # The two sets are joined through one extra node. A transaction in both sets would reach
+            # itself through that node, which would be a false cycle. Such transactions get explicit
+            # edges instead.
             explicit = [t for t in some if t in targets][:MAX_OVERWRITERS]
         for before in explicit:
             for after in others:
@@ -146,7 +149,8 @@ class Graph:
             for after, edge_kinds in self.successors[node].items():
                 if edge_kinds & kinds and after not in parents:
                     parents[after] = node, edge_kinds & kinds
-                    # Auxiliary nodes add nothing to the length of a path, so they go first.
+                    # Nodes that are not transactions add nothing to the length of a path, so they
+                    # go first.
                     (queue.append if node < self.transactions else queue.appendleft)(after)
         edges: list[Edge] = []
         after, node = end, end
@@ -233,7 +237,8 @@ class Graph:
     ) -> None:
         """Add an edge from A in `some` to B in `others` wherever A ended before B began.
 
-        The edges pass through a chain of auxiliary nodes in time order, so their number is linear.
+        The edges pass through a sequence of extra graph nodes in time order, so their number is
+        linear.
         """
         transactions = observed.transactions
         events = [(transactions[i].began, False, i) for i in others]

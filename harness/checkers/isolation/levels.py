@@ -40,7 +40,7 @@ class Level(NamedTuple):
 
     @property
     def weak(self) -> bool:
-        """Whether the level is defined by a visibility axiom."""
+        """Whether the level is defined by a rule about which writes a read must see (`sees`)."""
         return bool(self.sees)
 
     @property

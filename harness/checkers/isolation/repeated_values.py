@@ -36,7 +36,8 @@ class UniqueHistories(NamedTuple):
     Attributes:
         certain: The history without the reads that could have seen more than one write.
         guessed: The history in which each ambiguous read is assigned to a likely write. None if
-            there are selects, because a range cannot be compared with a `Copy`.
+            there are selects, because a select's range cannot be compared with the unique values
+            that replace repeated ones.
     """
 
     certain: Sequence[Transaction]
@@ -61,7 +62,7 @@ def make_unique(transactions: Sequence[Transaction], initial: Any) -> UniqueHist
     """Rewrite a history so that every written value is unique; see `UniqueHistories`.
 
     Args:
-        initial: The initial value of every register, or a `PerKey`.
+        initial: The initial value of every register, or a `PerKey` if it differs by key.
     """
     renaming = _RepeatedValueRenamer(transactions, initial)
     certain, guessed = [], []
@@ -101,7 +102,10 @@ class _RepeatedValueRenamer:
         }
 
     def steps(self, number: int, t: Transaction) -> Iterator[tuple[Step, bool]]:
-        """Yield (step with unique values, whether the write that the step read is unambiguous)."""
+        """Yield a transaction's micro-operations with unique values, each with a flag.
+
+        The flag is whether the write that the micro-operation read is unambiguous.
+        """
         # By key: the transaction's last write, as (recorded value, unique value).
         own_writes: dict[Hashable, tuple[Hashable, Hashable]] = {}
         for position, (kind, key, value) in enumerate(t.steps):

@@ -106,7 +106,7 @@ class Rows:
         )
 
     def _plain_steps(self, t: Transaction, *, items: bool) -> Iterator[Step]:
-        """Yield a transaction's steps as plain reads and writes, without the ambiguous reads."""
+        """Yield a transaction as plain reads and writes, without the ambiguous reads."""
         own_writes: dict[Hashable, Any] = {}
         for kind, key, value in t.steps:
             if kind == "select":
@@ -158,7 +158,8 @@ def _minimize_steps(
             for j, (kind, key, value) in enumerate(t.steps)
             if kind in kinds and (kind != "w" or (value is not None and (key, value) not in seen))
         ]
-        # Delta debugging: try to drop batches of steps, and halve the batch size after each pass.
+        # Delta debugging: try to drop batches of micro-operations, and halve the batch size after
+        # each pass.
         dropped: set[tuple[int, int]] = set()
         size = len(candidates)
         while size:
@@ -175,7 +176,10 @@ def _minimize_steps(
 def _without_steps(
     transactions: Sequence[Transaction], positions: Collection[tuple[int, int]]
 ) -> list[Transaction]:
-    """Return the transactions without the steps at the (transaction, step) `positions`."""
+    """Return the transactions without some micro-operations.
+
+    `positions` holds (transaction index, micro-operation index) pairs.
+    """
     return [
         replace(t, steps=tuple(step for j, step in enumerate(t.steps) if (i, j) not in positions))
         for i, t in enumerate(transactions)

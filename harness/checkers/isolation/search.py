@@ -94,7 +94,10 @@ class VersionOrderSearch:
         return self._saturate_and_branch(self._edges_between(self._graph, self._kinds & ~RW))
 
     def _edges_between(self, graph: Graph, kinds: int) -> EdgeKinds:
-        """Return the edges between the searched transactions, following auxiliary nodes."""
+        """Return the edges between the searched transactions.
+
+        A path through nodes that are not transactions counts as one edge.
+        """
         found: EdgeKinds = {}
         for start in self._nodes:
             todo = [(start, kinds)]

@@ -1,4 +1,4 @@
-"""Parses `select` steps: predicate reads over ranges of keys and values."""
+"""Parses `select` micro-operations: predicate reads over ranges of keys and values."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ ALL: Final = InclusiveRange()
 
 
 class Predicate(NamedTuple):
-    """The key range and the value range of a select step.
+    """The key range and the value range of a `select` micro-operation.
 
     Attributes:
-        group: The prefix of the select's keys, if keys are grouped.
+        group: The prefix of the select's keys, if the history has independent groups of keys.
     """
 
     keys: InclusiveRange
@@ -46,7 +46,7 @@ class Predicate(NamedTuple):
     group: str = ""
 
     def has_key(self, key: Hashable) -> bool:
-        """Return whether a key is in the select's group and range."""
+        """Return whether a key has the select's prefix (`group`) and lies in its key range."""
         if self.group:
             if not isinstance(key, str) or not key.startswith(self.group):
                 return False
@@ -65,12 +65,12 @@ class Predicate(NamedTuple):
 
 
 def parse_select(query: Any, rows: Any, group: str, *, known: bool) -> Step:
-    """Parse a select step. Raises ValueError if it is malformed.
+    """Parse a `select` micro-operation. Raises ValueError if it is malformed.
 
     Args:
         query: The ranges of keys and values, as recorded.
         rows: The recorded result.
-        group: The prefix of the step's keys.
+        group: The prefix of the select's keys.
         known: Whether the result is known.
     """
     ranges = query if isinstance(query, dict) else {"": query}
@@ -104,12 +104,15 @@ def is_number(value: Any) -> bool:
 
 
 def in_group(group: str, key: Hashable) -> Hashable:
-    """Prefix a key with its group. `group` is empty if keys are not grouped."""
+    """Prefix a key with the name of its group, an independent set of keys.
+
+    `group` is empty if the history has no groups.
+    """
     return f"{group}{canonical_name(key)}" if group else key
 
 
 def canonical_name(value: Any) -> str:
-    """Return the canonical name of a key or group.
+    """Return the canonical name of a key, or of a group of keys.
 
     The numbers 1 and 1.0 get the same name, and the string "1" gets a different name.
     """
