@@ -1,9 +1,9 @@
 """Runs the operations of generators on workers and the nemesis, and records the history.
 
 The interpreter uses one asyncio loop and has no clock or randomness of its own. `now` and the
-random streams are passed in, so the same code runs in virtual time. A worker that completes an
-operation calls the generator directly, without a scheduler task. The stream `workers` chooses the
-next free worker, and that worker's own stream generates its operation.
+seeded random number generators ("streams") are passed in, so the same code runs in virtual time. A
+worker that completes an operation calls the generator directly, without a scheduler task. The
+stream `workers` chooses the next free worker, and that worker's own stream generates its operation.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class Interpreter:
         Args:
             faults: The generator of the nemesis.
             now: Returns the nanoseconds since the start of the run.
-            stream: Returns the random stream with a given name.
+            stream: Returns the seeded random number generator with a given name.
             first_process: A multiple of the number of clients, so that a second interpreter in one
                 run uses fresh process numbers.
         """

@@ -25,7 +25,7 @@ LOG_PREFIX = r"(?:[\d.]+ \S+ )?"  # the time and process that prefix a simulated
 def broken_invariants(
     features: Features, logs: Mapping[str, str | None]
 ) -> Iterator[InvariantBroken]:
-    """Yield the broken invariants that processes have logged."""
+    """Yield the violations of their own internal invariants that servers have logged."""
     if not features.broken_invariant:
         return
     line = re.compile(f"^{LOG_PREFIX}{re.escape(features.broken_invariant)}(.+)$", re.MULTILINE)

@@ -1,4 +1,4 @@
-"""The phases of a run, in order."""
+"""The sequence of phases of a run, from starting the servers to searching for crashes."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ class RecordingWorkload(Protocol):
         ...
 
     def recording(self, run: RunContext) -> AbstractAsyncContextManager[None]:
-        """Return a context that records all programs that connect, and heals the faults on exit."""
+        """Return a context that records the traffic of all programs that connect.
+
+        The faults are healed when the context exits.
+        """
         ...
 
     def variables(self, run: RunContext) -> dict[str, str]:
@@ -73,7 +76,11 @@ class RecordingWorkload(Protocol):
         ...
 
     def refuted(self, recorded: Recorded) -> Sequence[int]:
-        """Return the indexes of the operations at which a replay showed the model to be wrong."""
+        """Return the indexes of the operations whose reported violation is a false positive.
+
+        For these operations, a replay on a fault-free server showed that the checker's model is
+        wrong.
+        """
         ...
 
     def redact(self, history: Path) -> None:

@@ -1,7 +1,8 @@
 """Generates and validates the fault plan: which faults a run injects, when, and how.
 
-A plan is data. It is generated from the seed's stream `faults` once the target and environment are
-known, and is written to test.json. A run that is given a plan executes that one instead.
+A plan is data. It is generated from the seed, with the random stream named `faults`, once the
+target and environment are known, and is written to test.json. A run that is given a plan executes
+that one instead.
 
 Faults occur in cycles: a quiet period, then faults that begin one after another and overlap, then
 all are healed. Faults that are named together occur in every cycle. `--nemesis all` takes one to
@@ -36,21 +37,22 @@ from harness.running.storm import generate_storm_plan
 from harness.spec import ALL, Spec
 
 MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target
-ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle
+ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle of injecting and healing faults
 MIN_FAULT_S, MAX_END_S = 0.001, 1e6  # the shortest duration and the latest end of a fault
 MIN_INTERVAL_MS = 10
 MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
 # With `--nemesis all` on real servers, the interval between faults is at most the time limit
 # divided by this.
 MIN_INTERVALS_PER_RUN = 40
-# Some faults only keep work in flight for longer (the trait `widens`). In a fast cycle, the next
-# fault follows such a fault after the interval divided by this.
+# Some faults only keep work in flight for longer (the trait `widens`). In a simulation with an
+# explicit --interval, the next fault follows such a fault after the interval divided by this.
 WIDENING_DIVISOR = 4
 STRENGTH_PERCENTS = (25, 50, 100, 200, 400)
-# Faults last this many leases, so that another node has time to become the primary.
+# Faults last this many times the primary's lease, so that another node has time to become the
+# primary.
 LEASES_PER_FAULT = 4
-# One cycle in this many is healed at about the moment when another node takes over as the primary,
-# so that healing and failover race.
+# One cycle of faults in this many is healed at about the moment when another node takes over as the
+# primary, so that healing and failover race.
 TAKEOVER_RACE_ODDS = 3
 # The range of the healing time relative to the failover. Packets that a partition held back arrive
 # within 200 ms.
@@ -71,7 +73,8 @@ def generate_plan(
 
     Args:
         named: The faults that the spec names.
-        depends_on: What the workload depends on, in addition to the target's dependencies.
+        depends_on: The kinds of disturbance, such as `links` or `disks`, that can affect the
+            workload's checks, in addition to those that can affect the target.
 
     Raises `UsageError` if a fault is unavailable, or if none could affect the target or workload.
     """
@@ -105,7 +108,7 @@ def _describe_disturbances(faults: Iterable[Fault]) -> str:
 def _generate_cycles(
     spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
 ) -> Plan:
-    """Generate a plan of consecutive fault cycles that fills the time limit."""
+    """Generate a plan that injects and heals faults in cycles until the time limit."""
     is_all_faults = spec.nemesis == ALL
     limit_ms = round(spec.time_limit_s * 1000)
     interval_ms = max(MIN_INTERVAL_MS, round(spec.fault_interval_s * 1000))
@@ -121,12 +124,14 @@ def _generate_cycles(
         strength = rng.choice(STRENGTH_PERCENTS)
         if spec.interval_s is None:
             interval_ms = _random_interval_ms(rng, limit_ms)
-        # Each kind needs a cycle of its own at worst, and a cycle takes about four intervals.
+        # At worst, each kind of fault needs its own cycle of injection and healing, which takes
+        # about four fault intervals.
         capacity = max(1, min(len(kinds), limit_ms // (4 * interval_ms + min_duration_ms)))
         names = {f.name for f in rng.sample(kinds, rng.randint(1, capacity))}
         kinds = [f for f in kinds if f.name in names]
     elif is_all_faults and spec.interval_s is None:
-        # A cycle has at most one process fault, and takes about three intervals.
+        # A cycle of injection and healing has at most one process fault, and takes about three
+        # fault intervals.
         interval_ms = min(interval_ms, limit_ms // MIN_INTERVALS_PER_RUN)
         capacity = max(1, limit_ms // (3 * interval_ms + min_duration_ms) - 1)
         process_faults = dict.fromkeys(f.name for f in kinds if f.traits.layer is Layer.PROCESSES)
@@ -165,25 +170,28 @@ def _generate_cycles(
 
 
 def _demotion_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) -> int:
-    """Return the extra quiet time after a cycle, in which Sentinels demote the old primary."""
+    """Return the extra wait after healing, in which Sentinels demote the old primary."""
     follows_sentinels = spec.application is not None and bool(system.target.features.sentinels)
     partitions = any(isinstance(fault, Partition) for fault in chosen)
     return DEMOTION_MS if follows_sentinels and partitions and spec.interval_s is None else 0
 
 
 def _random_interval_ms(rng: random.Random, limit_ms: int) -> int:
-    """Choose 0.2 to 2 s in tenths of a second, at most an eighth of the run."""
+    """Choose the fault interval: 0.2 to 2 s in steps of 0.1 s, at most 1/8 of the run."""
     return 100 * rng.randint(2, max(2, min(20, round(limit_ms / 800))))
 
 
 class _CycleTiming(NamedTuple):
-    """The timing of a cycle. Each actual wait is 0.6 to 1.4 times its nominal value.
+    """The timing of a cycle, in which faults begin one by one and are healed together.
+
+    Each actual wait is 0.6 to 1.4 times its nominal value.
 
     Attributes:
         interval_ms: The wait between two faults.
         rest_ms: The wait before the first fault.
         lasts_ms: The minimum time for which all faults are active together.
-        brisk: Whether to shorten the wait after a fault with the trait `widens`.
+        brisk: Whether to shorten the wait after a fault that only keeps work in flight for longer
+            (the trait `widens`).
     """
 
     interval_ms: int
@@ -200,7 +208,10 @@ def _plan_cycle(
     draw_context: DrawContext,
     system: System[Any, Any],
 ) -> tuple[list[PlannedFault], int]:
-    """Return the faults of a cycle that fit into the time limit, and its end in ms."""
+    """Plan one cycle, in which faults begin one by one and are healed together.
+
+    Returns the faults that fit into the time limit, and the end of the cycle in ms.
+    """
     interval_ms, rest_ms, lasts_ms, brisk = timing
     begun: list[tuple[int, Fault, Arguments]] = []
     now, wait_ms = began_ms, rest_ms
@@ -238,7 +249,10 @@ def _jittered(ms: int, rng: random.Random) -> int:
 def take_compatible_faults(
     left: Sequence[Fault], rng: random.Random
 ) -> tuple[list[Fault], list[Fault]]:
-    """Return one to three compatible faults from the front of `left`, and the remaining ones."""
+    """Take the first one to three faults of `left` that may be active together.
+
+    Returns those faults and the remaining ones.
+    """
     size = rng.randint(1, MAX_KINDS_PER_CYCLE)
     chosen: list[Fault] = []
     later: list[Fault] = []
@@ -249,7 +263,7 @@ def take_compatible_faults(
 
 
 def incompatible(one: Fault, other: Fault) -> bool:
-    """Return whether two faults must not share a cycle.
+    """Return whether two faults must not be active at the same time.
 
     They must not if both act on processes, or if one moves the primary and the other stops all
     nodes.

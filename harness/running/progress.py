@@ -39,8 +39,8 @@ class Progress:
         elif isinstance(event, Message):
             self._display(f"{event.text}\n")
         elif isinstance(event, StatusUpdate):
-            # The operations of this phase are recorded later, and must not trigger progress lines
-            # then.
+            # This phase's operations reach the history only later, and must not trigger progress
+            # lines when they do.
             self._shown_at = NEVER_NS
             self._display(event.text)
 

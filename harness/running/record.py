@@ -60,7 +60,8 @@ def start_history_clock(run: RunContext) -> None:
 
 def _resolved_spec(run: RunContext) -> ResolvedSpec:
     parts = {"target": run.target, "environment": run.env, "workload": run.workload}
-    # a plan that lists its operations need not reach the minimum counts
+    # A run that replays a fixed list of operations need not reach the workload's minimum number of
+    # successful operations.
     generated = run.parts.plan.operations is None
     return ResolvedSpec(
         classes={name: _class_name(each) for name, each in parts.items()},

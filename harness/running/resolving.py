@@ -62,7 +62,7 @@ class Resolved:
     concern: WriteConcern | None
 
     def with_sentinels(self) -> Resolved:
-        """Return a copy that uses the target's variant for servers that Sentinels manage."""
+        """Return a copy whose target is the variant for servers that Redis Sentinel manages."""
         name = features_of(self.target).by_sentinels
         if name is None:
             return self
@@ -146,7 +146,7 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
 
 
 def _target_class(spec: Spec, kind: Any) -> Any:
-    """Validate --bug and --command, and return the class to use. Raises `UsageError`."""
+    """Validate --bug and --command, and return the target's class. Raises `UsageError`."""
     features = features_of(kind)
     bugs = features.bugs
     if spec.bug is not None and not bugs:
@@ -176,7 +176,7 @@ def protocols_of(target: str, workloads: Iterable[str]) -> dict[str, str]:
 
 
 def _choose_protocol(spec: Spec, target: type[Database]) -> str:
-    """Return the protocol whose plug-in performs the operations of a run.
+    """Return the name of the wire protocol whose plug-in sends a run's operations.
 
     Returns "" if the target has its own `Client` for the workload. Raises `UsageError` if neither
     applies.
@@ -215,7 +215,7 @@ def with_protocol_binding(kind: Any, protocol: str) -> Any:
     """Return the workload's subclass that sends a protocol's commands, or else `kind` itself.
 
     If `kind` is a user's subclass of a database-neutral workload, the result combines it with the
-    binding of its base class.
+    protocol-specific subclass of its base class.
     """
     for base in kind.__mro__:
         entry = f"{protocol}.{vars(base).get('name')}"
@@ -225,8 +225,9 @@ def with_protocol_binding(kind: Any, protocol: str) -> Any:
             if not issubclass(kind, binding):
                 compat().adapt_base(base, binding)
                 members = {"__module__": kind.__module__}
-                # The subclass may have extended its parent's `forms`, which lack the binding's
-                # forms. Merge both.
+                # `forms` lists the operations that are not sent as one command. The user's subclass
+                # may have extended its parent's list, which lacks the entries of the
+                # protocol-specific subclass. Merge both.
                 if isinstance(kind.forms, Mapping) and isinstance(binding.forms, Mapping):
                     members["forms"] = {**binding.forms, **kind.forms}
                 return type(kind.__name__, (kind, binding), members)
@@ -255,7 +256,7 @@ def _parse_write_concern(spec: Spec, protocol: str) -> WriteConcern | None:
 
 
 def model_of_commands(server: str) -> Any:
-    """Return the model of the commands of a server, given its name and version."""
+    """Return the model that predicts a server's replies, given its name and version."""
     return load(MODELS, "application").of(server)
 
 
@@ -284,9 +285,10 @@ def recorded_guarantees(record: RunRecord) -> frozenset[str]:
 
 
 def complete_record(record: RunRecord) -> RunRecord:
-    """Return the record with the fields that earlier releases omitted filled in.
+    """Return a run's test.json with the fields that earlier releases omitted filled in.
 
-    The values come from the current classes. Raises `UsageError` if a class no longer exists.
+    The values come from the current classes of the run's target, workload and faults. Raises
+    `UsageError` if a class no longer exists.
     """
     asked = record.asked or ResolvedSpec()
     harms = dict(asked.harms)

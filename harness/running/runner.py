@@ -68,7 +68,7 @@ class Runner:
             for phase in self._phases:
                 await phase(self._context)
         except (EnvironmentFailed, UsageError) as e:
-            # test.json is written as soon as the environment is open
+            # test.json is written as soon as the environment that hosts the servers is set up
             opened = self._context.folder.test.exists()
             if not opened or not await has_crashed(self._context):
                 raise

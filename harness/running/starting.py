@@ -62,7 +62,7 @@ def _history_closer(run: RunContext) -> Callable[..., None]:
 
 
 async def prepare(run: RunContext) -> None:
-    """Let the workload and the write concern check which features the server supports."""
+    """Check that the server has the features that the workload and --write-concern need."""
     run.undo.push_async_callback(_close_clients_and_clean_up, run)
     workload = run.workload
     shard = run.target.topology().shards[0]  # the nodes of all shards run the same version

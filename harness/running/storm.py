@@ -1,14 +1,15 @@
-"""Generates plans without cycles (`--storm`), in which faults begin and end independently.
+"""Generates the fault plans of `--storm`, in which faults begin and end independently.
 
-In a cycle, faults begin in a fixed order, about an interval apart, and end together. But protocols
-break when one event closely follows another: a reply is late and then the next request is lost, or
-a new leader is replaced before it has committed anything. In a storm, each step therefore starts a
-random kind of fault, or ends it if it is active. A vulnerable window may be as short as a round
-trip or as long as a timeout, so the waits between steps are spread evenly over orders of magnitude.
+An ordinary plan has cycles, in which faults begin in a fixed order, about an interval apart, and
+end together. But protocols break when one event closely follows another: a reply is late and then
+the next request is lost, or a new leader is replaced before it has committed anything. In a storm,
+each step therefore starts a random kind of fault, or ends it if it is active. A vulnerable window
+may be as short as a round trip or as long as a timeout, so the waits between steps are spread
+evenly over orders of magnitude.
 
-Healing some faults waits for the target, for example for a log replica that has lost its disk. The
-nemesis does one thing at a time, so no other fault may block the target then. As in a cycle, such a
-fault excludes other process faults, and all other faults end with it.
+Healing some faults waits for the target, for example for a replica of the transaction log that has
+lost its disk. The nemesis does one thing at a time, so no other fault may block the target then. As
+in a cycle, such a fault excludes other process faults, and all other faults end with it.
 
 A storm is a plan of ordinary faults, not one fault with a seed, so that it can be read, edited and
 minimized.
@@ -25,10 +26,11 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowT
 from harness.nemesis.system import System
 from harness.spec import Spec
 
-# The possible waits between steps, in thousandths of the fault interval. Each wait is stretched by
-# a random factor of up to 2. The mean is about 0.4 intervals.
+# The possible waits before the next fault starts or ends, in thousandths of the fault interval.
+# Each wait is stretched by a random factor of up to 2. The mean is about 0.4 intervals.
 WAITS_PER_MILLE: Final = (8, 16, 32, 64, 125, 250, 500, 1000)
-STRENGTH_PERCENTS: Final = (50, 100, 100, 200, 400)  # used only in simulations
+# Choices for scaling the maximum of each fault argument; used only in simulations.
+STRENGTH_PERCENTS: Final = (50, 100, 100, 200, 400)
 
 
 def generate_storm_plan(
@@ -77,7 +79,10 @@ def generate_storm_plan(
 
 
 def _is_exclusive(fault: Fault) -> bool:
-    """Return whether a fault excludes other process faults: it does more than stop a process."""
+    """Return whether a fault must not overlap other process faults.
+
+    That applies to a process fault that does more than stop a process.
+    """
     return fault.traits.layer is Layer.PROCESSES and fault.traits.disturbs != {"processes"}
 
 

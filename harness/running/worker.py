@@ -74,10 +74,10 @@ class WorkerOptions:
         prefix: The prefix of the run's keys.
         leaderless: Whether every node accepts every operation.
         number: The index of the worker, which selects its node in a leaderless database.
-        sticky: Whether the worker ignores failovers and slot migrations until an operation fails.
-            A sticky worker also reads from a stale primary, if one is known.
+        sticky: Whether the worker ignores failovers and slot migrations until an operation fails. A
+            sticky worker also reads from a stale primary, if one is known.
         concern: The acknowledgements required for each write.
-        limit: Shared by all workers of the run.
+        limit: Limits concurrent connection attempts. Shared by all workers of the run.
     """
 
     host: str
@@ -107,7 +107,8 @@ class Worker:
         self._options = options
         self._clients: dict[tuple[str, bool], Client] = {}  # by node and readonly
         self._primaries: dict[str, str] = {}  # the last known primary of each shard
-        self._owners: dict[int, str] = {}  # for a sticky worker, the last known shard of each slot
+        # for a worker that ignores migrations until it gets an error: each slot's last known shard
+        self._owners: dict[int, str] = {}
 
     async def connect(self) -> None:
         """Connect ahead of the first operation. Errors are left for the operations to report."""
@@ -206,8 +207,8 @@ class Worker:
     def _stale_primary(self, shard: Shard, op: Op) -> str | None:
         """Return the stale primary if this operation should be sent to it, otherwise None.
 
-        A stale primary is a second node that claims the primary role. Only sticky workers read from
-        it.
+        A stale primary is a second node that claims the primary role. Only sticky workers, which
+        ignore failovers until an operation fails, read from it.
         """
         return shard.rival if self._options.sticky and op.f in self._workload.reads else None
 
@@ -222,9 +223,11 @@ class Worker:
         return shard.nodes[self._options.number % len(shard.nodes)]
 
     def _forget_route(self, op: Op, node: str | None) -> None:
-        """After a failure at `node`, make a sticky worker look up the primary and the shard
-        again."""
-        # called for every worker, because the call may trigger a refresh
+        """After a failure at `node`, forget the cached primary and shard of the operation.
+
+        This applies only to sticky workers, which ignore failovers until an operation fails.
+        """
+        # Called even if the result is not needed, because the call may refresh the topology.
         topology = self._database.topology()
         shard = self._shard(topology, op) if self._options.sticky else None
         if shard is not None and op.node is None and self._stale_primary(shard, op) is None:

@@ -4,7 +4,7 @@
 list, and `search` searches the histories. `reports` regenerates reports written by other releases,
 and `live` shows a run in progress.
 
-Every response has a Content Security Policy that allows only this release's viewer script, by its
+Every response has a Content Security Policy that allows only this release's own JavaScript, by its
 hash, so neither a history nor a foreign report can run other code. Only the list and the page of a
 run in progress may make further requests, and only to this server.
 """

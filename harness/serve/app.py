@@ -40,7 +40,7 @@ REPORT = "report.html"
 def headers(connect: str = "'none'") -> dict[str, str]:
     """Return the security headers for a response.
 
-    They allow only this release's viewer script, whatever a history contains, and connections only
+    They allow only this release's own JavaScript, whatever a history contains, and connections only
     to `connect`.
     """
     return {"Content-Security-Policy": policy(connect), "X-Content-Type-Options": "nosniff"}
@@ -90,6 +90,7 @@ class Pages:
         shown = list_page(self._folder, all_runs, query)
 
         def address(run: Entry) -> str:
+            """Return the URL of a run's report, with the search text if histories matched it."""
             found = shown.searched is not None and f"#{urlencode({'search': query.get('q')})}"
             return f"/runs/{quote(run.path)}/{REPORT}{found or ''}"
 

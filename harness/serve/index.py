@@ -33,7 +33,7 @@ class _CacheFile(msgspec.Struct, frozen=True):
 
     Attributes:
         format: The version of this file's format.
-        reads: The latest run format that the writer could read.
+        reads: The newest format of run folders that the release that wrote the cache could read.
     """
 
     format: int

@@ -75,7 +75,7 @@ class LiveUpdate(msgspec.Struct, kw_only=True):
         judged: Whether the run has a verdict, and therefore a report.
         table: The operations invoked at or after the requested history index. Earlier operations
             are unchanged.
-        axis: The complete time axis.
+        axis: The complete rows of faults and node roles along the time axis.
         happened: The complete table of faults, as HTML.
     """
 
@@ -151,7 +151,7 @@ def _live_document(record: RunRecord, recorded: Recorded, path: Path) -> Documen
         headline="no operations have been recorded yet" if current is None else current.sentence,
     )  # fmt: skip
     report = document(record, results, recorded, workload_of(complete_record(record)).keys_of)
-    # Omit the lanes of nodes that have no data yet.
+    # Omit the time-axis rows of nodes that have no data yet.
     lanes = [lane for lane in report.axis.lanes if lane.periods or lane.lag]
     return msgspec.structs.replace(
         report, verdict="running", claims=[], next=[],
@@ -181,7 +181,7 @@ def _read_history_since(path: Path, since: int) -> History:
 
 
 def _lines_since(path: Path, since: int) -> Iterator[bytes]:
-    """Yield the complete history lines that are events or have an index of at least `since`."""
+    """Yield the complete history lines from index `since` on, and all events such as faults."""
     with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
         size = file.seek(0, 2)
         if size == 0:

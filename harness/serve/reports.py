@@ -1,7 +1,7 @@
 """Generates the page of a run whose report.html is missing or comes from another release.
 
-Browsers may run only this release's viewer, so a report with another viewer is regenerated from the
-run's files. The stored verdict is used, and the file on disk is not changed.
+Browsers may run only this release's JavaScript, so a report with another script is regenerated from
+the run's files. The stored verdict is used, and the file on disk is not changed.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Reports:
 
 
 def _has_current_viewer(report: Path) -> bool:
-    """Return whether a report's Content Security Policy names this release's viewer."""
+    """Return whether a report's Content Security Policy has this release's script hash."""
     digest = policy().partition("'sha256-")[2].partition("'")[0]
     try:
         with report.open("rb") as file:

@@ -31,7 +31,8 @@ class Line(NamedTuple):
     Attributes:
         runs: The first `MAX_EXPANDED_RUNS` of the runs.
         alike: The total number of runs.
-        what: The failure signature that the runs share, or `/` and the path of a single run.
+        what: The target, workload and failed checks that the runs share, or `/` and the path of a
+            single run.
     """
 
     runs: Sequence[Entry]
@@ -65,7 +66,7 @@ class Query:
     Besides the `FILTERS`:
         q: Text to find in a run's summary or, failing that, in its history.
         since: The earliest start date.
-        like: A failure signature.
+        like: Selects the runs that failed in one way; see `failure_signature`.
         sort: A column, with a leading minus to reverse its order.
         page: The page number.
         view: `grid` to show a grid.

@@ -220,7 +220,7 @@ class SimulatedDisk:
     def largest(self) -> tuple[str, int] | None:
         """Return the name and synced size of the file with the most synced data, or None.
 
-        Files that were set aside as damaged are ignored.
+        Files that were set aside as damaged, with `damaged-` in their name, are ignored.
         """
         names = [name for name in self.names() if "damaged-" not in name]
         sizes = [(len(self._files[name].durable), name) for name in names]

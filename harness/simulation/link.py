@@ -39,8 +39,8 @@ MAX_SEGMENT_S = 0.05
 class Link(_core.Link):
     """The simulated network link from `source` to `sink`.
 
-    Each end is the name of a process, a client host, or `operator` for the harness's control
-    connections. Each link has its own random stream, from which it samples only integers.
+    Each end is the name of a process, a client host, or `operator` for the harness's admin
+    connections. Each link has its own random number generator, from which it samples only integers.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Link(_core.Link):
 
     @property
     def perfect(self) -> bool:
-        """Whether the link is immune to partitions, as loopback and operator links are."""
+        """Whether partitions spare the link: loopback, or the harness's admin connections."""
         return self.source == "operator" or self.sink == "operator" or self.source == self.sink
 
     def shape(self, delay_s: float, jitter_s: float, bytes_per_s: float) -> None:

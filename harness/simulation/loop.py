@@ -99,9 +99,10 @@ class SimulatedFuture(asyncio.Future[Any]):
 
 
 class SimulatedLoop(asyncio.BaseEventLoop):
-    """The event loop of one simulated world; the module docstring describes its order of events."""
+    """The event loop of one simulation, on virtual time; see the module for event order."""
 
-    _blocks_after_gc: ClassVar[int] = 0  # allocated memory blocks after the last pre-run collection
+    # allocated memory blocks after the last garbage collection before a run
+    _blocks_after_gc: ClassVar[int] = 0
 
     def __init__(self, seed: str, clock: Clock) -> None:
         """Create a loop whose virtual time has not advanced yet.
@@ -167,7 +168,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         )
 
     def _stand_still(self) -> NoReturn:
-        """Raise `Livelock`. Called when steps keep running but virtual time does not advance."""
+        """Raise `Livelock`. Called when callbacks keep running but virtual time stands still."""
         raise Livelock(
             "the simulation is in a livelock: a million steps ran at "
             f"{(self.now_ns - START_NS) / 1e9:.9f} s without simulated time "

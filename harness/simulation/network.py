@@ -160,7 +160,7 @@ class SimulatedNetwork:
     # --- segments
 
     def send(self, end: Transport, kind: Kind, data: bytes) -> None:
-        """Send a segment as soon as the process's CPU is free, after any earlier segments."""
+        """Send a TCP segment once the sender's simulated CPU is free, after earlier segments."""
         process = end.process
         if (
             process is None
@@ -242,7 +242,7 @@ class SimulatedNetwork:
             self.when_acknowledged(end)
 
     def when_acknowledged(self, end: Transport) -> None:
-        """Wake a paused writer when the last acknowledgement in flight has arrived."""
+        """Wake a writer that flow control has paused, when the last ACK in flight arrives."""
         if end.acks:
             self._events.at(end.acks[-1][0], end.link.source, self._wake_writer, end)
 
@@ -306,7 +306,7 @@ class SimulatedNetwork:
     # --- faults
 
     def cut(self, flows: Iterable[tuple[str, str]]) -> None:
-        """Partition exactly these directed links. Heal all others, and send their held segments."""
+        """Partition exactly these directed links. Heal all others, and send what they held back."""
         self._cuts = frozenset(flows)
         self._note("cut " + " ".join(f"{a}>{b}" for a, b in sorted(self._cuts)))
         healed = []
@@ -323,7 +323,7 @@ class SimulatedNetwork:
                     end.acks_held = 0
 
     def _release_held_segments(self, end: Transport) -> None:
-        """Send the held segments at a random time, as TCP's next retransmission."""
+        """Send the segments that a partition held back, at a random retransmission time."""
         held, end.held = end.held, []
         if not held:
             return
@@ -337,8 +337,8 @@ class SimulatedNetwork:
     def silence(self, source: str, sink: str, *, silent: bool) -> None:
         """Block or unblock the existing connections from `source` to `sink`.
 
-        New connections are not affected. Segments queue behind any held segment, so holding an
-        empty one at each end blocks the connection.
+        New connections are not affected. Segments queue behind any segment that is held back, so
+        holding back an empty segment in each direction blocks the connection.
         """
         self._note(f"silence {source}>{sink} {silent}")
         for end in self._live_ends():
@@ -351,7 +351,7 @@ class SimulatedNetwork:
                         self._release_held_segments(side)
 
     def drop_held(self, source: str) -> None:
-        """Drop the held segments of a dead process, except for resets."""
+        """Drop a dead process's segments that a partition holds back, except for resets."""
         for end in self._live_ends():
             if end.link.source == source and end.held:
                 reset = [segment for segment in end.held if segment[0] == "rst"]
@@ -360,7 +360,7 @@ class SimulatedNetwork:
 
     @staticmethod
     def forget_held(end: Transport) -> int:
-        """Drop the held segments of an end; return their size in bytes."""
+        """Drop the segments that a partition holds back at `end`; return their size in bytes."""
         size = sum(len(data) for _, data in end.held)
         end.link.held_now -= size
         end.held.clear()
@@ -404,6 +404,7 @@ class SimulatedNetwork:
                 self._events.at(at, end.link.source, self._reset_stale, end)
 
     def _reset_stale(self, end: Transport) -> None:
+        """Reset a connection whose peer has rebooted, unless a partition separates the two."""
         if not (end.link.cut or end.peer.link.cut):
             self._fail_connection(
                 end, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
@@ -426,7 +427,7 @@ class SimulatedNetwork:
     def _live_ends(self) -> list[Transport]:
         """Return the live connection ends in order of creation, and forget the others.
 
-        An end is live if it is open, has an open peer or holds segments.
+        An end is live if it is open, has an open peer or has segments that a partition holds back.
         """
         self._open = {
             n: end
@@ -462,12 +463,12 @@ class _ConnectAttempt:
         self._context = copy_context()
         self._outbound = network.link(source, sink)
         self._inbound = network.link(sink, source)
-        # Whether the kernels have decided the outcome. A paused process may not have noticed it
-        # yet.
+        # Whether the simulated kernels have established or failed the connection. A paused process
+        # may not have noticed it yet.
         self._settled = False
 
     def send_syn(self, tries: int) -> None:
-        """Send a SYN and schedule the next, unless the attempt is settled or was cancelled."""
+        """Send a SYN and schedule the next, unless the attempt has finished or was cancelled."""
         loop, hosts = self._network.loop, self._network.hosts
         if self._settled or self._connected_future.done():
             return

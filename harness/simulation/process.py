@@ -42,10 +42,10 @@ class Listener:
 
 
 class Process(Processor):
-    """One incarnation of a simulated process. A restart creates a new one with the next `life`.
+    """One incarnation of a simulated process. A restart creates a new one with `life` incremented.
 
-    A dead process's tasks and callbacks stay referenced, but are not run, until the world is torn
-    down. Dropping the last reference to a suspended coroutine would run its `finally` blocks.
+    A dead process's tasks and callbacks stay referenced, but are not run, until the simulation is
+    torn down. Dropping the last reference to a suspended coroutine would run its `finally` blocks.
     """
 
     def __init__(self, name: str, machine: Machine, life: int, seed: str) -> None:

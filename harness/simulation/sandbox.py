@@ -1,7 +1,7 @@
 """Isolates a simulated run from the real machine.
 
-Functions that bypass the asyncio loop are patched while a world runs: clocks and entropy come from
-the simulation, threads and blocking calls raise. An audit hook catches the rest: sockets and
+Functions that bypass the asyncio loop are patched while a simulation runs: clocks and entropy come
+from the simulation, threads and blocking calls raise. An audit hook catches the rest: sockets and
 subprocesses raise for all code, files for simulated processes only (the harness itself writes its
 history). Calls in C can't be intercepted: `datetime.now()`, `os.stat`, `Lock.acquire(timeout=…)`,
 or a name bound before (`from time import time`). For our own servers ruff and
@@ -69,8 +69,8 @@ _REFUSED_TO_PROCESSES = frozenset(
         "os.chdir",
     }
 )
-Patch = tuple[Any, str, Any]  # owner, name, value
-_running_loops: list[SimulatedLoop] = []  # the loop of the running world, if any
+Patch = tuple[Any, str, Any]  # (module or object, attribute name, replacement value)
+_running_loops: list[SimulatedLoop] = []  # the loop of the running simulation, if any
 _hooked = False
 
 
@@ -258,7 +258,8 @@ def watchdog(loop: CodeType) -> Iterator[None]:
     def on_timer(number: int, frame: FrameType | None) -> None:
         nonlocal before
         call, before = before, _step_frame(frame, loop) if PROCESS.get() is not None else None
-        # If the timer fires twice within the same step, that step has run for a whole timeout.
+        # If the timer fires twice within the same event loop callback, that callback has run for a
+        # whole timeout.
         if frame is not None and call is not None and call is before:
             raise SystemExit(f"hangs in {frame.f_code.co_qualname}, and was ended")
 
@@ -274,7 +275,8 @@ def watchdog(loop: CodeType) -> Iterator[None]:
 def _step_frame(frame: FrameType | None, loop: CodeType) -> FrameType | None:
     """Return the outermost non-coroutine frame that `loop` called, directly or indirectly.
 
-    That frame identifies one step. A coroutine's frame would not, because it lasts for many steps.
+    That frame identifies one callback of the event loop. A coroutine's frame would not, because it
+    lasts for many callbacks.
     """
     found = None
     while frame is not None and frame.f_code is not loop:

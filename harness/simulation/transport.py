@@ -37,7 +37,7 @@ class Wire(Protocol):
         ...
 
     def when_acknowledged(self, end: Transport) -> None:
-        """Wake a paused writer when the last acknowledgement in flight has arrived."""
+        """Wake a writer that flow control has paused, when the last ACK in flight arrives."""
         ...
 
     def keep_alive(self, end: Transport) -> None:
@@ -122,7 +122,7 @@ class Transport(asyncio.Transport):
         self.protocol: Any = None
         self.gone = False  # whether the kernel has closed this end
         self.last_arrival_ns = 0  # arrival time of the last segment sent; keeps segments in order
-        self.unsent = 0  # the number of segments that wait for the process's CPU
+        self.unsent = 0  # the number of segments that wait until the sender's simulated CPU is free
         self.held: list[tuple[Kind, bytes]] = []  # segments held back by a partition
         self.acks_held = 0  # bytes whose acknowledgement is held back by a partition
         # acknowledgements in flight: (arrival time, bytes)

@@ -1,7 +1,8 @@
 """The simulated world: machines, the processes on them, and faults of both.
 
-Each process is addressed by its name. Client hosts and the operator have names too: the harness
-connects from one of them (`n1@c2`: to n1, from c2). Grudges use the same names.
+Each process is addressed by its name. Client hosts and `operator`, the source of the harness's
+admin connections, have names too: the harness connects from one of them (`n1@c2`: to n1, from c2).
+Grudges use the same names.
 
 A killed process simply stops: its tasks stay referenced and never run again. Cancelling them would
 run their `finally` blocks, in which a dead server could still write to disk or notify its peers.
@@ -31,18 +32,18 @@ from harness.simulation.process import Listener, Machine, Process
 from harness.simulation.sandbox import sandbox, watchdog
 from harness.simulation.trace import Trace
 
-EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # worlds begin on 2026-01-01
+EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # simulations begin on 2026-01-01
 PORT = 6379
 OPERATOR = "operator"
 SERVICE_NS = 20_000
-# A message storm is detected if the trace grows by more than this many events per second, for this
-# many consecutive seconds. Each byte that clients sent allows one more event.
+# A flood of messages is detected if the simulation's trace grows by more than this many events per
+# second, for this many consecutive seconds. Each byte that clients sent allows one more event.
 STORM_EVENTS_PER_S, STORM_DURATION_S = 50_000, 2
 Main = Callable[[Any], Coroutine[Any, Any, None]]
 
 
 class SimulatedHost:
-    """Implements `harness.host.Host` for one simulated process."""
+    """Gives one simulated process its clocks, network and disk, as a `harness.host.Host`."""
 
     def __init__(self, world: World, process: Process, disk: SimulatedDisk) -> None:
         self.name = process.name
@@ -67,6 +68,7 @@ class SimulatedHost:
         return await self._world.loop.create_server(factory, "0.0.0.0", PORT)
 
     def charge(self, commands: int) -> None:
+        """Keep the process's simulated CPU busy for the time that `commands` commands take."""
         process = self._process
         busy = max(process.busy_until, self._events.now)
         process.busy_until = busy + commands * self._world.service_ns
@@ -96,7 +98,7 @@ class World:
         service_ns: int = SERVICE_NS,
         trace: Trace | None = None,
     ) -> None:
-        """Create a world without machines.
+        """Create a simulation without machines.
 
         Args:
             service_ns: The time that a server needs for one command.
@@ -122,7 +124,7 @@ class World:
         self._bytes_sent: dict[Link, int] = {}  # bytes sent on each link, as of the previous check
 
     def run(self, main: Coroutine[Any, Any, Any]) -> Any:
-        """Run until `main` returns, then tear the world down; return the result of `main`."""
+        """Run until `main` returns, then tear the simulation down; return the result of `main`."""
         try:
             with (
                 sandbox(self.loop, self.seed),
@@ -185,7 +187,10 @@ class World:
         return machine is None or machine.powered
 
     def ip(self, name: str) -> str:
-        """Return the IP address of a process, a client host or the operator, or raise gaierror."""
+        """Return the IP address of a process, client host or `operator`; raises gaierror.
+
+        `operator` is the source of the harness's admin connections.
+        """
         machine = self.places.get(name)
         if machine is not None:
             return machine.ip
@@ -290,15 +295,18 @@ class World:
     # --- clocks
 
     def drift(self, machine: Machine, ppm: int) -> None:
+        """Make a machine's clock run fast or slow by `ppm` parts per million."""
         self.note(f"clock {machine.name} drifts {ppm} ppm")
         machine.clock.drift(self.loop.now_ns, ppm)
         self.loop.events.reset_timers(machine.clock)
 
     def jump(self, machine: Machine, ns: int) -> None:
+        """Move a machine's wall clock by `ns` nanoseconds."""
         self.note(f"clock {machine.name} jumps {ns} ns")
         machine.clock.jump(ns)
 
     def cut(self, flows: Iterable[tuple[str, str]]) -> None:
+        """Partition exactly these directed links, and heal all others."""
         self.network.cut(flows)
 
     def _mark_dead(self, process: Process, *, silent: bool) -> None:

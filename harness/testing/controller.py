@@ -114,7 +114,8 @@ class FaultController:
         self._steps: set[asyncio.Task[Any]] = set()
         self._active: dict[int, ActiveFault] = {}
         self._timers: dict[int, asyncio.Task[None]] = {}
-        self._planned: list[PlannedFault] = []  # the requested faults, as a plan
+        # the faults requested so far, in the format of a run's fault plan
+        self._planned: list[PlannedFault] = []
 
     def routing(self) -> Routing:
         env, shards = self._run.env, self._run.target.topology().shards
@@ -154,7 +155,8 @@ class FaultController:
         """Inject a fault.
 
         Args:
-            text: The fault's name and victim; see `harness.testing.fault_syntax`.
+            text: The fault's name and the process that it acts on, as in `kill primary`; see
+                `harness.testing.fault_syntax`.
             given: The fault's other arguments.
             for_s: If set, the fault is healed automatically after this time.
         """
@@ -166,7 +168,7 @@ class FaultController:
         return active
 
     async def heal(self, number: int | None = None) -> list[HealedFault]:
-        """Heal the fault with this number, or all faults in the order that a run uses.
+        """Heal the fault with this number, or all faults in the usual order of healing.
 
         Waits for all nodes to recover if no fault remains, or if `always_settle` is set.
         """

@@ -46,7 +46,8 @@ from harness.testing.state_file import DatabaseState, StateFile, boot_id, clean_
 LOOPBACK = "127.0.0.1"
 READY_TIMEOUT_S = STOP_TIMEOUT_S = 60.0
 GRACE_S = 10  # time for the requests that are in flight at shutdown to finish
-POLL_S = 0.25  # interval between checks that the auxiliary processes still run
+# interval between checks that the processes needed to inject and heal faults still run
+POLL_S = 0.25
 
 
 class ParentPipe:
@@ -63,7 +64,7 @@ class ParentPipe:
             self._output.flush()
 
     def finish(self, **message: Any) -> None:
-        """Send the last message."""
+        """Send the last startup message to the parent process."""
         self.waiting = False  # set this first, since the parent may exit once it has the message
         self.send(**message)
         with contextlib.suppress(OSError):
@@ -110,7 +111,7 @@ class ApiServer(uvicorn.Server):
 
 
 class BackgroundDatabase:
-    """A database that outlives `harness up`: a run that records until it is stopped.
+    """A database that outlives `harness up`, and records its clients' traffic until stopped.
 
     Args:
         file: The database's state file, already locked.
@@ -215,6 +216,8 @@ def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> Non
 
 
 class _FixtureServer(ApiServer):
+    """The HTTP API server of a database that the pytest fixture started."""
+
     def handle_exit(self, *_: object, **__: object) -> None:
         """Ignore signals: the fixture's database stops only when its standard input ends."""
 

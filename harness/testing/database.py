@@ -67,7 +67,10 @@ class Database:
             )
 
     def _await_step(self) -> Any:
-        """Return the result of a startup step. Stop the daemon if it fails or is interrupted."""
+        """Return the result of the database process's next startup step.
+
+        Stop that process if the step fails or is interrupted.
+        """
         try:
             result = self._daemon.receive()
             if result is None:

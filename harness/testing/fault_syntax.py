@@ -22,7 +22,8 @@ from harness.nemesis.system import System
 from harness.registry import names
 from harness.running.plan import complete_arguments
 
-# Matches `replica` or `helper` without a number, which means the first such process.
+# Matches `replica` or `helper` (an auxiliary process, such as a Sentinel) without a number, which
+# means the first such process.
 _UNNUMBERED_VICTIM = re.compile(r"(replica|helper)(?=$| of )")
 
 
@@ -38,7 +39,7 @@ def parse_fault(
     Raises `UsageError`, or `Skipped` if the fault is currently impossible.
 
     Args:
-        text: The fault's name, optionally followed by its victim.
+        text: The fault's name, optionally followed by the process that it acts on.
         given: Other arguments, possibly as strings.
         commands: User-defined faults.
     """
@@ -63,7 +64,10 @@ def parse_fault(
 
 
 def _victim_parameter(fault: Fault) -> str:
-    """Return the argument that names a process. Raises `UsageError` if there is none."""
+    """Return the name of the fault's argument that selects the process to act on.
+
+    Raises `UsageError` if there is none.
+    """
     for argument, hint in get_type_hints(fault.takes, include_extras=True).items():
         if hint == victims.Name:
             return argument
@@ -72,7 +76,7 @@ def _victim_parameter(fault: Fault) -> str:
 
 
 def _normalize_victim(text: str, system: System[Any, Any]) -> str:
-    """Validate the name of a fault's victim, and return it in the form that faults expect.
+    """Validate the name of the process that a fault acts on, and return its normal form.
 
     Raises `UsageError` for an unknown name, and `NoPrimary` for a primary that is down.
     """

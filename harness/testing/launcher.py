@@ -26,8 +26,8 @@ class LaunchRequest(msgspec.Struct, kw_only=True):
     """The database that a daemon should start, sent as the first line of its standard input.
 
     Attributes:
-        name: The name of a background database. None for the fixture, whose database records
-            nothing and stops when the daemon's input ends.
+        name: The name of a database of `harness up`. None for the pytest fixture, whose database
+            records nothing and stops when the daemon's input ends.
         folder: The results folder of a background database, or the fixture's folder for logs and
             data.
     """

@@ -24,7 +24,8 @@ from harness.printing import command_line
 MAX_NAME_BYTES = 240  # limits the state file's name, without its suffix
 # each state is padded to this size
 STATE_FILE_BYTES = 1 << 15
-# `claim` retries, because `is_running` in another process briefly holds a shared lock.
+# Locking a state file is retried, because `is_running` in another process briefly holds a shared
+# lock.
 LOCK_ATTEMPTS, RETRY_S = 10, 0.02
 BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 
@@ -143,7 +144,8 @@ class StateFile:
         state = self.read()
         if state is None:
             return False
-        here, run = Path.cwd(), Path(state.run)  # FOLDER/results/TEST/RUN
+        # A run's path is FOLDER/results/TEST/RUN, where FOLDER is where the database was started.
+        here, run = Path.cwd(), Path(state.run)
         return here in run.parents or run.parents[2] in (here, *here.parents)
 
     def write(self, state: DatabaseState) -> None:
