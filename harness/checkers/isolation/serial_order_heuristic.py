@@ -45,7 +45,8 @@ def finds_serial_order(observed: AnalyzedHistory, graph: Graph, kinds: int) -> b
     waiting: dict[tuple[Hashable, int], list[int]] = {}  # writers blocked on a version's readers
 
     def priority(node: int) -> int:
-        # Auxiliary nodes are not transactions, so they run as soon as they are ready.
+        # Nodes that only connect transactions are not executed, so they are processed as soon as
+        # they are ready.
         if node >= graph.transactions:
             return -1
         t = observed.transactions[node]

@@ -16,7 +16,7 @@ from harness.models.transactions import rows_text
 
 
 class Table:
-    """A table whose keys start absent. Each operation is a list of transaction steps."""
+    """A table whose keys start absent. Each operation is a list of micro-operations."""
 
     cost = 20  # cost of one step of this Python model, relative to a step of a native model
 
@@ -45,6 +45,7 @@ class Table:
         return frozenset(rows.items())
 
     def told(self, state: frozenset[Any]) -> str:
+        """Return a state as text for a counterexample."""
         return rows_text(state)
 
 

@@ -106,10 +106,12 @@ def decide_by_key(
 def decide_columns(
     columns: Columns, model: Model, budget: Budget, *, zones: bool = True, orders: bool = False
 ) -> tuple[int, list[Outcome]]:
-    """Decide each key of a columnar history. Return (number of operations, outcome of each key).
+    """Decide whether each key is linearizable, for a history stored as parallel arrays.
 
-    The number excludes operations that the native search dropped because they constrain nothing.
-    The fields `order`, `core` and `stuck` of an outcome hold row numbers.
+    Returns (number of operations, outcome of each key).
+
+    The number excludes operations that the native search dropped because they constrain nothing. An
+    outcome refers to operations (in `order`, `core` and `stuck`) by their index in the arrays.
 
     Args:
         zones: False disables the specialized algorithms, and so forces the general search.
@@ -295,7 +297,7 @@ def check_columns(
             models = models or [model] * len(names)
             found = _counterexamples(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
         except _core.Unusual:
-            raise  # the file must be read again without the native scanner
+            raise  # the file must be read again with the full parser, not the fast C++ reader
         except (Exception, BudgetExceeded) as e:
             where = f"key {names[invalid[0]]}: " if columns.keys else ""
             why = f"{where}not linearizable; {_why_no_counterexample(e)}"
@@ -330,7 +332,8 @@ def _why_no_counterexample(error: BaseException) -> str:
     """Explain why an invalid verdict has no counterexample. The verdict itself still stands."""
     if isinstance(error, BudgetExceeded):
         return f"the checker exceeded its {error} budget before it could extract a counterexample"
-    _log.debug("extracting a counterexample failed", exc_info=error)  # such as a wrong type
+    # for example, a model error on a value of the wrong type
+    _log.debug("extracting a counterexample failed", exc_info=error)
     return NO_COUNTEREXAMPLE_REASON
 
 

@@ -63,13 +63,14 @@ from harness.native import _core
 # Search limits. A configuration is one search state: the operations linearized so far, and the
 # model's state.
 FIRST_ROUND_CONFIGURATIONS: Final = 20_000  # per key, in the first round of a search
-# Per key. Rounds with a larger budget skip the plain model and use only the pruning model.
+# Search states per key. Rounds with a larger budget skip the unmodified model, and use only its
+# variant that prunes dead ends.
 MAX_PLAIN_CONFIGURATIONS: Final = 8 * FIRST_ROUND_CONFIGURATIONS
 SHORT_SEARCH_CONFIGURATIONS: Final = 5_000  # for transactions, before dependencies are analyzed
 EASY_CONCURRENCY: Final = 32  # concurrent operations that the search handles well
-# Limits on configurations times peak concurrency, for keys with more than EASY_CONCURRENCY
+# Limits on search states times peak concurrency, for keys with more than EASY_CONCURRENCY
 # concurrent operations. The limit for queues (about 1 s) is lower than the limit for sets, because
-# queue configurations are the most expensive.
+# the search states of queues are the most expensive.
 MAX_SET_WORK: Final = 100_000_000
 MAX_QUEUE_WORK: Final = 1_000_000
 
@@ -119,10 +120,13 @@ def _worse_outcome(first: Outcome, second: Outcome) -> Outcome:
 
 
 def _decide_by_snapshots(problem: Problem) -> OutcomesByKey:
+    """Decide sets with unique elements from their reads of all members."""
     return _decide_each_key(problem, set_snapshots.decide)
 
 
 def _decide_by_model_algorithm(problem: Problem) -> OutcomesByKey:
+    """Decide each key with the model's own algorithm, which needs no search."""
+
     def decided(entries: Sequence[Entry]) -> Outcome | None:
         valid = cast(DecidesWithoutSearch, problem.model).decided(entries)
         return None if valid is None else Outcome(valid, "order")
@@ -243,14 +247,14 @@ def _decide_by_alternating_search(problem: Problem) -> OutcomesByKey:
                 remaining -= outcome.configurations
                 if outcome.valid is not None:
                     break
-            # The pruning model draws conclusions from all operations of unknown outcome, so the
-            # counterexample (`core`) must include all of them.
+            # The variant of the model that prunes dead ends draws conclusions from all operations
+            # of unknown outcome, so the counterexample (`core`) must include all of them.
             unknown_indices = [i for i, e in enumerate(keys[k]) if e.ret == OPEN]
             core = sorted({*outcome.core, *unknown_indices}) if outcome.core else []
             outcomes[k] = replace(outcome, core=core)
         if any(o.valid is False for o in outcomes.values()):
             break
-        # Retry only searches that hit the configuration limit: a retry gets no more memory.
+        # Retry only searches that hit the limit on search states: a retry gets no more memory.
         undecided = [k for k in undecided if outcomes[k].how == "configurations"]
         share *= 8
     return outcomes
@@ -278,7 +282,8 @@ def _unordered_operations(entries: Sequence[Entry], model: Model) -> list[tuple[
 
 
 def _decide_by_search(problem: Problem) -> OutcomesByKey:
-    # The zone algorithm needs unique values, and containers with unique values are already decided.
+    # The shortcut for registers (`zones`, Gibbons & Korach 1997) needs unique values, and queues
+    # and stacks with unique values are already decided.
     zones = problem.zones and not implements_protocol(problem.model, Container)
     return dict(enumerate(search(replace(problem, zones=zones))))
 
@@ -292,8 +297,8 @@ class Decider(NamedTuple):
         derived: Whether subclasses of `of`, which may override `step`, are supported too.
         always: Whether the algorithm also runs if the caller forces the search or needs a
             linearization.
-        work: The limit on configurations times concurrency for the keys that the algorithm
-            declines, or None to leave the budget unchanged.
+        work: The limit on search states times concurrency for the keys that the algorithm declines,
+            or None to leave the budget unchanged.
     """
 
     of: Any
@@ -343,7 +348,7 @@ DECIDERS: Final[Sequence[Decider]] = (
 
 
 def decide(problem: Problem) -> list[Outcome]:
-    """Return the outcome of each key, from the first decider that accepts the key."""
+    """Return the outcome of each key, from the first algorithm that accepts the key."""
     outcomes: dict[int, Outcome] = {}
     remaining: Sequence[int] = range(len(problem.keys))
     requires_search = not problem.zones or problem.orders
@@ -363,7 +368,7 @@ def decide(problem: Problem) -> list[Outcome]:
 
 
 def _reduced_budget(problem: Problem, found: OutcomesByKey, work: int) -> Budget:
-    """Return a reduced budget for the keys that a decider declined.
+    """Return a reduced budget for the keys that a specialized algorithm could not decide.
 
     Once a key is invalid the verdict is settled, so the others get only a short search. With many
     concurrent operations, a full search would take minutes and rarely reach a result.

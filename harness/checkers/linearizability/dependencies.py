@@ -69,8 +69,9 @@ def find_conflicting_transactions(
 ) -> tuple[list[Entry], LevelResult]:
     """Return a few transactions that contradict each other, and the anomaly that they show.
 
-    `entries` must be non-linearizable, and each must have its `pair` set. In the anomaly, keys are
-    prefixed with the name of their group, if any.
+    `entries` must be non-linearizable, and each must have its recorded invocation and completion
+    (`pair`). If the history has independent groups of keys, the anomaly's keys are prefixed with
+    the name of their group.
     """
     named = [
         replace(e, value=freeze(in_group(e.pair.value[0], e.value)))

@@ -120,7 +120,8 @@ class Diagnoser:
     """Classifies the violation that one counterexample shows, such as a stale read.
 
     Args:
-        core: The minimized operations. Each entry must have its `pair` set.
+        core: The minimized operations. Each entry must have its recorded invocation and completion
+            (`pair`).
         key: The affected key, or None if the history has no keys.
         history: All operations on that key.
     """
@@ -190,7 +191,8 @@ class Diagnoser:
         versions = (
             model.versions(stuck.f, stuck.value, True) if isinstance(model, Versioned) else None
         )
-        # A required state that is a marker, other than ANY, matches no real state.
+        # If the operation requires a placeholder state other than ANY, such as NEVER, it is illegal
+        # in every real state.
         impossible = versions is not None and isinstance(versions[0], Marker)
         impossible = impossible and versions is not None and versions[0] is not ANY
         writes = [e for e in self._core if e.ret < stuck.call and e.f not in READ_ONLY_OPS]

@@ -30,7 +30,8 @@ from harness.models.base import (
 )
 
 DistinctOp = tuple[str, Hashable, bool]
-# Special state numbers, as in native/history.hpp. A required state of -3 - n means "any state
+# Special state numbers, as in native/history.hpp: an operation is legal in any state, must be
+# evaluated by the model's `step`, or keeps the state. A required state of -3 - n means "any state
 # except n".
 _ANY, _OPAQUE, _KEEP = -1, -2, -1
 _MAX_EXPLORED_STATES: Final = 64  # models with more states are not explored exhaustively
@@ -44,9 +45,11 @@ class EncodedModel:
     """A model whose states and distinct operations are numbered. State 0 is the initial state.
 
     Attributes:
-        requires: The required state of each distinct operation, encoded as in native/history.hpp.
+        requires: The state in which each distinct operation is legal, encoded as in
+            native/history.hpp.
         installs: The resulting state of each distinct operation, encoded in the same way.
-        needs_step: Whether any operation is opaque, so that the search must call `step`.
+        needs_step: Whether these two states fail to describe some operation, so that the search
+            must call `step`.
     """
 
     def __init__(
@@ -97,7 +100,7 @@ class EncodedModel:
         return self._model.reaches(self._state_by_id[state], self._state_by_id[later])
 
     def decode(self, requires: int, installs: int) -> tuple[Any, Any] | None:
-        """Convert encoded state numbers back to the (required, installed) states of the model.
+        """Convert state numbers back to the model's states before and after an operation.
 
         Returns None for an operation that cannot be summarized by these two states.
         """
@@ -126,7 +129,7 @@ class EncodedModel:
         return list(map(str, states)), suffixes
 
     def _encode_operation(self, op: int) -> tuple[int, int]:
-        """Return the encoded (required state, installed state) of a distinct operation."""
+        """Return the numbers of the state that an operation requires and the state it leaves."""
         f, value, known = self._distinct_ops[op]
         versions = (
             self._versioned.versions(f, value, known) if self._versioned is not None else None
@@ -195,7 +198,7 @@ def _size_bytes(state: Hashable) -> int:
 
 
 def _summarize_transitions(after: Sequence[int]) -> tuple[int, int] | None:
-    """Return the (required state, installed state) that describes an operation, or None.
+    """Return the (required state, resulting state) that describes an operation, or None.
 
     `after[state]` is the result of the operation in that state, or -1 if it is illegal there.
     """

@@ -25,8 +25,9 @@ class KeyHistory:
     """All operations on one key, for diagnosing a counterexample on that key.
 
     Attributes:
-        entries: The operations that did not fail, in order of invocation. Their `pair` is not set,
-            because pairs are costly to build for a large file; `with_pair` sets it.
+        entries: The operations that did not fail, in order of invocation. Their recorded events
+            (`pair`) are not set, because pairs are costly to build for a large file; `with_pair`
+            sets it.
         attempts: Returns all operations, including failed operations.
         model: The model, or None if it is unknown, as for a stored result.
     """
@@ -84,7 +85,10 @@ class KeyHistory:
                 yield each
 
     def writes(self, e: Entry) -> Iterator[tuple[Any, Any]]:
-        """Yield (part of the object, hashable value) for each write or insertion of an entry."""
+        """Yield (key, hashable value) for each write or insertion of an operation.
+
+        The key is that within a transaction, or None if the operation has only one object.
+        """
         return ((a.part, freeze(a.value)) for a in self.accesses(e) if not a.read and not a.removed)
 
     def with_pair(self, e: Entry) -> Entry:
@@ -98,7 +102,8 @@ class KeyHistory:
             reader: Any operation that reads the key. It reveals the shape of the key's values.
             after: Only operations invoked after this position in the history are yielded.
         """
-        # Bank entries omit the list of transfers that a read returns, so they cannot be filtered.
+        # In the bank workload, `e.value` omits the list of transfers that a read returns, so its
+        # operations cannot be filtered by value.
         yield_all = isinstance(shown_value(reader), dict) or self.is_text
         frozen = freeze(value)
         for e in self.entries:
@@ -125,7 +130,8 @@ def invocation_index(e: Entry) -> int:
 def completion_index(e: Entry) -> int:
     """Return the recorded position of an operation's completion, or OPEN unless it succeeded.
 
-    Unlike `e.ret`, this position survives shrinking, which may remove completions.
+    OPEN is later than every position. Unlike `e.ret`, this position survives shrinking, which may
+    remove completions.
     """
     assert e.pair is not None
     return e.pair.done.index if e.pair.done is not None and e.pair.type == "ok" else OPEN

@@ -54,8 +54,8 @@ def node_suffix(e: Entry) -> str:
 def recorded_value(e: Entry) -> Any:
     """Return the value of an operation as the history recorded it.
 
-    If keys are independent, the key is stripped. The keys within a transaction are prefixed with
-    the name of their group.
+    If keys are independent, the key is stripped. For a transaction, that key names an independent
+    group of keys, and becomes the prefix of the keys within the transaction.
     """
     assert e.pair is not None
     value = e.pair.value

@@ -47,7 +47,7 @@ class Outcome(Struct):
         stuck: The index of the entry whose completion could not be linearized, or -1.
         about: Values such that the history restricted to these values is still a violation.
         counted: Whether the violation is an incorrect size, and `core` holds exactly the operations
-            that the size must count. Such a core is not shrunk.
+            that the size must count. Such a counterexample is not shrunk.
     """
 
     valid: bool | None

@@ -43,14 +43,15 @@ class Prefix:
 def longest_prefixes(core: Core, model: Model) -> list[Prefix]:
     """Return up to `MAX_PREFIXES` partial linearizations with the most completed operations.
 
-    The result is empty for a core of more than `MAX_CORE_OPS` operations. The search stops after
-    `MAX_CONFIGURATIONS` states.
+    The result is empty for a counterexample of more than `MAX_CORE_OPS` operations. The search
+    stops after `MAX_CONFIGURATIONS` states.
     """
     entries = [with_recorded_completion(e) for e in core.entries]
     if len(entries) > MAX_CORE_OPS:
         return []
     completed = sum(1 << i for i, e in enumerate(entries) if e.ret != OPEN)
-    all_but_one = completed.bit_count() - 1  # a violation cannot linearize all of them
+    # The operations are not linearizable, so a prefix omits at least one completed operation.
+    all_but_one = completed.bit_count() - 1
     maximal_prefixes = 0  # prefixes found with `all_but_one` completed operations
     dead_ends: list[tuple[int, int, list[int], Any]] = []
     tried = 0

@@ -26,11 +26,12 @@ from harness.native import _core
 
 
 class OperationsByKey:
-    """The operations on some keys, available both as entries and as columns.
+    """The operations on some keys, both as `Entry` objects and as parallel arrays.
 
     Attributes:
         entries: The operations of each key.
-        rows: The row numbers of each key's operations in the columns.
+        rows: The indices of each key's operations in the arrays (columns), which have one row per
+            operation.
         operations: The number of operations, excluding those that the native search dropped because
             they have no effect.
     """
@@ -59,18 +60,21 @@ class OperationsByKey:
         return [range(*ends) for ends in pairwise(accumulate(map(len, self.entries), initial=0))]
 
     def times(self) -> tuple[Any, Any]:
-        """Return two arrays: the position of each row's invocation, and of its completion."""
+        """Return two arrays: the positions of all invocations, and of all completions."""
         all_rows = [e for entries in self.entries for e in entries]
         return array("q", [e.call for e in all_rows]), array("q", [e.ret for e in all_rows])
 
     def key_numbers(self) -> Any:
-        """Return the key number of each row, or None if there is only one key."""
+        """Return the key number of each operation, or None if there is only one key."""
         if len(self) == 1:
             return None
         return array("i", [k for k, entries in enumerate(self.entries) for _ in entries])
 
     def distinct_operations(self) -> tuple[Any, list[DistinctOp]]:
-        """Number the distinct (f, value, known) triples. Return (number of each row, triples)."""
+        """Number the distinct (name, value, whether the result is known) triples of operations.
+
+        Returns (the number of each operation's triple, the triples).
+        """
         found: dict[DistinctOp, int] = {}
         numbers = [
             found.setdefault((e.f, e.value, e.known), len(found))
@@ -80,14 +84,18 @@ class OperationsByKey:
         return array("i", numbers), list(found)
 
     def states(self, model: Registers) -> tuple[Any, Any, int] | None:
-        """Return (required state per row, installed state per row, number of states) of a register.
+        """Encode a register's operations by the states that they require and leave.
 
-        Returns None if the native code cannot compute them directly from the columns.
+        Returns (required states, resulting states, number of states), with one array item per
+        operation. Returns None if the native code cannot compute them directly from the columns.
         """
         return None
 
     def container_columns(self, model: Container) -> tuple[Any, Any]:
-        """Return two arrays for a container: each row's INSERT or REMOVE, and its value id."""
+        """Encode the operations of a queue, stack or priority queue as two arrays.
+
+        The first has INSERT or REMOVE for each operation, and the second the id of its value.
+        """
         all_rows = [e for entries in self.entries for e in entries]
         kinds = array("i", [model.container_roles[e.f] for e in all_rows])
         values = array("i")
@@ -96,7 +104,7 @@ class OperationsByKey:
         return kinds, values
 
     def with_key_local_indices(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
-        """Convert the row numbers in each key's outcome to indices within that key."""
+        """Convert each outcome's operation indices from the whole history to its own key."""
         return [
             with_indices_mapped(o, partial(bisect_left, self.rows[k]))
             if o.has_operation_indices
@@ -217,7 +225,8 @@ class Problem(Struct, frozen=True):
         keys: The operations of each key.
         model: The sequential specification.
         budget: The limits, shared by all keys.
-        zones: Whether the zone algorithm and other shortcuts may be used. False forces the search.
+        zones: Whether specialized algorithms, such as that of Gibbons & Korach for registers, may
+            be used. False forces the general search.
         orders: Whether to return a linearization of each valid key, which only the search finds.
     """
 

@@ -34,8 +34,8 @@ from harness.native import _core
 
 MAX_ELEMENTS: Final = 1_000  # keys with more pushes are left to the general search
 TRIES_PER_ELEMENT: Final = 1.4  # steps per element before an attempt to order the pushes restarts
-RANK_JITTER: Final = 16  # maximum random change of an element's rank in the push order, per restart
-RANK_BOOST: Final = 3  # ranks by which a restart moves forward an element that was pushed too late
+RANK_JITTER: Final = 16  # maximum random shift of an element in the order of pushes, per restart
+RANK_BOOST: Final = 3  # positions by which a restart moves up an element that was pushed too late
 MAX_ATTEMPTS: Final = 120  # attempts to construct a linearization, per key
 MAX_RESTART_WORK: Final = 700_000  # elements inspected by all restarts together: about 1 s
 
@@ -68,10 +68,10 @@ def decide(keys: Sequence[Sequence[Entry]]) -> list[Outcome | None]:
 
 
 def _decide_or_prepare(entries: Sequence[Entry]) -> Outcome | _OrderFinder | None:
-    """Decide one key by the FIFO conditions, or prepare to construct a linearization.
+    """Decide one key as a plain FIFO queue, or prepare to construct a linearization.
 
-    Returns the outcome, an `_OrderFinder` if the FIFO conditions do not suffice, or None if the key
-    needs the general search.
+    Returns the outcome, an `_OrderFinder` if the check of a plain queue does not suffice, or None
+    if the key needs the general search.
     """
     elements = [parse_push(e.value)[0] for e in entries if e.f == "push"]
     if len(set(elements)) != len(elements):
@@ -206,8 +206,9 @@ class _QueueElement:
         out_call, out_ret: The positions in the history between which the element left.
         length: The length of the queue after the push, or None if it is unknown.
         taken: Whether only a pop of unknown outcome can have removed the element.
-        latest: The element's latest possible rank among the pushes, perturbed on restarts.
-        earlier: The number of ranks by which failed attempts have moved the element forward.
+        latest: The element's latest possible position in the order of pushes, perturbed on
+            restarts.
+        earlier: The number of positions by which failed attempts have moved the element forward.
     """
 
     __slots__ = (
@@ -306,7 +307,7 @@ class _PushOrderAttempt:
         return True
 
     def _earliest_pop_times(self, now: int, gone: int) -> list[int]:
-        """Return the earliest positions by which 0, 1, 2, … more elements can have been popped."""
+        """Return the earliest history positions by which 0, 1, 2, … more pops can happen."""
         times = [now]
         taken = sum(step.element.taken for step in self._steps[:gone])
         for step in self._steps[gone:]:
@@ -326,8 +327,8 @@ class _PushOrderAttempt:
         """Return the elements that can be pushed next, with the most urgent element last."""
         times = self._earliest_pop_times(now, gone)
         queue = [step.element.out_ret for step in self._steps[gone:]]
-        # `due[n]` is the position by which the next pop must happen, once n more elements are
-        # popped.
+        # `due[n]` is the history position by which the next pop must happen, once n more elements
+        # are popped.
         due = [*accumulate(reversed(queue), min, initial=OPEN)][::-1]
         deadline = min(e.in_ret for e in self._pending)
         # Find the two earliest pop completions among the pending elements. In FIFO order, an
@@ -359,7 +360,7 @@ class _PushOrderAttempt:
         return found
 
     def _length_limits(self) -> tuple[int, set[int]]:
-        """Return the minimum length for the next push, and the lengths that would be premature.
+        """Return the least length that the next push may return, and the lengths to postpone.
 
         The queue grows past length n only by a push that returned n. If it shrinks too far, or uses
         the only such push too early, a pending push with a greater length becomes impossible.
@@ -393,7 +394,8 @@ class _PushOrderAttempt:
                 last_pop_call[n] = e.out_call
         premature_lengths = set()
         if first_lengthless_call == OPEN:
-            # Indexed by n: the earliest push and pop completions among lengths below n.
+            # Indexed by n: the earliest push and pop completions of the pending elements whose push
+            # returned a length below n.
             entered = [OPEN, *accumulate(returns, min)]
             left = [2 * OPEN, *accumulate(first_pop_return, min)]
             called = out = -1

@@ -38,7 +38,11 @@ _get_ret = attrgetter("ret")
 
 
 def search(problem: Problem) -> list[Outcome]:
-    """Decide each key in native code, by the zone algorithm if it applies, or else by search."""
+    """Decide whether each key is linearizable, in native code.
+
+    Registers with unique values use the zone algorithm (Gibbons & Korach 1997), which needs no
+    search. Other keys use the depth-first search.
+    """
     keys, model, budget = problem.keys, problem.model, problem.budget
     if not len(keys):
         return []
@@ -137,8 +141,9 @@ class SubsetChecker:
                              for e in entries])  # fmt: skip
         encoded = EncodedModel(model, list(numbers), len(entries), Budget())
         texts = encoded.string_tables() if encoded.needs_step else None
-        # Shrinking changes values only for `Projectable` models. For other models, the position of
-        # the invocation identifies an operation.
+        # Shrinking changes the values of operations only if the model allows removing a value from
+        # a history (`Projectable`). For other models, the position of the invocation identifies an
+        # operation.
         names = ("call", "f", "value") if implements_protocol(model, Projectable) else ("call",)
         self._identity = attrgetter(*names)
         self._rows = {identity: i for i, identity in enumerate(map(self._identity, entries))}

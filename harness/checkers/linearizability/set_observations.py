@@ -18,10 +18,10 @@ MEMBERS: Final = Marker("MEMBERS")
 
 
 def as_query(e: Entry) -> tuple[Hashable, Any] | None:
-    """Return the (subject, result) of a query, or None if the operation is a change.
+    """Return what an operation on a set observed, or None if it changed the set.
 
-    The pair is (`MEMBERS`, all members), (`SIZE`, their number) or (element, whether it was
-    present). An addition or removal that reported no change also counts as a query.
+    The result is (`MEMBERS`, all members), (`SIZE`, their number) or (element, whether it was
+    present). An addition or removal that reported no change also counts as an observation.
     """
     value: Any = e.value
     if e.f == "read" or (e.f == "any" and value is None):
@@ -44,7 +44,10 @@ def result_matches(subject: Hashable, result: Any, members: Set[Any]) -> bool:
 
 
 class Snapshot(NamedTuple):
-    """An operation that observed all members of a set: a read, or an `any` on an empty set."""
+    """An operation that observed all members of a set: a read, or an empty `any`.
+
+    `any` returns one arbitrary member, so a result of None shows that the set is empty.
+    """
 
     entry: Entry
     members: frozenset[Any]
@@ -73,7 +76,11 @@ class UnsupportedHistory(Exception):
 
 
 class SetObservations:
-    """The operations on one set, grouped into element lifetimes, snapshots and other queries."""
+    """The operations on one set, sorted into three kinds.
+
+    These are the addition and removal of each element (`lifetimes`), the reads of all members
+    (`snapshots`), and the queries of one element or of the size.
+    """
 
     def __init__(self, entries: Sequence[Entry]) -> None:
         """Group the operations. Raises `UnsupportedHistory` if they need another algorithm."""
@@ -121,7 +128,7 @@ class SetObservations:
             raise UnsupportedHistory
 
     def _tighten_lifetimes(self) -> None:
-        """Tighten the bounds of each lifetime with the results of the queries."""
+        """Narrow when each element can have been added and removed, using the queries' results."""
         lifetimes = self.lifetimes
         for e, element in self.presence_observations():
             lifetime = lifetimes.get(element)
@@ -169,8 +176,8 @@ class SetObservations:
             absent = None if is_present else self.lifetimes.get(element)
             if absent is not None and absent.begun < e.call and e.ret < present_until[element]:
                 return (element,)
-        # Sweep the snapshots in order of invocation. `required` holds the elements that were
-        # certainly added before the current snapshot began.
+        # Sweep the reads of all members (snapshots) in order of invocation. `required` holds the
+        # elements that were certainly added before the current read began.
         waiting = sorted(self.lifetimes, key=lambda element: -self.lifetimes[element].begun)
         required: dict[Hashable, int] = {}
         for s in sorted(self.snapshots, key=lambda s: s.entry.call):

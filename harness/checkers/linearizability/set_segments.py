@@ -27,7 +27,9 @@ MAX_CHANGES_TRIED: Final = 2_000  # additions and removals that one search may t
 
 
 class _SetChange(NamedTuple):
-    """An addition or a removal in a segment. Sets of operations are bit masks.
+    """An addition or a removal among the few operations that are being reordered.
+
+    Sets of operations are bit masks.
 
     Attributes:
         bit: The bit of this operation.
@@ -49,7 +51,7 @@ class _SetChange(NamedTuple):
 
 
 class _SearchNode(NamedTuple):
-    """A node of the search for an order of a segment.
+    """A node of the search for a legal order of a few operations on a set.
 
     Attributes:
         done: The bit mask of the linearized operations.
@@ -74,11 +76,13 @@ class _SegmentSearch:
     """A depth-first search for a legal order of a few operations on a set."""
 
     def __init__(self, entries: Sequence[Entry]) -> None:
-        # Sorted by completion, so the lowest pending bit is the operation that must be placed
-        # first.
+        # Bit i stands for entry i. Sorting by completion makes the lowest pending bit the operation
+        # that must be placed first.
         self._entries = sorted(entries, key=lambda e: e.ret)
         self._all_mask = (1 << len(entries)) - 1
-        self._queries: dict[int, tuple[Hashable, Any]] = {}  # (subject, result) by operation bit
+        # By operation bit: what the query asked about (an element, the size or all members), and
+        # its result.
+        self._queries: dict[int, tuple[Hashable, Any]] = {}
         change_bits: dict[tuple[Hashable, bool], int] = {}  # by (element, is addition)
         for i, e in enumerate(self._entries):
             query = as_query(e)
@@ -158,7 +162,10 @@ class _SegmentSearch:
         return self._entry_for_bit(pending & -pending).ret
 
     def _next_changes(self, state: _SearchNode) -> Iterator[_SetChange]:
-        """Yield the possible next changes, first those that help the earliest pending query."""
+        """Yield the additions and removals that may be linearized next.
+
+        Those that help to satisfy the earliest pending query come first.
+        """
         if state.done == self._all_mask:
             return
         due, pending = self._earliest_pending_completion(state.done), self._all_mask & ~state.done

@@ -43,8 +43,8 @@ from harness.checkers.linearizability.snapshot_order import order_snapshots
 from harness.history.columns import OPEN
 from harness.models.presence import split_element_and_result
 
-SHORT_SEGMENT_OPS: Final = 12  # operations in the segments that are reordered first
-SEGMENT_MARGINS: Final = (8, 32, 128)  # operations added on each side for longer segments
+SHORT_SEGMENT_OPS: Final = 12  # length of the short ranges of operations that are reordered first
+SEGMENT_MARGINS: Final = (8, 32, 128)  # operations added on each side, to reorder longer ranges
 
 
 def decide(entries: Sequence[Entry]) -> Outcome | None:
@@ -82,7 +82,7 @@ def decide(entries: Sequence[Entry]) -> Outcome | None:
 def _guess_snapshot_order(
     snapshots: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]
 ) -> list[Snapshot]:
-    """Sort the snapshots by an estimate of the number of changes before each."""
+    """Sort the reads of all members by an estimate of how often the set had changed."""
     begun = sorted(lifetime.begun for lifetime in lifetimes.values())
 
     def estimate_changes(s: Snapshot) -> tuple[int, int]:
@@ -98,7 +98,7 @@ def _interleave_changes(
     ordered_snapshots: Sequence[tuple[Snapshot, list[Hashable]]],
     lifetimes: Mapping[Hashable, Lifetime],
 ) -> list[Entry]:
-    """Return the snapshots, each preceded by the changes since the previous snapshot."""
+    """Return the reads of all members, with the additions and removals between them."""
     order: list[Entry] = []
     begun: set[Hashable] = set()
     members: frozenset[Hashable] = frozenset()
@@ -201,7 +201,7 @@ class _Linearization:
         return unplaced
 
     def insert(self, e: Entry) -> bool:
-        """Insert a query by reordering a segment around it. Return whether that succeeded."""
+        """Insert a query by reordering the operations around it. Return whether that succeeded."""
         first = bisect_left(self._earliest_return_after, e.call)
         last = bisect_right(self._latest_call_before, e.ret) - 1
         for begin, end in _candidate_segments(first, last, len(self.order)):
@@ -229,7 +229,10 @@ class _Linearization:
 
 
 def _candidate_segments(first: int, last: int, length: int) -> Iterator[tuple[int, int]]:
-    """Yield the segments to reorder for a query between `first` and `last`, shortest first."""
+    """Yield index ranges to reorder so that a query fits between `first` and `last`.
+
+    The shortest ranges come first.
+    """
     for begin in range(
         first, max(first, last - SHORT_SEGMENT_OPS // 2) + 1, SHORT_SEGMENT_OPS // 2
     ):
@@ -239,7 +242,7 @@ def _candidate_segments(first: int, last: int, length: int) -> Iterator[tuple[in
 
 
 def _can_reach_size(segment: Sequence[Entry], size: int, wanted: int) -> bool:
-    """Return whether the changes in a segment can lead from `size` to `wanted`."""
+    """Return whether some additions and removals can take a set from `size` to `wanted`."""
     changes = [e.f == "add" for e in segment if as_query(e) is None]
     return size - changes.count(False) <= wanted <= size + changes.count(True)
 
@@ -247,8 +250,8 @@ def _can_reach_size(segment: Sequence[Entry], size: int, wanted: int) -> bool:
 def _first_index_with_presence(first: int, lifetime: Sequence[int], *, present: bool) -> int:
     """Return the first index from `first` on at which an element's presence equals `present`.
 
-    `lifetime` holds the indices of the element's addition and removal. Returns OPEN if there is no
-    such index.
+    `lifetime` holds the indices of the element's addition and removal. Returns OPEN, which exceeds
+    every index, if there is no such index.
     """
     begin, end = lifetime[0], lifetime[1] if len(lifetime) > 1 else OPEN
     if present:

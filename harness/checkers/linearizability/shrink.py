@@ -75,8 +75,10 @@ from harness.models.base import (
 # not be easier to read.
 MAX_CONFIGURATIONS = 200_000
 MAX_BYTES = 1 << 28
-STEP_COST = 20  # cost of a step of a model that is not `Versioned`, relative to a `Versioned` step
-OTHER = Marker("OTHER")  # stands for every state that no operation requires
+# The relative cost of a model step if the model cannot name the states before and after an
+# operation (is not `Versioned`).
+STEP_COST = 20
+OTHER = Marker("OTHER")  # a placeholder for all states that no operation needs to be legal
 # In a long history, shrinking first tries windows with this many operations before the failure.
 WINDOW_SIZES = (
     32,
@@ -115,8 +117,9 @@ def shrink_to_core(
         entries: The operations, in order of invocation.
         model: The sequential specification.
         outcome: The invalid outcome, which suggests where to start.
-        of_reads: Prefer reads that contradict each other to a core with an acknowledged write.
-        work: The limit for all checks together, in entries plus configurations.
+        of_reads: Prefer a counterexample in which reads contradict each other to one with an
+            acknowledged write.
+        work: The limit for all checks together, in operations plus search states.
     """
     if implements_protocol(model, Simplifiable):
         model = simplest_equivalent_model(model, {e.f for e in entries})
@@ -144,14 +147,21 @@ def shrink_to_core(
 
 
 def _needs_python_steps(entries: Sequence[Entry], model: Model) -> bool:
-    """Return whether the search must call a `Versioned` model's Python `step`, as for a set."""
+    """Return whether a `Versioned` model still needs its Python `step` for some operation.
+
+    Such a model usually names the states before and after an operation, which the native search
+    uses directly. It cannot for some operations, such as those of a set.
+    """
     if not implements_protocol(model, Versioned) or implements_protocol(model, StringModel):
         return False
     return any(cast(Versioned, model).versions(e.f, e.value, e.known) is None for e in entries)
 
 
 class _Shrinker:
-    """Shrinks a violation by weakening it step by step, and keeps each step that still violates."""
+    """Shrinks a counterexample by weakening it for as long as it stays non-linearizable.
+
+    `core` holds the smallest counterexample so far.
+    """
 
     def __init__(self, core: list[Entry], model: Model, work: int) -> None:
         self.core = core
@@ -167,10 +177,11 @@ class _Shrinker:
         step_cost = 1 if self.versioned else STEP_COST
         self.work_left = work // (getattr(model, "cost", 1) * step_cost)
         self.work_per_configuration = 1
-        # If set, each check is limited to about twice the configurations that refuted the core.
+        # If set, each check is limited to about twice the search states that refuted the current
+        # counterexample.
         self.cheap_checks = False
         self.undecided = False  # whether a check of a candidate ran out of budget
-        self.core_cost = MAX_CONFIGURATIONS  # configurations that refuted the current core
+        self.core_cost = MAX_CONFIGURATIONS  # search states that refuted the counterexample
         self._subsets: SubsetChecker | None = None
 
     @property
@@ -203,7 +214,7 @@ class _Shrinker:
     def _decide_candidate(
         self, candidate: list[Entry], model: Model, budget: Budget
     ) -> tuple[bool | None, int]:
-        """Return (whether the candidate is linearizable, number of configurations visited)."""
+        """Return (whether the candidate is linearizable, number of search states visited)."""
         found = None
         if self._subsets is not None and model is self.model:
             found = self._subsets.decide(candidate, budget)
@@ -213,7 +224,7 @@ class _Shrinker:
         return found
 
     def try_candidate(self, candidate: list[Entry] | None) -> bool:
-        """Make the candidate the core if it is a violation; return whether it is."""
+        """Adopt the candidate as the counterexample if it is a violation; return whether it is."""
         if candidate is None or candidate == self.core:
             return False
         if not self.is_violation(candidate, self.initial):
@@ -253,7 +264,10 @@ class _Shrinker:
             self.core_cost = outcome.configurations
 
     def try_backward_slice(self, entries: Sequence[Entry], stuck: int) -> bool:
-        """Try the dependencies of entry `stuck` as the core, at first without other reads."""
+        """Try operation `stuck` and the operations that it depends on as the counterexample.
+
+        The first attempt leaves out other reads.
+        """
         last, model = entries[stuck], cast(ReportsAccessedKeys, self.model)
         truncated = self._truncate_history([e for e in entries if e.call < last.ret], last.ret)
         return self.try_candidate(
@@ -263,7 +277,7 @@ class _Shrinker:
     def _try_restricting_to_values(
         self, entries: Sequence[Entry], about: Sequence[Hashable]
     ) -> bool:
-        """Try the history restricted to the values in `about` as the core."""
+        """Try the history restricted to the values in `about` as the counterexample."""
         model = self.projectable
         if model is None:
             return False
@@ -279,9 +293,9 @@ class _Shrinker:
         ]
 
     def _find_window(self, entries: Sequence[Entry], stop: int, end: int) -> bool:
-        """Make the shortest violating suffix of `entries[:stop]` the core.
+        """Adopt the shortest violating suffix of `entries[:stop]` as the counterexample.
 
-        Returns False if no suffix within the largest window is a violation.
+        Returns False if no suffix up to the largest of `WINDOW_SIZES` is a violation.
         """
         fewest = 1
         for size in WINDOW_SIZES:
@@ -292,7 +306,7 @@ class _Shrinker:
             fewest = size + 1
         else:
             return False
-        # Binary search: if a window is a violation, so is every larger window.
+        # Binary search: if a suffix is a violation, so is every longer suffix.
         while fewest < size:
             half = (fewest + size) // 2
             if self._try_window(entries, stop - half, stop, end):
@@ -302,7 +316,7 @@ class _Shrinker:
         return True
 
     def _try_window(self, entries: Sequence[Entry], begin: int, stop: int, end: int) -> bool:
-        """Make `entries[begin:stop]` the core if it is a violation from every initial state.
+        """Adopt `entries[begin:stop]` as the counterexample if no initial state makes it legal.
 
         Writes in flight at `begin` are included without their completions. Always returns False for
         collections, whose state depends on everything inserted before.
@@ -323,7 +337,7 @@ class _Shrinker:
         return True
 
     def encode_core(self) -> None:
-        """Encode the core once, so that the native search can check its subsets quickly."""
+        """Encode the counterexample once, so that the native search checks its subsets quickly."""
         if needs_search(self.model):
             with contextlib.suppress(OutOfMemory):
                 self._subsets = SubsetChecker(self.core, self.model)
@@ -337,8 +351,8 @@ class _Shrinker:
         """Shrink until no step succeeds, first with cheap checks and then with full checks."""
         if self.initial is None and self._subsets is None:
             self.encode_core()
-        # Measure the cost of refuting the core, from which the limit of the cheap checks is
-        # derived.
+        # Measure the cost of refuting the current counterexample, from which the search limit for
+        # the first, cheap checks of candidates is derived.
         if self.core_cost == MAX_CONFIGURATIONS:
             self.is_violation(self.core, self.initial)
         self.cheap_checks = True
@@ -372,8 +386,8 @@ class _Shrinker:
     def _relax_all(self, items: Sequence[Any], relax: Callable[[Any], list[Entry] | None]) -> None:
         """Apply `relax` to every item that the violation does not need.
 
-        `relax` maps a batch of items to a candidate core. Batches are tried from first to last. If
-        a batch removes the violation, bisection finds the item that is needed.
+        `relax` maps a batch of items to a candidate counterexample. Batches are tried from first to
+        last. If a batch removes the violation, bisection finds the item that is needed.
         """
         pending = list(reversed(items))
         size = len(pending)
@@ -472,8 +486,8 @@ def with_initial_state(model: Model, state: Hashable) -> Model:
 def _limit_duplicates(opened: list[Entry], limit: int) -> list[Entry]:
     """Keep at most `limit` copies of each distinct operation that has no completion.
 
-    `limit` is the number of other operations in the core. At most one copy has to take effect
-    before each of the other operations, so further copies cannot help.
+    `limit` is the number of other operations in the counterexample. At most one copy has to take
+    effect before each of the other operations, so further copies cannot help.
     """
     retained: list[Entry] = []
     count: dict[Any, int] = {}
@@ -501,13 +515,14 @@ def _required_states(entries: Sequence[Entry], model: Versioned) -> list[Hashabl
     return [*required, OTHER]
 
 
-Versions = tuple[Any, Any]  # (required state, installed state); see `Versioned.versions`
+# The state that an operation requires, and the state that it leaves; see `Versioned.versions`.
+Versions = tuple[Any, Any]
 
 
 def _make_versions_lookup(
     core: Sequence[Entry], model: Model
 ) -> Callable[[Entry], Versions | None]:
-    """Return a function from an entry to its (required state, installed state), or to None.
+    """Return a function from an entry to (required state, resulting state), or to None.
 
     The states come from the model's `versions` method, or from exploring the model's states.
     """
@@ -543,7 +558,7 @@ def _remove_values(
 def _select_needed_predicate(
     model: Model,
 ) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
-    """Choose how to test whether an operation without a completion could make a core legal."""
+    """Choose a test of whether other operations may need a write that has no completion."""
     if implements_protocol(model, Projectable) and not implements_protocol(model, Registers):
         return _needed_predicate_for_collection
     return (
@@ -554,7 +569,7 @@ def _select_needed_predicate(
 
 
 def _needed_predicate_for_states(core: Sequence[Entry], model: Model) -> Callable[[Entry], bool]:
-    """Return a predicate: whether another operation requires the state that an entry installs."""
+    """Return a predicate: whether another operation needs the state that an entry leaves."""
     versions_of = _make_versions_lookup(core, model)
     required: dict[Any, int] = {}
     for e in core:

@@ -21,16 +21,17 @@ from typing import Final, NamedTuple
 
 from harness.checkers.linearizability.set_observations import Lifetime, Snapshot
 
-# The search gives up after this many failed attempts per snapshot on average, but not before
-# MIN_FAILURE_LIMIT failures in total.
+# The search gives up after this many failed attempts, on average, per read of the whole set, but
+# not before MIN_FAILURE_LIMIT failures in total.
 FAILURES_PER_SNAPSHOT: Final = 4
 MIN_FAILURE_LIMIT: Final = 5_000
-# After this many failures, test whether the elements that block the search refute the history.
+# After this many failed attempts, test whether the history restricted to the set elements that
+# caused them already has no valid order.
 FAILURES_BEFORE_TEST: Final = 50
 
 
 class SnapshotOrder(NamedTuple):
-    """The result of ordering the snapshots of a set.
+    """The result of ordering a set's snapshots, which are the reads of all its members.
 
     Attributes:
         snapshots: The snapshots in order, each with the elements added since the previous snapshot.
@@ -67,7 +68,7 @@ class _PlacedSnapshot(NamedTuple):
 def order_snapshots(
     guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]
 ) -> SnapshotOrder:
-    """Order the snapshots, starting from a guess that is nearly right."""
+    """Order the reads of all members of a set, starting from a guess that is nearly right."""
     search = _SnapshotOrderSearch(guess, lifetimes)
     max_failures = max(MIN_FAILURE_LIMIT, FAILURES_PER_SNAPSHOT * len(guess))
     next_test = FAILURES_BEFORE_TEST
@@ -102,7 +103,7 @@ def _has_no_order(
 
 
 class _SnapshotOrderSearch:
-    """A backtracking search for the order of the snapshots."""
+    """A backtracking search for the order of a set's snapshots (reads of all members)."""
 
     def __init__(self, guess: Sequence[Snapshot], lifetimes: Mapping[Hashable, Lifetime]) -> None:
         self._guess = guess
@@ -118,7 +119,7 @@ class _SnapshotOrderSearch:
         self._is_placed = bytearray(len(guess))
         self._begun: set[Hashable] = set()
         self._members: frozenset[Hashable] = frozenset()
-        self._now = -1  # the latest invocation placed so far
+        self._now = -1  # the latest invocation among the operations ordered so far
         self._cursors = _Cursors()
         self.steps: list[_PlacedSnapshot] = []
         self.failures = 0
@@ -150,7 +151,7 @@ class _SnapshotOrderSearch:
         return True
 
     def blocking_elements(self) -> tuple[Hashable, ...]:
-        """Return the elements that blocked attempts at the current depth or deeper."""
+        """Return the set elements that ruled out a snapshot at this search depth or deeper."""
         return tuple(e for e, depth in self._blocking.items() if depth >= len(self.steps))
 
     def memo_key(self, last: int) -> tuple[int, bytes, int]:
@@ -166,7 +167,8 @@ class _SnapshotOrderSearch:
         likely = cursors.guess
         yield likely
         if guess[likely].members == self._members:
-            return  # the snapshot needs no change, so placing it next is always safe
+            # The snapshot equals the set's current members, so placing it next is always safe.
+            return
         due = guess[self._by_ret[cursors.by_ret]].entry.ret
         others = []
         for i in self._by_call[cursors.by_call :]:

@@ -37,7 +37,7 @@ def _build_witness(
     """Build a counterexample and its sort key.
 
     Args:
-        entries: The operations to show, each with its `pair` set.
+        entries: The operations to show, each with its recorded invocation and completion (`pair`).
         stuck: The completed operation that was invoked last.
         **fields: Further fields of the `Witness`.
     """
@@ -90,7 +90,10 @@ def _invocation_index(e: Entry) -> int:
 
 
 def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> RankedWitness:
-    """Return the counterexample for a minimized violation. Each entry must have its `pair` set."""
+    """Return the counterexample for a minimized violation.
+
+    Each entry must have its recorded invocation and completion (`pair`).
+    """
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
     diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck)
@@ -126,7 +129,8 @@ def witness_of_transactions(
         involved, minimal = [e for e in entries if e.call in calls], False
     shown = Core(involved, None, minimal)
     last = max(involved, key=lambda e: e.call)
-    # A missing value is more informative than the name of the cycle that it causes.
+    # If a read missed a write, report the stale or lost value. That is more informative than the
+    # name of the dependency cycle that it causes.
     overwritten = [(edge.key, edge.later) for edge in anomaly.cycle if edge.kind == "rw"]
     diagnoser = Diagnoser(shown, key, history)
     found = (

@@ -58,7 +58,8 @@ def find_missing_value(
     """Return a value that a read in the counterexample `core` is missing, or None.
 
     Args:
-        prefer: The (part, value) pairs to choose first if several values are missing.
+        prefer: The (key within a transaction, value) pairs to choose first if several values are
+            missing.
     """
     done = sorted(
         (e for e in core if completion_index(e) != OPEN), key=invocation_index, reverse=True
@@ -84,9 +85,10 @@ def find_missing_value(
 def _find_missing_effect(
     history: KeyHistory, core: Sequence[Entry], wrong: Entry, seen: Access, earlier: Sequence[Entry]
 ) -> MissingValue | None:
-    """Return the effect of an `earlier` operation that the access `seen` fails to show.
+    """Return the earlier write, read or removal that the read `wrong` contradicts.
 
-    `earlier` has the operations that completed before `wrong` was invoked, the latest first.
+    `seen` is the result of that read. `earlier` has the operations that completed before `wrong`
+    was invoked, the latest first.
     """
     is_list = seen.collection and not history.is_text
     present = frozenset(map(freeze, seen.value)) if is_list else seen.value
@@ -171,7 +173,7 @@ def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValu
 
 
 def _reply_shows_effect(history: KeyHistory, e: Entry, known: Access) -> bool | None:
-    """Return whether the reply to `e` shows the effect of the access `known`.
+    """Return whether the reply to `e` reflects the earlier write, read or removal `known`.
 
     Returns None if the reply is not understood, and so might show the effect.
     """
@@ -209,7 +211,10 @@ def _is_still_missing_at_end(history: KeyHistory, found: MissingValue) -> bool:
 
 
 def _later_accesses_in_reverse(history: KeyHistory, found: MissingValue) -> Iterator[Access]:
-    """Yield, latest first, the accesses after the incorrect read that reveal the object's state."""
+    """Yield, latest first, what operations after the incorrect read reveal of the object.
+
+    These are its reads, and the insertions that returned a length.
+    """
     for entry in reversed(history.entries):
         if entry.call <= found.wrong.call:
             return

@@ -26,7 +26,7 @@ ALL_MODELS: Final = (LINEARIZABLE, *MODELS)  # the strongest first
 PREFIX_MODELS: Final = ("monotonic-reads", "monotonic-writes", "writes-follow-reads")
 # How messages name the consistency models whose ids are adjectives.
 MODEL_NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}
-# Sources of reads other than a single named node.
+# Names for the groups of reads that are checked together, besides the reads of each single node.
 PRIMARY: Final = "primary"
 ANY_NODE: Final = "any node"
 ANY_NODE_AFTER_WAIT: Final = "any node, after WAIT"
@@ -180,7 +180,7 @@ def _check_models(where: str, pairs: Sequence[Pair]) -> SourceResult:
 
 
 def _group_by_result(results: Sequence[SourceResult]) -> list[list[SourceResult]]:
-    """Group the sources for which the same models held and were violated."""
+    """Group the results of the nodes for which the same models held and were violated."""
     groups: dict[Any, list[SourceResult]] = {}
     for result in results:
         groups.setdefault((*result.held, "", *result.broke), []).append(result)

@@ -10,7 +10,8 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
 MAX_REPAIRS_SHOWN = 3
-# After this many failovers during the probe, disagreement about slot owners is inconclusive.
+# After this many failovers while the nodes are polled for their slot maps, disagreement about slot
+# owners is inconclusive.
 UNSTABLE_PRIMARY_CHANGES = 3
 
 
