@@ -22,7 +22,8 @@ class Bug(NamedTuple):
     Attributes:
         about: A sentence that describes the incorrect behaviour.
         owner, method: The object and the name of the method that it replaces.
-        broken: The replacement. It receives the original method, `hit`, and the call's arguments.
+        broken: The replacement. It receives the original method, a callback `hit` that counts each
+            deviation from it, and the call's arguments.
     """
 
     name: str
@@ -71,7 +72,8 @@ def enable_bug(bug: Bug, hit: Hit) -> Callable[[], None]:
 class ActiveBug:
     """The deliberate bug of a run, if any.
 
-    A simulation patches this process. Real processes are started with the arguments in `argv`.
+    In a simulation, the bug is patched into the harness's own process. Real servers are started
+    with the arguments in `argv`.
     """
 
     def __init__(self, bugs: Bugs, name: str | None, *, simulated: bool) -> None:
@@ -93,15 +95,15 @@ class ActiveBug:
             self._disable_bug = None
 
     def hits(self, logs: Iterable[str | None]) -> int:
-        """Return a lower bound on the number of hits, given the logs of the processes."""
+        """Return a lower bound on how often the bug was triggered, given the servers' logs."""
         return self._hits + sum(int(n) for text in logs for n in _HIT_LOG_LINE.findall(text or ""))
 
 
 class BugHitLogger:
-    """Counts a bug's hits in a real process and logs them.
+    """Counts and logs how often a deliberate bug is triggered in a real server process.
 
-    The first eight are logged individually, then only powers of two, so a killed process can leave
-    up to half of its hits unlogged.
+    The first eight hits are logged individually, then only powers of two, so a killed process can
+    leave up to half of its hits unlogged.
     """
 
     def __init__(self, name: str, log: Callable[[str], None]) -> None:

@@ -1,4 +1,4 @@
-"""The control path: a target's own connections to its nodes, which bypass network faults."""
+"""The harness's admin connections to a target's nodes, which bypass network faults."""
 
 from __future__ import annotations
 
@@ -147,7 +147,9 @@ class PolledValue(Generic[T]):
     def __init__(
         self, env: Environment, ask: Callable[[], Awaitable[Callable[[], T]]], every_ns: int
     ) -> None:
-        """Create a value that has not been polled yet. Background refreshes start after `now`.
+        """Create a value that has not been polled yet.
+
+        Background refreshes start after the first call of `now`.
 
         Args:
             ask: Polls the nodes, and returns a function that stores and returns the result. That

@@ -18,7 +18,7 @@ class ViolationType(str):
     """A type of violation, loaded from table.toml, which documents the attributes.
 
     The string value is the type's `kind`: the text by which released versions identify it. It is a
-    string because programs use constants such as `claims.set.LOST` as keys of
+    string because users' programs use constants such as `claims.set.LOST` as keys of
     `evidence["violations"]`. Several types can share a `kind`, so compare types by `id`.
     """
 
@@ -67,7 +67,8 @@ _TABLE: Final = tomllib.loads(Path(__file__).with_name("table.toml").read_text(e
 TYPES: Final[Mapping[str, ViolationType]] = {
     id: ViolationType(id, **entry) for id, entry in _TABLE["types"].items()
 }
-# If several types share a `kind`, results of earlier releases refer to the first of them.
+# Earlier releases stored only a violation's `kind` text. If several types share that text, it
+# stands for the first of them.
 _BY_KIND: Final = {each.kind: each for each in reversed([*TYPES.values()])} | {
     kind: TYPES[id] for kind, id in _TABLE["other-kinds"].items()
 }

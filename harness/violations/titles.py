@@ -68,7 +68,8 @@ TITLES: Final[Mapping[str, str]] = {
     "waited": "Writes confirmed by WAIT are retained",
 }
 
-# A neutral topic for each title that is a statement. It is shown if the check has no verdict.
+# For each check whose title asserts a property, a neutral title that names only the topic. It is
+# shown if the check has no verdict.
 TOPICS: Final[Mapping[str, str]] = {
     "aborts": "Causes of transaction aborts",
     "acknowledged": "Linearizability of acknowledged writes",

@@ -112,7 +112,7 @@ class Bank(KeyedWorkload):
         return bool(self.effects(op))
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return a transfer's effect: the append of its number to the bank's list.
+        """Return the write that identifies a transfer: its number, appended to the bank's list.
 
         Balances cannot identify a transfer, because they are not unique.
         """
@@ -122,6 +122,7 @@ class Bank(KeyedWorkload):
         return self._append_effects(op, [transfer[NUMBER_FIELD]])
 
     def shown(self, op: Op) -> list[Effect]:
+        """Return the writes that a read reveals: the appends of the transfer numbers in it."""
         return self._append_effects(op, op.value[1][TRANSFERS_FIELD]) if op.f == "read" else []
 
     def _append_effects(self, op: Op, numbers: list[int]) -> list[Effect]:

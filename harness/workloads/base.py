@@ -107,10 +107,11 @@ class Workload:
     is a subclass that adds `apply` to a database-neutral workload.
 
     Attributes:
-        name: The key in `Database.clients`.
+        name: The workload's name, under which `Database.clients` lists its client.
         reads: The kinds of operation that never write, so that any error means `fail`.
         minimum: The successful operations of each kind that a valid verdict requires.
-        depends_on: The disturbances that can affect the checks, besides those of the database.
+        depends_on: The kinds of disturbance, such as `links` or `disks`, that can affect the
+            checks, besides those that can affect the database.
         least_timeout_s: The shortest timeout that its operations tolerate.
         independent_keys: Whether every value is [key, ...] with an integer key, and keys do not
             depend on each other. --client-processes requires this.
@@ -234,9 +235,10 @@ def companion_key(key: str) -> str:
 def results_by_variant(
     recorded: Recorded, f: str, variant_of: Callable[[str], str] = lambda how: how
 ) -> dict[str, int]:
-    """Count the operations of kind `f` that returned a non-empty result, by `variant_of(op.how)`.
+    """Count the non-empty results of the operations of kind `f`, by how they were sent.
 
-    Operations without `how`, as in the histories of earlier releases, are skipped.
+    The counts are keyed by `variant_of(op.how)`. Operations without `how`, as in the histories of
+    earlier releases, are skipped.
     """
     counts: dict[str, int] = {}
     for p in recorded.pairs:
@@ -294,7 +296,7 @@ def in_worker_groups(
     return AnyOf(tuple(parts))
 
 
-READ_ONLY_WORKERS = (2, 3)  # the numbers of the read-only workers in every group of ten
+READ_ONLY_WORKERS = (2, 3)  # a worker is read-only if its number modulo ten is one of these
 
 
 def is_read_only(worker: int) -> bool:

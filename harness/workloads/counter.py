@@ -17,8 +17,8 @@ from harness.workloads.keyed import KeyedWorkload, Results
 
 READS_PERCENT = 25
 LIVE_COUNTERS = 4
-# A counter is replaced after this many increments, so that few are indeterminate and the
-# linearizability search stays cheap.
+# A counter is replaced after this many increments, so that each counter has few indeterminate
+# increments and the linearizability search stays cheap.
 ADDS_PER_COUNTER = 250
 
 
@@ -26,7 +26,8 @@ class AddsAndReads(msgspec.Struct, frozen=True):
     """Generates increments by 1 to 5, and reads, on the counters that are currently in use."""
 
     reads_percent: int
-    added: tuple[int, ...] = (0,) * LIVE_COUNTERS  # increments so far, by slot
+    # the increments so far at each position of the counters in use
+    added: tuple[int, ...] = (0,) * LIVE_COUNTERS
 
     def next(self, ctx: Context, /) -> Step:
         slot = ctx.rng.randrange(LIVE_COUNTERS)

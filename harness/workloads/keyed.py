@@ -27,7 +27,8 @@ class KeyedWorkload(Workload):
         results: The format of the results that a client must return.
         blind: The kinds of operation whose replies depend on writes without identifying them, such
             as a sum.
-        protected: The checks that ignore replies which depend on unconfirmed writes.
+        protected: The checks that ignore replies which depend on writes that the write concern has
+            not confirmed.
     """
 
     results: Results = {}
@@ -52,7 +53,10 @@ class KeyedWorkload(Workload):
         return None
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return the identifiable writes that an operation performs; none by default."""
+        """Return an operation's writes that can be identified in a reply or a transaction log.
+
+        There are none by default.
+        """
         return []
 
     def shown(self, op: Op) -> list[Effect]:
@@ -91,7 +95,7 @@ class ListWorkload(KeyedWorkload):
         return [self._cached_effect(name, each) for each in op.value[1]] if op.f == "read" else []
 
     def without(self, op: Op, effects: Set[Effect]) -> Op:
-        """Return a completed read without the elements that the given `effects` appended."""
+        """Return a completed list read without the elements that the writes `effects` appended."""
         key, elements = op.value
         shown = zip(elements, self.shown(op), strict=True)
         return replace(op, value=[key, [each for each, effect in shown if effect not in effects]])

@@ -29,10 +29,10 @@ POP_OFFSETS = (1, 0, 0, -1, -1)  # choices for the queue of a pop, relative to t
 
 
 class PushesAndPops(msgspec.Struct, frozen=True):
-    """Generates pushes to the newest queue, and pops from the queues around it.
+    """Generates pushes to the newest queue, and pops from it and its neighbours.
 
     Attributes:
-        ways: The ways to send a pop, chosen at random.
+        ways: The commands or variants with which to send a pop, chosen at random.
         elements: The number of pushes to each queue.
         pushes: The ways to send a push, used in turn.
         first: The way to send the first push to each queue.

@@ -27,18 +27,18 @@ OPERATIONS_PER_KEY = 400
 READS_PERCENT = 38
 NEVER_WRITTEN = 0
 QUIET_KEYS = 4  # the number of rarely written ("quiet") keys per frequently written ("busy") key
-QUIET_PERCENT = 10  # share of a writer's operations on quiet keys
-FRESH_PERCENT = 70  # share of a reader's operations on the quiet key that was written last
-FIRST_QUIET = 10**9  # the number of the first quiet key
+QUIET_PERCENT = 10  # share of a writer's operations on the rarely written keys
+FRESH_PERCENT = 70  # share of a reader's operations on the rarely written key that was written last
+FIRST_QUIET = 10**9  # the number of the first rarely written key
 
 
 class RegisterOps(msgspec.Struct, frozen=True):
-    """Generates reads, writes and compare-and-sets on one busy key and a few quiet keys.
+    """Generates reads, writes and compare-and-sets on one busy and a few rarely written keys.
 
     Written values are unique. A compare-and-set expects the value observed last, so that about half
     of them succeed.
 
-    Quiet keys are rarely written, and expose stale primaries. On a partitioned primary the busy key
+    The rarely written ("quiet") keys expose stale primaries. On a partitioned primary the busy key
     soon has an uncommitted write, which blocks reads, whereas quiet keys stay readable. A stale
     primary may serve for only milliseconds, so the first write after a failover goes to a quiet
     key, and read-only workers mostly read the quiet key that was written last.
@@ -64,7 +64,8 @@ class RegisterOps(msgspec.Struct, frozen=True):
 
     def next(self, ctx: Context, /) -> Step:
         randrange, reader = ctx.rng.randrange, is_read_only(ctx.worker)
-        # Always consume the same random numbers, so that replies do not shift the stream.
+        # Always consume the same random numbers, so that replies do not affect later random
+        # choices.
         key_roll, quiet_index, read_roll, kind_roll = (
             randrange(100),
             randrange(QUIET_KEYS),

@@ -35,7 +35,9 @@ APPENDS_PER_KEY = 200
 READS_PERCENT = 67
 # convergence is checked on this many of the newest lists
 FINAL_KEYS = 30
-FINAL_ROUNDS = 64  # at half a second per round, this exceeds the time limit for convergence
+# Limits how often all nodes are read. At half a second per round of reads, this exceeds the time
+# limit for convergence.
+FINAL_ROUNDS = 64
 ROUND_PAUSE_NS = NANOS // 2
 
 
@@ -86,7 +88,7 @@ class UntilConverged(msgspec.Struct, frozen=True):
     seen: dict[int, Any] = msgspec.field(default_factory=dict)
     differing: bool = False
     started: bool = False
-    begins: int = 0  # time of the next round
+    begins: int = 0  # when the next round of reads from all nodes begins
 
     def next(self, ctx: Context, /) -> Step:
         if self.begins > ctx.time:

@@ -28,10 +28,12 @@ READ_ALL = [["r", k, None] for k in range(KEYS_PER_GROUP)]
 
 
 class ReadsAndWrites(msgspec.Struct, frozen=True):
-    """Generates `read`, which reads all keys of a group, and `txn`, which reads and writes some.
+    """Generates transactions on one small set of keys.
+
+    `read` reads all of the keys, and `txn` reads and writes some.
 
     Attributes:
-        writes: The kind of step that writes.
+        writes: The micro-operation that writes: `w` for registers, `append` for lists.
         count: The number of writes so far.
     """
 
@@ -59,7 +61,7 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
     def _steps(
         self, ctx: Context, *, reads: bool = True, offset: Callable[[], int] = lambda: 0
     ) -> list[Any]:
-        """Return the steps of a transaction that writes some keys, half of them after a read.
+        """Return micro-operations that write some keys, and first read half of those keys.
 
         Args:
             reads: Whether to include the reads.
@@ -78,7 +80,7 @@ class TransactionWorkload(Workload):
     """The base of workloads whose transactions read and write a group of keys.
 
     Attributes:
-        writes: The kind of step that writes: `w` for registers, `append` for lists.
+        writes: The micro-operation that writes: `w` for registers, `append` for lists.
     """
 
     writes: Literal["w", "append"]
@@ -141,7 +143,7 @@ class TransactionWorkload(Workload):
         return f"[{group}, steps] with {result} in each read"
 
     def _is_completion_of(self, step: list[Any], done: Any) -> bool:
-        """Return whether `done` is a well-formed result for the transaction step `step`."""
+        """Return whether `done` is a well-formed result for the micro-operation `step`."""
         if step[0] != "r" or not is_list(done, 3) or done[:2] != step[:2]:
             return bool(done == step)
         if self.writes == "append":

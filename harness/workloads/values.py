@@ -22,9 +22,10 @@ from harness.client import WrongReply
 from harness.history.events import LogEntry
 from harness.random_streams import stream
 
-PERIOD: Final = 1024  # n and n + PERIOD have the same payload
+PERIOD: Final = 1024  # the numbers n and n + PERIOD are stored with the same suffix of extra bytes
 CACHED_NUMBERS: Final = 4 * PERIOD
-# Each run of BLOCK consecutive numbers has one payload from each range in PAYLOAD_LENGTHS.
+# Among each BLOCK consecutive numbers, one is stored with a suffix from each range of sizes in
+# PAYLOAD_LENGTHS.
 BLOCK: Final = 64
 PAYLOAD_LENGTHS: Final = ((1, 64), (64, 1_000), (1_000, 8_000))
 LONG_PAYLOAD_EVERY_BLOCKS: Final = 4
@@ -109,10 +110,10 @@ class Values:
         return decoded  # type: ignore[return-value]
 
     def shorten_log_entries(self, log: Iterable[LogEntry]) -> list[LogEntry]:
-        """Shorten log entries for the history.
+        """Shorten the entries of the database's transaction log for the history.
 
-        A stored value is replaced by its number, and any other long argument by its prefix, size
-        and digest.
+        A value that the workload wrote is replaced by the number that it encodes, and any other
+        long argument by its prefix, size and digest.
         """
         return [
             (n, [[self._shorten_argument(w) for w in command] for command in each])
@@ -143,12 +144,12 @@ class Values:
 
     @cached_property
     def _bare_number_by_text(self) -> dict[str, int]:
-        """A lookup table from stored value to number, for small numbers without a payload."""
+        """A lookup table from stored text to number, for small numbers stored without a suffix."""
         return {str(n): n for n in range(CACHED_NUMBERS) if self._payloads[n % PERIOD] is None}
 
     @cached_property
     def _payloads(self) -> Sequence[_Payload | None]:
-        """The payload of each number below `PERIOD`, or None for a bare number."""
+        """The suffix stored after each number below `PERIOD`, or None if it has none."""
         rng = stream(self._seed, "values")
         if self.size is not None:
             return [self._fixed_size_payload(rng, n) for n in range(PERIOD)]
@@ -179,7 +180,9 @@ class Values:
 
 
 class _PayloadBuffer(NamedTuple):
-    """A buffer from which the payloads of one kind are sliced.
+    """A buffer from which the suffixes ("payloads") of stored values are sliced.
+
+    There is one buffer for each kind of content, such as binary or UTF-8.
 
     Attributes:
         begin: The prefix of every payload. It is not a digit, so it ends the number.

@@ -4,6 +4,7 @@
 table of the commands in `datatypes` and `lua`, which access `state` and `values` through
 `execution`.
 
-Two servers use the engine: `replicated.redis_model` streams the effects of commands to replicas,
-and `memorydb_py` appends them to a log. Checkers use it through `models`.
+Two servers use the engine: `replicated.redis_model` streams the resulting deterministic write
+commands ("effects") to replicas, and `memorydb_py` appends them to a log. Checkers use it through
+`models`.
 """

@@ -32,9 +32,9 @@ _NOT_BRIEF: Final = frozenset({*_COUNTED_POPS, "XADD", "XCLAIM", "XAUTOCLAIM", "
 _STRING_FUNCTIONS: Final = (
     rb"rep|find|match|gmatch|gsub|sort|concat|byte|format|insert|remove|encode|decode|pack|sha1hex"
 )
-# Lua calls that may run for long between two pauses of a Redis function. Loops are not matched:
-# every library contains something that looks like a loop, so every failover would wait for a long
-# lease.
+# Lua library calls that may run for long without letting the server interrupt a Redis function.
+# Loops are not matched: every function library contains something that looks like a loop, so the
+# primary would always take a long lease, and every failover would wait for it.
 _SLOW_IN_FUNCTION: Final = re.compile(rb"\b(%b|(?<=\.)unpack)\b" % _STRING_FUNCTIONS)
 # Constructs that may loop or process long strings. Other scripts cost as much as their commands.
 _SLOW_IN_SCRIPT: Final = re.compile(

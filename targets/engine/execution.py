@@ -1,8 +1,8 @@
 """`Call`, the interface through which command implementations access the data.
 
-Replicas and logs receive a command's effects instead of the command itself. Effects have absolute
-times and no random choices. Semantics and messages are those of Redis 7.0; tests compare them with
-a real server.
+Replicas and logs receive a command's effects instead of the command itself. Effects are write
+commands that reproduce its changes, with absolute times and no random choices. Semantics and
+messages are those of Redis 7.0; tests compare them with a real server.
 """
 
 from __future__ import annotations
@@ -30,14 +30,16 @@ WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NO_SUCH_KEY = "ERR no such key"
 
 
-# Maps id(table) to (table, its standalone commands). Holding the table keeps its id unique.
+# Maps the id() of a command table to (table, its commands that neither have nor are subcommands).
+# Holding the table keeps its id unique.
 _STANDALONE_COMMANDS_CACHE: Final[dict[int, tuple[Mapping[bytes, Any], dict[bytes, Any]]]] = {}
 
 
 def _standalone_commands(table: Mapping[bytes, CommandSpec[Run]]) -> dict[bytes, CommandSpec[Run]]:
-    """Return the commands of a table that are neither containers nor subcommands.
+    """Return the commands of a table that neither have subcommands nor are subcommands.
 
-    The result is cached per table, because a model creates a new `Call` for every step.
+    The result is cached per table, because a checker's model creates a new `Call` for every
+    operation.
     """
     known = _STANDALONE_COMMANDS_CACHE.get(id(table))
     if known is None or known[0] is not table:
@@ -86,7 +88,10 @@ class Call(Outcome):
         self.begin(context)
 
     def begin(self, context: Context) -> None:
-        """Reset for another command. Lists and dicts of the last outcome are not modified."""
+        """Reset this object for another command.
+
+        The lists and dicts that hold the previous command's results are not modified.
+        """
         self.context = context
         self.time_ms = context.time_ms
         self.deny = deny = context.deny
@@ -122,10 +127,11 @@ class Call(Outcome):
             reply = spec.run(self, command)
         except Error as e:
             reply = e
-        # The commands that a script called have already added their own effects.
+        # The commands that a script called have already recorded what to replicate for them.
         if spec.nested:
             return reply
-        replacement: list[Command] | None = self._replacement_effects  # the command may have set it
+        # The command may have set other commands to be replicated in its place.
+        replacement: list[Command] | None = self._replacement_effects
         if replacement is not None:
             self.effects += replacement
         elif self._changed:
@@ -222,7 +228,7 @@ class Call(Outcome):
         self.messages = [*self.messages, message]
 
     def propagate_instead(self, *effects: Command) -> None:
-        """Propagate `effects` instead of the command itself."""
+        """Replicate the commands `effects` instead of the command that is running."""
         self._replacement_effects = list(effects)
 
 

@@ -70,7 +70,7 @@ class FrozenValue:
 class FrozenEntry:
     """One key of a model state, with its value and expiry time.
 
-    The hash is cached, because a search looks up states constantly.
+    The hash is cached, because a linearizability search looks up states constantly.
 
     Attributes:
         deadline: The earliest and the latest possible expiry time, or None without a TTL.
@@ -195,7 +195,8 @@ def _hashable_group(group: ConsumerGroup) -> Hashable:
 def copy_value(value: Value, words: Container[bytes] | None = None) -> Value:
     """Return a mutable copy of a value.
 
-    If `words` is set, only the consumer groups that it names are copied, and the rest are shared.
+    If `words` is set, only the stream's consumer groups whose names occur in these command
+    arguments are copied, and the rest are shared.
     """
     if isinstance(value, bytes):
         return value

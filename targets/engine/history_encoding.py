@@ -21,19 +21,20 @@ Word = str | Sequence[Any]
 MAX_INLINE_CHARS: Final = 100  # longer strings in replies are shortened
 PREFIX_CHARS: Final = 16  # the prefix of a shortened string
 _SHORTENED_SUFFIX: Final = re.compile(r"… \([0-9]+ bytes, sha256 [0-9a-f]{16}\)$")
-# Matches the same suffix after it was stored on a server as UTF-8 and read back as Latin-1.
+# Matches the size and digest that end a shortened string, after that string was stored on a server
+# as UTF-8 and read back as Latin-1.
 _STORED_SHORTENED_SUFFIX: Final = re.compile(
     _SHORTENED_SUFFIX.pattern.replace("…", "…".encode().decode("latin-1"))
 )
 
 
 def command_bytes(words: Iterable[Word]) -> tuple[bytes, ...]:
-    """Convert a command from its history form to the bytes that a server receives."""
+    """Convert a command, as a history file encodes it, to the bytes that a server receives."""
     return tuple([w.encode() if type(w) is str else argument_bytes(w) for w in words])
 
 
 def argument_bytes(word: Word) -> bytes:
-    """Convert an argument from its history form to bytes."""
+    """Convert a command argument, as a history file encodes it, to bytes."""
     if isinstance(word, str):
         return word.encode()
     if len(word) == 1:
@@ -49,7 +50,7 @@ def _numbered_repetitions(text: str, size: int) -> bytes:
 
 
 def to_history_argument(content: bytes) -> Word | None:
-    """Convert bytes to their history form; None if they are too long."""
+    """Encode bytes as a command argument for a history file; None if they are too long."""
     if len(content) > MAX_INLINE_CHARS:
         return None
     try:
@@ -59,7 +60,7 @@ def to_history_argument(content: bytes) -> Word | None:
 
 
 def shorten_reply_string(text: str) -> str:
-    """Convert a reply string, with one character per byte, to its history form.
+    """Shorten a long reply string, with one character per byte, for a history file.
 
     A history may also have a long value in shortened form in the command that stored it. The model
     then treats the shortened form as the value, so a string that is already shortened is not

@@ -75,7 +75,7 @@ def _consumer_count(value: Value | None) -> int:
 
 
 class NotifyingCall(Call):
-    """A call that records keyspace notifications in its outcome."""
+    """The execution of a command that also records its keyspace notifications."""
 
     __slots__ = ("_before",)
 

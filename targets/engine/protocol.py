@@ -15,8 +15,8 @@ from targets.engine.encodings import Encodings
 from targets.engine.table import CommandSpec
 from targets.engine.version import Version
 
-# The time at which replicated effects are applied. No key is expired at this time: effects have
-# absolute times, and the primary propagates each expiry as a DEL.
+# The clock value with which a replica applies replicated write commands. No key is expired at this
+# time: those commands have absolute times, and the primary propagates each expiry as a DEL.
 NEVER_MS = -(2**63)
 
 
@@ -42,7 +42,8 @@ class Blocked(NamedTuple):
     Attributes:
         timeout_ms: 0 for no timeout.
         nil: The reply after the timeout.
-        again: For each key, the command to execute in a `resumed` context once it is written.
+        again: For each key, the command to retry, with `Context.resumed` set, once that key is
+            written.
     """
 
     keys: tuple[bytes, ...]
@@ -104,7 +105,8 @@ class Context:
         audience: Returns the number of subscribers of (sharded, channel).
         local: Returns whether a key is on this node, so that a script may access it; None allows
             all keys.
-        caller: The server behind a script; None allows all of the engine's commands.
+        caller: The server that checks a script's commands; None allows all of the engine's
+            commands.
         expired: Called for each key that is deleted on expiry.
     """
 
@@ -245,9 +247,10 @@ class Engine(Protocol):
         ...
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome | Awaitable[Outcome]:
-        """Apply the effects of another engine of this kind, at `NEVER_MS`.
+        """Apply the write commands that another engine of this kind produced for replication.
 
-        The reply is None, or the `Error` of the first effect that failed.
+        They run at the time `NEVER_MS`, so that no key expires. The reply is None, or the `Error`
+        of the first command that failed.
         """
         ...
 
@@ -309,7 +312,7 @@ class KeyMigrationEngine(Protocol):
     """A synchronous engine whose keys can be migrated to another engine of its kind."""
 
     def recreated(self, key: bytes) -> Command:
-        """Return an effect that recreates a key's current state, or absence, on any engine."""
+        """Return a command that recreates a key's current state, or absence, on any engine."""
         ...
 
     def staging(self) -> SynchronousEngine:
@@ -321,7 +324,7 @@ class KeyMigrationEngine(Protocol):
         ...
 
     def absorb(self, staged: Any) -> None:
-        """Import all keys of a staging engine, which makes them visible."""
+        """Import all keys of an engine that `staging` returned, which makes them visible."""
         ...
 
 
@@ -332,12 +335,12 @@ class ConfigurableEngine(Protocol):
     def answer_as(self, version: Version) -> None:
         """Emulate a server version's commands and replies. Call this before the first command.
 
-        Effects are applied identically in all versions.
+        Replicated write commands are applied identically in all versions.
         """
         ...
 
     def adjust(self, encodings: Encodings, *, events: bool) -> None:
-        """Set the encoding limits, and whether outcomes include keyspace notifications."""
+        """Set the size limits of compact encodings, and turn keyspace notifications on or off."""
         ...
 
 

@@ -46,10 +46,11 @@ class PythonEngine:
         self._state = State(sharded=sharded, version=version, clock=clock)
         self.keys: KeySpace = self._state
         self._values, self._expires = self._state.values, self._state.expires
-        self._replay_context = Context(NEVER_MS, random.Random(0))  # effects have no random choices
+        # replicated write commands make no random choices
+        self._replay_context = Context(NEVER_MS, random.Random(0))
         self._install_commands(commands_of(version) if commands is None else commands, Call)
-        # Effects keep using this call when the engine later emulates another version, so that they
-        # are applied identically in all versions.
+        # Replicated write commands keep using this command table when the engine later emulates
+        # another version, so that they are applied identically in all versions.
         self._replay_call = self._call
 
     def _install_commands(
@@ -66,7 +67,7 @@ class PythonEngine:
             self._install_commands(server_command_table(version), Call)
 
     def adjust(self, encodings: Encodings, *, events: bool) -> None:
-        """Set the encoding limits, and whether outcomes include keyspace notifications."""
+        """Set the size limits of compact encodings, and turn keyspace notifications on or off."""
         self._state.encodings = encodings
         call_class, replay_call = NotifyingCall if events else Call, self._replay_call
         if type(replay_call) is not call_class:
@@ -104,9 +105,9 @@ class PythonEngine:
         return call
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome:
-        """Apply effects in order, stopping at the first that fails.
+        """Apply replicated write commands in order, stopping at the first that fails.
 
-        The outcome's reply is None, or the `Error` of the failed effect.
+        The outcome's reply is None, or the `Error` of the failed command.
         """
         call = self._replay_call
         call.begin(self._replay_context)
@@ -156,7 +157,7 @@ class PythonEngine:
         return b"".join(rdb_file.body_chunks(self._state))
 
     def recreated(self, key: bytes) -> Command:
-        """Return an effect that recreates a key's current state, or absence, on any engine."""
+        """Return a command that recreates a key's current state, or absence, on any engine."""
         value = self._values.get(key)
         if value is None:
             return b"DEL", key
@@ -175,7 +176,7 @@ class PythonEngine:
                 self._state.drop(key)
 
     def absorb(self, staged: PythonEngine) -> None:
-        """Import all keys of a staging engine, which makes them visible."""
+        """Import all keys of an engine that `staging` returned, which makes them visible."""
         for key, value in staged._values.items():
             self._state.put(key, value)
         for key, end_ms in staged._expires.items():

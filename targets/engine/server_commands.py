@@ -1,7 +1,7 @@
 """The full command table of an engine that serves clients.
 
-It extends `commands`, which the models use, with functions and with the commands that expose
-internal representations. The models check only what commands do to keys.
+It extends `commands`, the table that the checkers' models use, with Redis functions and with the
+commands that expose internal representations. The models check only what commands do to keys.
 """
 
 from __future__ import annotations

@@ -27,7 +27,8 @@ class State:
         sharded: Whether other keys may be on other nodes, so that commands must access only the
             keys that they name.
         version: The server version to emulate.
-        clock: The clock for script timeouts, in nanoseconds; None limits scripts only by work.
+        clock: The clock for script timeouts, in nanoseconds; None limits scripts only by the work
+            that they do, such as Lua instructions.
         libraries: Function libraries by name.
         interpreters: The interpreter for these functions, once one has been called.
     """

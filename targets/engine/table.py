@@ -56,7 +56,7 @@ class CommandSpec(Generic[R]):
 
     @property
     def is_container_or_subcommand(self) -> bool:
-        """Whether it is a container or a subcommand."""
+        """Whether the command has subcommands, as OBJECT does, or is itself a subcommand."""
         return self.container or "|" in self.name
 
     def has_valid_arity(self, command: Command) -> bool:
@@ -99,7 +99,7 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         return add
 
     def container(self, name: str, run: R, help: R) -> None:
-        """Register a container command and its HELP subcommand.
+        """Register a command that has subcommands, such as OBJECT, and its HELP subcommand.
 
         Calling it without a subcommand is an arity error, unless `command` also registers the name.
         """

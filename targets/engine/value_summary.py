@@ -74,7 +74,7 @@ class ValueSummary(NamedTuple):
 
 @lru_cache(10_000)
 def summarize_value(frozen: FrozenValue) -> ValueSummary:
-    """Summarize a frozen value."""
+    """Summarize the value of a key in a model state: its type, size and short elements."""
     value = frozen.value
     if isinstance(value, bytes):
         kind = "hyperloglog" if value.startswith(HYPERLOGLOG) else "string"
@@ -104,7 +104,7 @@ def summarize_value(frozen: FrozenValue) -> ValueSummary:
 
 
 def describe_states(states: Iterable[Sequence[FrozenEntry]]) -> str:
-    """Describe a set of alternative states."""
+    """Describe the keys of several possible states of the model, joined by "or"."""
     return " or ".join(sorted(map(_describe_state, states))[:MAX_DESCRIBED])
 
 
@@ -118,5 +118,5 @@ def _describe_state(state: Sequence[FrozenEntry]) -> str:
 
 
 def _history_arguments(contents: Iterable[bytes]) -> tuple[Word, ...]:
-    """Convert strings to their history form, omitting those that are too long."""
+    """Encode strings as arguments for a history file, omitting those that are too long."""
     return tuple(word for word in map(to_history_argument, contents) if word is not None)

@@ -19,7 +19,7 @@ class Hash(dict[bytes, bytes]):
         scanned: The field order of a scan in progress; see `scanning`.
         ends: The expiry time of each field that has a TTL, in Unix milliseconds.
         lapsed: Whether fields have expired that a server may still count until it reclaims them.
-            Only models set this flag.
+            Only the checkers' models set this flag.
     """
 
     scanned: list[bytes] | None = None
@@ -34,11 +34,11 @@ class Hash(dict[bytes, bytes]):
 
 
 class Array(Hash):
-    """An array of Redis 8.8, encoded as fields. Only models store it; see `models.arrays`."""
+    """An array of Redis 8.8, stored as hash fields. Only checkers use it: `models.arrays`."""
 
 
 class VectorSet(Hash):
-    """A vector set of Redis 8, encoded as fields. Only models store it; see `models.vectors`."""
+    """A Redis 8 vector set, stored as hash fields. Only checkers use it: `models.vectors`."""
 
 
 class Set(dict[bytes, None]):
@@ -50,7 +50,8 @@ class Set(dict[bytes, None]):
 class SortedSet:
     """Members with scores, ordered by score and then by member.
 
-    The order is built lazily: models copy a set for each command, and most commands do not need it.
+    The order is built lazily: the checkers' models copy a set for each command, and most commands
+    do not need it.
     """
 
     scanned: list[bytes] | None = None
@@ -96,7 +97,7 @@ class SortedSet:
 StreamId = tuple[int, int]  # (milliseconds since 1970, sequence number)
 FIRST_ID: Final[StreamId] = (0, 0)
 LAST_ID: Final[StreamId] = (2**64 - 1, 2**64 - 1)
-# limit of every stream counter, since effects carry signed 64-bit integers
+# limit of every stream counter, since replicated commands carry signed 64-bit integers
 COUNT_MAX: Final = 2**63 - 1
 ENTRIES_READ_UNKNOWN: Final = -1  # a group's entries-read counter is unknown
 
@@ -164,8 +165,9 @@ class Stream:
         last_id: The last generated id, even if its entry has been deleted.
         max_deleted: The `max-deleted-entry-id` of XINFO STREAM.
         added: The number of entries ever added.
-        unseen, trimmable: Set only by models; see `models.uncertain_streams`.
-        settings: Set only by models: the options of XCFGSET, with their values.
+        unseen, trimmable: What a checker's model does not know about the entries; see
+            `models.uncertain_streams`.
+        settings: Set only by a checker's model: the options of XCFGSET, with their values.
     """
 
     def __init__(self) -> None:

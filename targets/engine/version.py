@@ -33,7 +33,7 @@ _VERSION_PATTERN: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORE
 
 
 def parse_version(text: str) -> Version:
-    """Parse the version in a text such as `Valkey 9.1.2`; REFERENCE if there is none."""
+    """Parse the version in a text such as `Valkey 9.1.2`; Redis 7.0 if there is none."""
     found = _VERSION_PATTERN.search(text)
     if found is None:
         return REFERENCE

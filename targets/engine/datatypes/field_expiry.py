@@ -3,8 +3,8 @@
 These are commands of Redis 7.4 and 8.0 and of Valkey 9.0 and 9.1. The servers validate arguments in
 different orders, and clients can see which error comes first, so both orders are implemented.
 
-The effects are the commands themselves. That is enough for the model; a log or a replica would need
-absolute expiry times instead.
+The commands are propagated unchanged. That is enough for a checker's model; a log or a replica
+would need absolute expiry times instead.
 """
 
 from __future__ import annotations

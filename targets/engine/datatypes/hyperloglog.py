@@ -156,7 +156,8 @@ class _SparseEncoding:
     """
 
     def __init__(self, body: bytes) -> None:
-        self.codes: list[tuple[int, int, bool]] = []  # value, run, whether it is an XZERO
+        # each opcode: (register value, number of registers, whether it is an XZERO)
+        self.codes: list[tuple[int, int, bool]] = []
         self.tail = b""  # a truncated XZERO opcode
         i = 0
         while i < len(body):

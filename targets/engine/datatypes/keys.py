@@ -1,8 +1,8 @@
 """Generic key commands and keyspace commands, plus PING, ECHO and TIME.
 
 Every key is read through `Call.peek`. On a primary, `peek` deletes an expired key, so even a
-read-only command can have a DEL as its effect. Commands that read the whole keyspace set
-`Call.whole`, because their replies depend on keys that they do not name.
+read-only command can propagate a DEL. Commands that read the whole keyspace set `Call.whole`,
+because their replies depend on keys that they do not name.
 
 The glob matcher backtracks only to the last star. With full backtracking, `*a*a*a*a*b` would try
 every way to divide a long run of `a` among the stars, and one KEYS would block all clients.

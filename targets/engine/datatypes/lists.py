@@ -352,7 +352,10 @@ def parse_timeout_ms(arg: bytes) -> int:
 def block_or_nil(
     call: Call, keys: Sequence[bytes], timeout_ms: int, nil: Any, again: Callable[[bytes], Command]
 ) -> Any:
-    """Return `Blocked` if the call may block, else `nil`. `again` builds a key's retry command."""
+    """Return `Blocked` if the command may block, else `nil`.
+
+    `again` builds, for a key, the command to retry once that key is written.
+    """
     if not call.context.may_block:
         return nil
     return Blocked(tuple(keys), timeout_ms, NIL_ARRAY, {key: again(key) for key in keys})

@@ -1,4 +1,4 @@
-"""PUBLISH and SPUBLISH. Messages are effects too, so that they reach subscribers of other nodes."""
+"""PUBLISH and SPUBLISH, which are replicated so that they reach other nodes' subscribers."""
 
 from __future__ import annotations
 
