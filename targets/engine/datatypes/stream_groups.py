@@ -126,7 +126,7 @@ def entries_read_after_delivery(
 def xclaim_effect(
     key: bytes, name: bytes, group: ConsumerGroup, entry_id: bytes, pending: PendingEntry
 ) -> Command:
-    """Return the effect of a delivery: an XCLAIM."""
+    """Return the XCLAIM that replicates the delivery of an entry to a consumer."""
     return (
         b"XCLAIM", key, name, pending.consumer, b"0", entry_id, b"TIME", b"%d" % pending.time_ms,
         b"RETRYCOUNT", b"%d" % pending.count, b"FORCE", b"JUSTID", b"LASTID",
@@ -135,7 +135,7 @@ def xclaim_effect(
 
 
 def setid_effect(key: bytes, name: bytes, group: ConsumerGroup) -> Command:
-    """Return the effect of a group's new position: an XGROUP SETID."""
+    """Return the XGROUP SETID that replicates a consumer group's new position."""
     return (
         b"XGROUP", b"SETID", key, name, id_text(group.last_id), b"ENTRIESREAD", b"%d" % group.read,
     )  # fmt: skip
@@ -144,8 +144,8 @@ def setid_effect(key: bytes, name: bytes, group: ConsumerGroup) -> Command:
 def mark_consumer_seen(call: Call, group: ConsumerGroup, consumer: bytes) -> bool:
     """Update a consumer's seen-time, creating the consumer if needed; return whether it is new.
 
-    Effects are applied at the negative time `NEVER_MS`, which must not overwrite the seen-time of
-    an existing consumer.
+    Replicated commands are applied at the negative time `NEVER_MS`, which must not overwrite the
+    seen-time of an existing consumer.
     """
     new = consumer not in group.consumers
     if call.time_ms >= 0 or new:
@@ -337,8 +337,8 @@ def _parse_xclaim_options(call: Call, cmd: Command) -> _ClaimOptions:
             raise Error(
                 f"ERR Unrecognized XCLAIM option '{quote_for_error(cmd[len(cmd) - len(args) - 1])}'"
             )
-    # As in Redis, a negative or future delivery time is ignored. An effect is replayed at a
-    # negative time, and its delivery time is always accepted.
+    # As in Redis, a negative or future delivery time is ignored. A replicated XCLAIM is applied
+    # with a negative clock, and its delivery time is always accepted.
     if delivered is not None and delivered >= 0 and (delivered <= call.time_ms or call.time_ms < 0):
         time_ms = delivered
     return _ClaimOptions(ids, force, just_id, time_ms, count, last_id)
@@ -367,7 +367,7 @@ def _xclaim(call: Call, cmd: Command) -> Any:
         entry_id = parse_stream_id(arg)
         pending = group.pending.get(entry_id)
         if entry_id not in stream.entries:
-            # The entry was deleted, so it leaves the pending list. The XCLAIM effect makes a
+            # The entry was deleted, so it leaves the pending list. Replicating an XCLAIM makes a
             # replica take this branch too.
             if pending is not None:
                 effects.append(xclaim_effect(key, name, group, arg, pending))
@@ -378,7 +378,7 @@ def _xclaim(call: Call, cmd: Command) -> Any:
         if pending is not None and idle_ms and call.time_ms - pending.time_ms < idle_ms:
             continue
         mark_consumer_seen(call, group, consumer)
-        if call.time_ms < 0:  # replaying an effect: use the primary's time
+        if call.time_ms < 0:  # applying a replicated XCLAIM: use the primary's time
             group.consumers[consumer] = o.time_ms
         if pending is None:
             pending = group.pending[entry_id] = PendingEntry(consumer, o.time_ms, 1)

@@ -226,7 +226,8 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
             found, key_effects = _deliver_new_entries(call, key, stream, o)
         else:
             found, key_effects = _redeliver_pending_entries(call, key, stream, o, start)
-        # An XCLAIM effect creates its consumer. Without one, the creation needs its own effect.
+        # A replicated XCLAIM creates its consumer. Without one, XGROUP CREATECONSUMER must be
+        # replicated.
         if is_new_consumer and not any(effect[0] == b"XCLAIM" for effect in key_effects):
             key_effects.insert(0, (b"XGROUP", b"CREATECONSUMER", key, name, consumer))
         if key_effects:
@@ -243,7 +244,7 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
 def _deliver_new_entries(
     call: Call, key: bytes, stream: Stream, o: ReadOptions
 ) -> tuple[list[Any], list[Command]]:
-    """Deliver entries that are new to the group; return (entries, effects)."""
+    """Deliver entries that are new to the group; return (entries, commands to replicate)."""
     assert o.group is not None
     name, consumer = o.group
     group = stream.groups[name]
@@ -264,9 +265,9 @@ def _deliver_new_entries(
 def _redeliver_pending_entries(
     call: Call, key: bytes, stream: Stream, o: ReadOptions, start: StreamId
 ) -> tuple[list[Any], list[Command]]:
-    """Redeliver a consumer's pending entries; return (entries, effects).
+    """Redeliver a consumer's pending entries; return (entries, commands to replicate).
 
-    Redis does not propagate redeliveries. Here they are effects, so a new primary counts them.
+    Redis does not propagate redeliveries. This engine does, so a new primary counts them.
     """
     assert o.group is not None
     name, consumer = o.group

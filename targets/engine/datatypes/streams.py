@@ -5,8 +5,8 @@ MAXLEN ~ 120` removes only whole nodes: 100 of 250 small entries, not 130. Exact
 satisfy the documentation of `~`, but clients can see the count. So a `StreamBlock` tracks the
 bounds of each node, and entries are sized as Redis's t_stream.c serializes them.
 
-Effects contain the generated id and the exact trimming bound, because replicas apply them at
-another time and may have different node boundaries.
+Replicated commands contain the generated id and the exact trimming bound, because replicas apply
+them at another time and may have different node boundaries.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ COMMANDS: Commands = Commands()
 
 BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
-# without LIMIT, approximate trimming removes at most this many full blocks
+# without LIMIT, approximate trimming removes at most this many full radix tree nodes
 MAX_TRIMMED_BLOCKS = 100
 _IDEMPOTENCY_OPTIONS = {
     b"IDMP": 2,
@@ -127,18 +127,18 @@ def to_signed_64(difference: int) -> int:
 
 
 def _entry_size(block: StreamBlock, entry_id: StreamId, fields: tuple[bytes, ...]) -> int:
-    """Return the size of an entry in a block's listpack, in bytes."""
+    """Return the size in bytes of an entry in the listpack of a stream's radix tree node."""
     names = fields[::2]
     ms, seq = (to_signed_64(a - b) for a, b in zip(entry_id, block.first, strict=True))
-    # An entry with the same field names as the block's first entry stores only its values. The
-    # elements are flags, the id relative to the block, the data, and an element count.
+    # An entry with the same field names as the listpack's first entry stores only its values. The
+    # elements are flags, the id relative to that first entry, the data, and an element count.
     if names == block.fields:
         return _listpack_size([2, ms, seq, *fields[1::2], len(names) + 3])
     return _listpack_size([0, ms, seq, len(names), *fields, 2 * len(names) + 4])
 
 
 def new_block(first: StreamId, names: tuple[bytes, ...]) -> StreamBlock:
-    """Return an empty block; `names` are the fields of its first entry."""
+    """Return an empty radix tree node of a stream; `names` are its first entry's fields."""
     return StreamBlock(
         first, names, listpack.HEADER_BYTES + 1 + _listpack_size([1, 0, len(names), *names, 0])
     )
@@ -153,8 +153,8 @@ def append_entry(
 ) -> None:
     """Append an entry to a stream.
 
-    It goes into the block `into` if that is given. Otherwise it goes into the last block, or into a
-    new block if the last one has reached `limits`.
+    It goes into the radix tree node ("block") `into` if that is given. Otherwise it goes into the
+    last block, or into a new block if the last one has reached `limits`.
     """
     block = into
     if block is None and stream.blocks:
@@ -184,7 +184,7 @@ def _block_index(stream: Stream, entry_id: StreamId) -> int:
 
 
 def remove_entry(stream: Stream, entry_id: StreamId) -> bool:
-    """Remove an entry, and its block if it becomes empty; return whether the entry existed."""
+    """Remove an entry, and its radix tree node if emptied; return whether the entry existed."""
     if stream.entries.pop(entry_id, None) is None:
         return False
     index = _block_index(stream, entry_id)
@@ -296,7 +296,10 @@ def parse_add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions
 
 
 def _trim_stream(stream: Stream, o: AddOptions) -> int:
-    """Remove whole blocks and then, if the bound is exact, entries; return the number removed."""
+    """Trim a stream, and return the number of entries removed.
+
+    Whole radix tree nodes are removed first and then, unless the bound has `~`, single entries.
+    """
     if o.policy in (b"DELREF", b"ACKED") and stream.groups:
         return _trim_with_references(stream, o)
     removed = 0
@@ -331,7 +334,8 @@ def _trim_stream(stream: Stream, o: AddOptions) -> int:
 def _trim_with_references(stream: Stream, o: AddOptions) -> int:
     """Trim with the DELREF or ACKED policy, and return the number of entries removed.
 
-    DELREF also removes the groups' references; ACKED skips entries that are still referenced.
+    DELREF also removes the entries from the consumer groups' pending lists. ACKED skips entries
+    that a group has pending or has yet to read.
     """
     removed = 0
     for entry_id in [] if o.approximate else list(stream.entries):

@@ -219,7 +219,7 @@ def _mset(call: Call, cmd: Command) -> Any:
 def _msetnx(call: Call, cmd: Command) -> Any:
     if len(cmd) % 2 == 0:
         raise Error("ERR wrong number of arguments for 'msetnx' command")
-    # No short circuit: every key must be recorded as read.
+    # No short circuit: the reply depends on every key, so each must be recorded as read.
     exist = [call.peek(key) is not None for key in cmd[1::2]]
     if any(exist):
         return 0

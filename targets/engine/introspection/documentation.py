@@ -1,4 +1,4 @@
-"""Replies of COMMAND DOCS, COMMAND INFO and HELP, generated from the notation of `syntax`."""
+"""Replies of COMMAND DOCS, COMMAND INFO and HELP, built from the synopses in `syntax.py`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _TOKENS: Final = re.compile(r"\)\+|[\[\]()|]|[^\s\[\]()|]+")
 
 @cache
 def synopses() -> dict[str, tuple[str, str]]:
-    """Return {command name: (group, its arguments in the notation of `syntax`)}."""
+    """Return {command name: (Redis command group, its arguments as `syntax.py` writes them)}."""
     found = {}
     for group, text in GROUPS.items():
         for line in re.sub(r"\n {9,}(?=\S)", " ", text).split("\n"):

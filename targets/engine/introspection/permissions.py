@@ -19,7 +19,8 @@ CATEGORIES: Final = (
 )  # fmt: skip
 _CATEGORY_BY_GROUP: Final = {"generic": "keyspace", "sorted-set": "sortedset"}
 _CATEGORY_BY_FLAG: Final = {"readonly": "read"}
-# Categories beyond those that flags and groups imply. A container includes its subcommands.
+# ACL categories beyond those that a command's flags and group imply. A command's subcommands are
+# included.
 _EXTRA_CATEGORIES: Final = {
     "connection": "ASKING AUTH CLIENT COMMAND HELLO QUIT READONLY READWRITE RESET SELECT WAIT",
     "keyspace": "DBSIZE FLUSHALL FLUSHDB MOVE SWAPDB",

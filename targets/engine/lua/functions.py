@@ -1,8 +1,8 @@
 """FUNCTION and FCALL: libraries of Lua functions, which are replicated like keys.
 
-The state stores each library's code and the names and flags that it registers. The Lua functions
-are created on the first call, in an interpreter private to that state, because they can keep values
-between calls.
+The engine's state stores each library's code and the names and flags that it registers. The Lua
+functions are created on the first call, in an interpreter private to that state, because they can
+keep values between calls.
 
 A replica must accept every library that its primary accepted. So code is validated in a fresh
 interpreter, with the same work limit on every node. Code from a client also has a time limit, and a
@@ -35,7 +35,8 @@ COMMANDS: Commands = Commands()
 
 RDB_OPCODE: Final = 0xF5  # the RDB opcode of a library
 MAX_LOAD_UNITS: Final = 1_000_000
-# Limits a load that a client requested. It is less than the slack of a lease.
+# Limits the time for loading a library that a client sent. It is less than the safety margin of the
+# primary's lease, which cannot be renewed meanwhile.
 MAX_LOAD_NS: Final = 250_000_000
 MAX_LOAD_BYTES: Final = 16 << 20
 MAX_CACHED_LIBRARIES: Final = 32
@@ -55,7 +56,7 @@ _validated_libraries: dict[bytes, Mapping[bytes, Function]] = {}
 
 
 class _LibraryLoad:
-    """One execution of a library's code, which also serves as its `Budget`.
+    """One execution of a library's code, which also limits its work as a `Budget`.
 
     `bodies` are the registered Lua functions, by lower-case name.
     """
@@ -235,13 +236,16 @@ def encode_libraries(libraries: Libraries) -> bytes:
 
 
 def _access_libraries(call: Call) -> Libraries:
-    """Return the function libraries, and record in the outcome that the command used them."""
+    """Return the function libraries, and record that the running command accessed them."""
     call.functions = True
     return call.state.libraries
 
 
 def _load_timeout_check(call: Call) -> IsLate | None:
-    """Return a function that reports whether loading has timed out; None when applying effects."""
+    """Return a function that reports whether loading a library has timed out.
+
+    Returns None while a replicated command is applied, which has no time limit.
+    """
     if call.time_ms == NEVER_MS:
         return None
     clock = call.state.clock or int  # int() is 0, so there is no timeout without a clock

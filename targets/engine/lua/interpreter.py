@@ -41,12 +41,15 @@ _SOURCES = {
 
 
 class Budget(Protocol):
-    """Limits the work of a run. `units` is the initial allowance."""
+    """Limits the work of one script execution, in units of about one Lua instruction.
+
+    `units` is the initial allowance.
+    """
 
     units: int
 
     def next_allowance(self) -> int:
-        """Return more units of work when the previous allowance is used up."""
+        """Return how many more units of work a script may do, once it has used up the last ones."""
         ...
 
     def is_exceeded(self) -> bool: ...
@@ -181,7 +184,8 @@ class Interpreter:
         try:
             done, result = run(function, self._cached_version_table(version), budget.units, *more)
         finally:
-            # The budget references a server's data, which an idle interpreter must not keep alive.
+            # The script's work limiter references a server's data, which an idle interpreter must
+            # not keep alive.
             del self._budget
         if self._interrupted is not None:
             raise self._interrupted
@@ -218,7 +222,10 @@ class Interpreter:
         return load(_SOURCES[name], f"={name}".encode())(*args)
 
     def _call_library_function(self, library: bytes, name: bytes, *args: Any) -> tuple[Any, ...]:
-        """Call a function of `build_lua_libraries`; return (True, results…) or (False, error)."""
+        """Call a function of cjson, struct or a similar library that Python implements.
+
+        Returns (True, results…) or (False, error).
+        """
         try:
             found = self._libraries[library.decode()][name.decode()](*args)
         except Error as e:

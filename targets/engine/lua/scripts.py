@@ -1,8 +1,8 @@
 """Runs one script or function: dispatches its commands, and enforces its flags and limits.
 
-A script fails after MAX_UNITS units of work or MAX_SECONDS seconds, unless its server supports
-pausing. In that case it pauses every PAUSE_UNITS, and the server decides when to stop it. Random
-numbers come from the call's generator.
+A script fails after MAX_UNITS units of work (about one Lua instruction each) or MAX_SECONDS
+seconds, unless its server supports pausing. In that case it pauses every PAUSE_UNITS, and the
+server decides when to stop it. Random numbers come from the generator in the command's `Context`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
 MAX_UNITS = 10_000_000
 MAX_SECONDS = 4.0
 PAUSE_UNITS = 100_000
-PAUSE_NS = 10_000_000  # also pause by time, since commands are slow but cost few units
+# A script also pauses after this time, since Redis commands are slow but count as little work.
+PAUSE_NS = 10_000_000
 FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 
 READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
@@ -64,7 +65,7 @@ def error_details(interpreter: Interpreter, raised: Any) -> tuple[str, str | Non
 
 
 class Run:
-    """One execution of a script, which also serves as its `Budget`."""
+    """One execution of a script, which also limits the script's work as a `Budget`."""
 
     def __init__(self, call: Call, interpreter: Interpreter, script: Script) -> None:
         self._call, self._interpreter, self._script = call, interpreter, script
@@ -82,9 +83,9 @@ class Run:
     def reply(self, keys: Sequence[bytes], argv: Sequence[bytes], *, read_only: bool) -> Any:
         """Run the script and return its reply. Raises `Error` if it fails.
 
-        The script's effects are added to those of the call, wrapped in MULTI and EXEC if there are
-        several. This also applies after a failure, because Redis does not roll back a script's
-        writes.
+        The script's writes are added to the commands to replicate, wrapped in MULTI and EXEC if
+        there are several. This also applies after a failure, because Redis does not roll back a
+        script's writes.
         """
         call, script, lua = self._call, self._script, self._interpreter.lua
         self._check_flags(read_only=read_only)

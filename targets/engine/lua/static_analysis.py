@@ -229,7 +229,8 @@ class _TokenizedScript:
         texts, end = self.texts, self.closing[paren]
         spans = self._split_expressions(paren)
         last = texts[end - 1]
-        # A call may also have a table or a string in place of parentheses.
+        # A final function call may expand to many values, and Lua also allows calls such as `f{…}`
+        # and `f"…"` without parentheses.
         spreads = last in (b")", b"...") or (
             len(spans[-1]) > 1 and (last == b"}" or last.startswith((b"'", b'"', b"[")))
         )
@@ -273,7 +274,8 @@ class _TokenizedScript:
             index = texts[at + 2 : end]
             if not self._in_brackets(at) and texts[end + 1] in (b"=", b","):
                 return False  # an assignment may change the length
-            if index == [b"#", name] and b"setresp" not in texts:  # RESP3 has nil replies
+            # With RESP3, a reply may be nil, which makes the table's length unpredictable.
+            if index == [b"#", name] and b"setresp" not in texts:
                 read.add(len(elements))
             elif len(index) == 1 and index[0].isdigit() and len(index[0]) < 10:
                 read.add(int(index[0]))

@@ -15,11 +15,12 @@ from targets.engine.version import Version, contains_version, parse_version
 
 MAX_CACHED_STEPS: Final = 100_000
 WATCH: Final = "WATCH"
-UNUSED_RNG: Final = random.Random(0)  # the engine needs one, but no verdict depends on its values
+# the engine needs a random generator, but no verdict depends on its values
+UNUSED_RNG: Final = random.Random(0)
 
 
 class AnyOf(NamedTuple):
-    """Several possible states, after a choice of the server that no reply has revealed."""
+    """A set of possible model states, while no reply has revealed a choice of the server."""
 
     states: frozenset[Hashable]
 
@@ -54,10 +55,10 @@ def recorded_reply(words: Sequence[Any], reply: Any, *, shortest: bool) -> Any:
 
 
 class EngineModel:
-    """A model whose steps the command engine executes, as one version of a server does.
+    """A checker's model of one server version, which runs operations on the command engine.
 
     Attributes:
-        is_engine: Whether the server itself is built on this engine.
+        is_engine: Whether the server under test is built on this engine.
     """
 
     recurs = True
@@ -67,7 +68,7 @@ class EngineModel:
     def __init__(self, version: Version) -> None:
         self.step = lru_cache(MAX_CACHED_STEPS)(
             self._step_alternatives
-        )  # a search repeats the same steps
+        )  # the linearizability search repeats the same steps
         self.version = version
 
     @classmethod
@@ -83,5 +84,8 @@ class EngineModel:
         return self._step(state, f, value, known)
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        """Return the state after an operation in a single state, or INCONSISTENT."""
+        """Return the model state after an operation; INCONSISTENT if its reply is impossible.
+
+        `state` is a single state, not a set of alternatives.
+        """
         raise NotImplementedError

@@ -1,8 +1,8 @@
-"""The commands of the model for recorded traffic, and the special rules for checking them.
+"""The commands that are checked in an application's recorded traffic, and their rules.
 
-The table has the engine's commands and a few that only this model supports. Other workloads and the
-reference implementation use `commands_of`, and so never generate or execute the additional
-commands.
+The table has the engine's commands and a few that only the model of recorded traffic supports.
+Other workloads and the reference MemoryDB use `commands_of`, and so never generate or execute the
+additional commands.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def modelled_commands(version: Version) -> Commands:
     for name, arity, flags, since in _UNIMPLEMENTED_COMMANDS:
         if version.since(since):
             declared.command(name, arity, flags, ONE)(_reject_unimplemented)
-    # These three commands are executed by `Transfers`.
+    # These three commands move values between databases, and are executed by `Transfers`.
     declared.command("MOVE", 3, "write", ONE)(_reject_unimplemented)
     declared.command("(RECEIVE)", 3, "write", (2, 2, 1))(_reject_unimplemented)
     declared.command("(EXCHANGE)", -3, "write", (3, -1, 1))(_reject_unimplemented)

@@ -22,9 +22,11 @@ from targets.engine.models.replies import is_error, reply_of
 from targets.engine.serialization import rdb
 from targets.engine.values import VectorSet
 
-# The pseudo command of the destination database. Its arguments are a route's number and a key.
+# A pseudo command that stores a moved or copied value in the destination database. Its arguments
+# are the number of the `_TransferRoute` that carries the value, and a key.
 RECEIVE: Final = "(receive)"
-# One side of SWAPDB. Its arguments are the numbers of two routes, and the keys.
+# A pseudo command for one database's side of SWAPDB. Its arguments are the numbers of the two
+# `_TransferRoute`s that carry the values in each direction, and the keys.
 EXCHANGE: Final = "(exchange)"
 TRANSFERRING: Final = frozenset(
     {"MOVE", "COPY", "DUMP", "RESTORE", RECEIVE.upper(), EXCHANGE.upper()}
@@ -69,14 +71,15 @@ class Transfers:
     """The transfers of values between databases in one history.
 
     Attributes:
-        recording: Whether executing an operation updates its route. Otherwise the routes stay
-            constant, as a search requires.
+        recording: Whether executing an operation updates the values that it passes to the other
+            database. Otherwise those values stay constant, as a linearizability search requires.
     """
 
     def __init__(self) -> None:
         self.recording = False
         self._routes: list[_TransferRoute] = []
-        # The route of each source operation; None if source and destination are the same database.
+        # The transfer that each operation in a source database starts; None if source and
+        # destination are the same database.
         self._sources: dict[tuple[Command, Times], _TransferRoute | None] = {}
         self._payloads: dict[bytes, _TransferRoute] = {}
 
@@ -129,7 +132,7 @@ class Transfers:
         return None
 
     def add_restore(self, words: Sequence[Any], dump: Sequence[Any], dump_times: Times) -> None:
-        """Add a RESTORE whose `unparsed_payload` a DUMP has returned."""
+        """Register a RESTORE whose payload the engine cannot parse, with the DUMP behind it."""
         route = self._sources.get((command_bytes(dump), dump_times))
         if route is None:
             route = self._sources[command_bytes(dump), dump_times] = _TransferRoute("RESTORE")
@@ -137,7 +140,10 @@ class Transfers:
         self._payloads[command_bytes(words)[3]] = route
 
     def contents(self) -> Hashable:
-        """Return a hashable summary of all routes, which changes whenever their values do."""
+        """Return a hashable summary of the values that are in transit between databases.
+
+        The summary changes whenever those values do.
+        """
         return tuple(
             (
                 route.blocked,
@@ -155,7 +161,7 @@ class Transfers:
     def run(
         self, keyspace: Keyspace, words: Any, seen: Any, known: bool, times: Times
     ) -> bool | None:
-        """Execute a command of `TRANSFERRING`; return whether its recorded reply is correct.
+        """Execute a command that may transfer values; return whether its reply is correct.
 
         Returns None if the keyspace must execute the command itself.
         """

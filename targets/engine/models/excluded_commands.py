@@ -35,7 +35,7 @@ _EXCLUDED_COMMANDS: Final = frozenset(RANDOM) - {
     "ZREMRANGEBYLEX",
     "DELEX",
     "INCREX",
-    "XNACK",  # the engine has their effects, but not the order of their errors
+    "XNACK",  # the engine executes these commands, but may return a different one of several errors
 }
 _EXCLUDED_OPTIONS: Final = frozenset(
     {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
@@ -52,7 +52,8 @@ def is_excluded_command(name: str, version: Version) -> bool:
     """Return whether the model excludes every form of a command in this server version."""
     return (
         name in _EXCLUDED_COMMANDS
-        or (name == "MSETEX" and version.kind == "redis")  # the engine has Valkey's errors
+        # the engine returns Valkey's error messages, not Redis's
+        or (name == "MSETEX" and version.kind == "redis")
         or (version == _VALKEY_9_0 and name in _BROKEN_IN_VALKEY_9_0)
         # Up to Redis 6.2.5, geo searches do not validate their arguments if the key is absent.
         or (version.number < (7, 0) and name in (*GEO_SEARCH_COMMANDS, "GEOSEARCHSTORE"))
@@ -71,7 +72,8 @@ def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Ver
         # Redis 6.2 looks up the key and the group before it checks the number of arguments.
         return name.startswith(("XGROUP", "XINFO")) and not fits
     if name == "SET" and version.since((8, 4)):
-        return "IFEQ" in uppercase_args(words[3:])  # the engine has Valkey's errors
+        # the engine returns Valkey's error messages, not Redis's
+        return "IFEQ" in uppercase_args(words[3:])
     if version == _VALKEY_9_0 and name in ("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"):
         # 9.0.0 ignores the condition if the expiry time is in the past; 9.0.3 does not.
         return bool({"NX", "XX"} & uppercase_args(words[3:]))

@@ -28,7 +28,8 @@ _OVERWRITING: Final = frozenset({"HDEL", "HGETDEL", "HMSET", "HSET"})
 _DELETING: Final = frozenset({"DEL", "UNLINK"})
 # Commands that may treat an expired field as present until it is reclaimed, as in Redis 8.8.
 _MAY_REVIVE: Final = frozenset({"HPERSIST", "HSETEX", *(f"H{name}" for name in _EXPIRE_COMMANDS)})
-_FIELD_EXPIRY: Final = "the expiry of hash fields"  # reported as the reason why a key is unknown
+# reported as the reason why the model no longer knows a key's value
+_FIELD_EXPIRY: Final = "the expiry of hash fields"
 _WHOLE_HASH_READS: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
 
 
@@ -37,7 +38,7 @@ def _expiry_bounds(end: int) -> tuple[int, int]:
 
 
 def _new_expiry_bounds(keyspace: Keyspace, sent: SentCommand) -> tuple[int, int]:
-    """Return the bounds of the expiry time that EXPIRE, HEXPIRE or a relative sets."""
+    """Return the earliest and latest expiry time that a command such as EXPIRE may set."""
     name = sent.entry.name.removeprefix("H")
     given = integer(sent.command[2]) * (1 if name.startswith("P") else 1000)
     if name.endswith("AT"):
@@ -47,7 +48,7 @@ def _new_expiry_bounds(keyspace: Keyspace, sent: SentCommand) -> tuple[int, int]
 
 
 def _condition_outcomes(conditions: set[bytes], end: int | None, new: tuple[int, int]) -> set[bool]:
-    """Return the possible results of the conditions for replacing an expiry time."""
+    """Return the possible results of NX, XX, GT or LT for replacing expiry `end` with `new`."""
     if end is None:
         return {conditions <= {b"NX", b"LT"}}
     earliest, latest = _expiry_bounds(end)
@@ -181,7 +182,7 @@ def _check_field_ttls(keyspace: Keyspace, sent: SentCommand) -> bool:
 def _unchecked_on_valkey_9_0(
     rule: Callable[[Keyspace, SentCommand], bool],
 ) -> Callable[[Keyspace, SentCommand], bool]:
-    """Wrap a rule so that it is skipped on Valkey 9.0, whose patch releases behave differently."""
+    """Wrap a command's check so that it is skipped on Valkey 9.0, whose releases differ."""
 
     def run(keyspace: Keyspace, sent: SentCommand) -> bool:
         differs = keyspace.state.version == ("valkey", (9, 0))
@@ -214,7 +215,8 @@ def run_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     is_correct = _check_with_expiring_fields(keyspace, sent)
     key = sent.keys[0]
     if is_correct and sent.entry.name[0] == "H" and sent.entry.write and key not in keyspace.state:
-        keyspace.forget({key} - keyspace.unknown, _FIELD_EXPIRY)  # it deleted the last live field
+        # The command deleted the last unexpired field, so the hash may or may not still exist.
+        keyspace.forget({key} - keyspace.unknown, _FIELD_EXPIRY)
     return is_correct
 
 
@@ -238,7 +240,8 @@ def _check_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     if not keyspace.unknown.isdisjoint(sent.keys):
         return keyspace.check_by_rule(sent)
     names_due_field = not due.isdisjoint(sent.command[2:])
-    # The key's own TTL would have vanished with its last field.
+    # If the hash has expired with its last field, its own TTL is gone too. So an overwrite has the
+    # same result either way only if the key has no TTL.
     converges = name in _OVERWRITING and sent.keys[0] not in keyspace.state.expires
     if may_be_absent and not converges and name not in _DELETING:
         return keyspace.accept_unchecked(sent)

@@ -1,9 +1,9 @@
 """The model's fast path for simple single-key commands.
 
 It executes a command and compares the encoded reply with the recorded bytes, without converting
-either to the history form. It covers only *plain* commands, whose reply and effect follow from the
-data alone, and only keys that no other kind of command has written. Such a key has no TTL and no
-uncertain part, so none of the rules in `keyspace.py` apply to it.
+either to the form that history files store. It covers only *plain* commands, whose reply and effect
+follow from the data alone, and only keys that no other kind of command has written. Such a key has
+no TTL and no uncertain part, so none of the rules in `keyspace.py` apply to it.
 """
 
 from __future__ import annotations
@@ -28,11 +28,13 @@ _WRITES: Final = frozenset(
     b"APPEND DECR DECRBY HDEL HINCRBY HMSET HSET HSETNX INCR INCRBY LPOP LPUSH LREM LSET LTRIM "
     b"RPOP RPUSH SADD SETNX SREM ZADD ZREM".split()
 )
-# Writes that are plain only with this many arguments, that is, without options or further keys.
+# Writes that the fast path handles only with this many arguments, that is, without options or
+# further keys.
 _WRITES_BY_LENGTH: Final = {b"SET": 3, b"DEL": 2, b"UNLINK": 2}
 LONG_REPLY_BYTES: Final = 500
 CACHED_READS: Final = 64
-# A call's outcome is unused here. It is cleared at this size only to save memory.
+# The engine's record of the keys and writes of past commands is unused here. It is cleared at this
+# size only to save memory.
 MAX_OUTCOME_SIZE: Final = 64
 
 
@@ -43,11 +45,12 @@ class FastPath:
         self._context = Context(0, random.Random(0))
         self._call = Call(keyspace.state, commands_of(version), self._context)
         self._excluded_keys: set[bytes] = set()
-        self._long_reads: dict[Command, bytes] = {}  # correct replies since the last write
+        # long replies found correct since the last write, by command
+        self._long_reads: dict[Command, bytes] = {}
 
     @staticmethod
     def is_write(name: bytes, command: Command) -> bool | None:
-        """Return whether a plain command may write; None if the command is not plain."""
+        """Return whether a command may write; None if the fast path does not handle it."""
         if len(command) < 2:
             return None
         if name in _READS:
@@ -59,7 +62,7 @@ class FastPath:
         self._excluded_keys.update(keys)
 
     def execute(self, command: Command, reply: bytes, writes: bool) -> bool | None:
-        """Execute a plain command; return whether the recorded reply is correct.
+        """Execute a simple single-key command; return whether the recorded reply is correct.
 
         Returns None if nothing has changed and the general model must decide, for example if a read
         returned a set's members in another order.

@@ -1,9 +1,9 @@
 """Guesses the effects of writes whose result the server chooses.
 
-Such a write, for example SPOP in a script, normally makes its keys unknown. In guessing mode, the
-engine instead makes one of the choices that a correct server could make. If that choice explains
-all later replies, the history has an execution without any data loss. A guess that fails proves
-nothing.
+Such a write, for example SPOP in a script, normally makes the model treat its keys' values as
+unknown. In guessing mode, the engine instead makes one of the choices that a correct server could
+make. If that choice explains all later replies, the history has an execution without any data loss.
+A guess that fails proves nothing.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from targets.engine.protocol import Context
 from targets.engine.values import FIRST_ID, SortedSet, Stream
 
 _RULED_OUT: Final = "(ruled out)"
-# The commands for which the engine makes a valid choice, with the number of variants to try.
+# The commands whose nondeterministic result the engine can guess, each with the number of different
+# guesses ("variants") to try.
 _VARIANTS: Final = {
     "SPOP": 8,  # random seeds
     "PFCOUNT": 2,  # the command has cached its result in the key, or it has not
@@ -31,14 +32,14 @@ _VARIANTS: Final = {
     **dict.fromkeys(("XACKDEL", "XDEL", "XDELEX", "XSETID", "XTRIM"), 1),
     **dict.fromkeys(("GEORADIUS", "GEORADIUSBYMEMBER", "GEOSEARCHSTORE"), 1),
     **dict.fromkeys(("SORT", "ZRANGESTORE", "ZREMRANGEBYLEX"), 1),
-    "XIDMPRECORD": 1,  # assume that no idempotency record is a duplicate
+    "XIDMPRECORD": 1,  # assume that each record for deduplicating XADDs is new
     _RULED_OUT: 1,
 }
 _MAX_LISTPACK_MEMBERS: Final = 128  # the default of zset-max-listpack-entries
 
 
 class Guesses:
-    """The choices of one attempt to explain a history.
+    """The guessed results of nondeterministic writes, in one attempt to explain a history.
 
     Attributes:
         keys: The keys whose values were guessed since the last `vary`.
@@ -49,14 +50,18 @@ class Guesses:
         self._variants = Counter[bytes]()
 
     def vary(self, keys: Iterable[bytes]) -> None:
-        """Advance some keys to their next variant. After its last variant, a key is not guessed."""
+        """Switch to the next guess for the writes to some keys.
+
+        After its last guess, a key's value is treated as unknown.
+        """
         self._variants.update(keys)
         self.keys.clear()
 
     def choose_variant(self, name: str, key: bytes) -> int | None:
-        """Return the number of the variant that a command uses on a key.
+        """Return the number of the guess to use for a nondeterministic command on a key.
 
-        Returns None if no variant is left, in which case the key must become unknown.
+        Returns None if all guesses have been tried, in which case the key's value must become
+        unknown.
         """
         if self._variants[key] >= _VARIANTS.get(name, 0):
             return None
@@ -64,9 +69,10 @@ class Guesses:
         return self._variants[key]
 
     def rules_out(self, keys: Iterable[bytes]) -> bool:
-        """Return whether to reject an execution that is possible but explains nothing.
+        """Return whether to reject an uninformative way to execute an operation.
 
-        The replay then searches for a more informative execution. `keys` are the operation's keys.
+        Such an execution is possible, but the replay of the history then searches for a more
+        informative one. `keys` are the operation's keys.
         """
         return None not in [self.choose_variant(_RULED_OUT, key) for key in [*keys] or [b""]]
 
@@ -79,7 +85,7 @@ class Guesses:
         name, state = sent.entry.name, keyspace.state
         written = destination_keys_of(name, sent.keys)
         streams = [value for key in written if type(value := state.values.get(key)) is Stream]
-        # unseen ids are only placeholders
+        # Entries whose ids no reply has shown have placeholder ids, so no guess is possible.
         if not written or any(stream.unseen for stream in streams):
             return []
         variant = (
@@ -94,7 +100,8 @@ class Guesses:
         for stream in streams:
             stream.trimmable = FIRST_ID  # approximate trimming may have removed nothing
         _set_delivery_times(streams, -INT64 if variant == 0 else 0)
-        time_ms = 0 if streams else sent.called  # as in the rules for streams
+        # the same clock that the checks of stream commands use
+        time_ms = 0 if streams else sent.called
         call = Call(state, keyspace.commands, Context(time_ms, random.Random(variant)))
         sharded, state.sharded = state.sharded, False  # SORT has patterns only outside clusters
         value = state.values.get(written[0])

@@ -55,7 +55,8 @@ FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
 _DATA_ERROR_CODES: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
 Keys = Collection[bytes]
 Times = tuple[int, int | None]  # the times of the call and of the reply, in Unix milliseconds
-Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
+# the number that identifies a WATCH in the history, and its keys
+Watch = tuple[str, frozenset[bytes]]
 
 
 def to_history_args(command: Command) -> tuple[Any, ...]:
@@ -79,7 +80,7 @@ class KeySnapshot(NamedTuple):
 
 
 class ScriptRun(NamedTuple):
-    """The last execution of a script call in a keyspace.
+    """What the model learned when it last executed a recorded EVAL, FCALL or similar call.
 
     Attributes:
         commands: The commands that the script is known to have executed.
@@ -128,10 +129,12 @@ class Keyspace:
         self.reasons: dict[bytes, str] = {}
         self.skipped: set[str] = set()  # names of commands with at least one unchecked reply
         self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
-        # If set to a list, it collects a `PartialScript` for each partly interpreted call.
+        # If set to a list, it collects a `PartialScript` for each script call that the model could
+        # not interpret to its end.
         self.partial_scripts: list[Any] | None = None
         self.guesses: Guesses | None = None
-        self.guessed: list[Any] = []  # the replies to the writes whose effect was guessed
+        # the replies to the nondeterministic writes whose result the model guessed
+        self.guessed: list[Any] = []
         # The last command whose reply was compared, and the reply that the model predicted.
         self.expected: tuple[Any, Any] | None = None
         self.lapsed = 0
@@ -183,15 +186,18 @@ class Keyspace:
         )
 
     def rules_out(self, keys: Iterable[bytes]) -> bool:
-        """Return whether guessing mode rejects an uninformative execution; see
-        `Guesses.rules_out`."""
+        """Return whether to reject a possible but uninformative execution of an operation.
+
+        That happens only while the results of nondeterministic writes are guessed; see
+        `Guesses.rules_out`.
+        """
         return self.guesses is not None and self.guesses.rules_out(keys)
 
     def counts_records(self) -> bool:
-        """Return whether the model counts the idempotency records of streams.
+        """Return whether the model counts the records with which streams deduplicate XADDs.
 
-        Counting is a guess. It applies to all keys or to none, because a copied stream takes its
-        count along.
+        The count is a guess, which assumes that no record is a duplicate. It applies to all keys or
+        to none, because a copied stream takes its count along.
         """
         return (
             self.guesses is not None and self.guesses.choose_variant("XIDMPRECORD", b"") is not None
@@ -332,7 +338,7 @@ class Keyspace:
         """Execute one command; return whether its recorded reply is correct.
 
         Args:
-            words: The command in history form.
+            words: The command, as a history file encodes it.
             seen: The recorded reply.
             known: False if the command was executed but no reply was recorded.
             times: The times of the call and of the reply.
@@ -365,7 +371,10 @@ class Keyspace:
         return self.check(sent) if rule is None else rule(self, sent)
 
     def check_by_rule(self, sent: SentCommand) -> bool:
-        """Check a command with its special rule, if any, without handling expired hash fields."""
+        """Check a command's reply with its entry in `COMMAND_RULES`, or else with the engine.
+
+        Expired hash fields are not handled here.
+        """
         if not self.unknown.isdisjoint(sent.keys):
             return run_on_unknown_keys(self, sent)
         return COMMAND_RULES.get(sent.entry.name, Keyspace.check)(self, sent)
@@ -398,8 +407,8 @@ class Keyspace:
     def forget_effect(self, sent: SentCommand, why: str) -> None:
         """Mark the keys that a write may have changed as unknown.
 
-        The keys stay known if the write's effect is guessed, or if its reply shows that it deleted
-        its destination.
+        The keys stay known if the model guesses the write's result, or if its reply shows that it
+        deleted its destination.
         """
         name = sent.entry.name
         if self.guesses is not None and (reply := self.guesses.execute(self, sent)):

@@ -20,7 +20,9 @@ _SPECIAL: Final = re.compile(rb"[*?\\\[]")
 def listing_differences(
     args: Sequence[Any], reply: Any, held: Iterable[bytes], unknown: Collection[bytes]
 ) -> Iterator[tuple[bytes, bool]]:
-    """Yield (key, is listed) for each key on which a listing's reply and the model disagree.
+    """Yield (key, is listed) for each key that KEYS, SCAN or RANDOMKEY lists or omits.
+
+    Only the keys on which the reply and the model disagree are yielded.
 
     Args:
         held: The keys that exist in the model.

@@ -1,4 +1,7 @@
-"""The keyspace interface used by per-command rules, such as those for expiry and streams."""
+"""The interface of the model's database, for the functions that check single commands.
+
+Examples are the checks of expiry and stream commands.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ class SentCommand(NamedTuple):
     Attributes:
         entry: The command's specification.
         command: The arguments as the server received them.
-        words: The arguments in history form.
+        words: The arguments as a history file encodes them.
         seen: The recorded reply.
         known: Whether a reply was recorded.
         called: When the command was sent, in Unix milliseconds.
@@ -41,7 +44,7 @@ class SentCommand(NamedTuple):
 
 
 class Keyspace(Protocol):
-    """The members of `keyspace.Keyspace` that per-command rules may use."""
+    """The members of `keyspace.Keyspace` that the checks of single commands may use."""
 
     state: State
     unknown: set[bytes]

@@ -57,7 +57,7 @@ from targets.engine.values import Hash, Library, SortedSet, Stream, Value
 from targets.engine.version import REFERENCE, Version, model_coverage_warnings
 
 MAX_EXPIRY_CANDIDATES: Final = (
-    4  # keys that may have expired, of which a step tries all combinations
+    4  # limits the possibly expired keys whose combinations an operation tries
 )
 # Commands that may write, although COMMAND INFO does not flag them as writes.
 WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})
@@ -112,29 +112,36 @@ class RecordedCommands(EngineModel):
     # --- what was recorded
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
-        """Register a recording's scripts and libraries, by SHA-1, and the details of their
-        calls."""
+        """Register the scripts and libraries of recorded traffic, by SHA-1, with their calls."""
         self._programs = RecordedScripts(self._commands, scripts)
         self.step.cache_clear()
 
     def new_transfers(self) -> Transfers:
-        """Reset and return the cross-database transfers, before checking another history."""
+        """Reset and return the state of MOVE, COPY and SWAPDB, before checking another history."""
         self._transfers = Transfers()
         self.forget_steps()
         return self._transfers
 
     @contextmanager
     def guessing(self) -> Iterator[Guesses]:
-        """Return a context in which new keyspaces guess effects instead of forgetting keys."""
+        """Return a context in which the results of nondeterministic writes are guessed.
+
+        It applies to new keyspaces, which would otherwise mark the written keys as unknown.
+        """
         self._guesses = Guesses()
         try:
             yield self._guesses
         finally:
             self._guesses = None
-            self.new_transfers()  # the transferred values and cached steps depend on the guesses
+            # The values moved between databases and the cached results of operations depend on the
+            # guesses.
+            self.new_transfers()
 
     def forget_steps(self) -> None:
-        """Empty the cache of steps, whose results depend on the transferred values."""
+        """Clear the cached results of operations.
+
+        They depend on the values that MOVE, COPY and SWAPDB carry between databases.
+        """
         self.step.cache_clear()
 
     def trace_of(self, args: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
@@ -182,7 +189,7 @@ class RecordedCommands(EngineModel):
         )
 
     def replaced_key(self, args: Sequence[Any], reply: Any) -> bytes | None:
-        """Return the key that an answered command has replaced with data from its other keys."""
+        """Return the key that a completed command has replaced with data from its other keys."""
         name = str(args[0]).upper()
         if is_error(reply) or (name == "COPY" and reply != 1):
             return None
@@ -303,7 +310,7 @@ class RecordedCommands(EngineModel):
         return keyspace
 
     def direct(self, keyspace: Keyspace) -> FastPath:
-        """Return the fast path for plain commands on a keyspace."""
+        """Return the executor that checks simple single-key commands quickly on a keyspace."""
         return FastPath(keyspace, self.version)
 
     def state_of(self, kept: Mapping[bytes, KeySnapshot], watched: Watched) -> KeyspaceState:
@@ -317,7 +324,7 @@ class RecordedCommands(EngineModel):
         return KeyspaceState(tuple(items), unknown, *watched)
 
     def load(self, keyspace: Keyspace, state: Any, keys: Iterable[bytes]) -> None:
-        """Load keys from a state into a keyspace, choosing one alternative of an `AnyOf`."""
+        """Load keys from a state into a keyspace, choosing one state if several are possible."""
         if isinstance(state, AnyOf):
             state = min(state.states, key=repr)
         items_by_key = {item.key: item for item in state.items}
@@ -347,7 +354,10 @@ class RecordedCommands(EngineModel):
         return state if max(ends, default=0) < NEVER_MS else None
 
     def differences(self, before: KeySnapshot, after: KeySnapshot) -> Differences | None:
-        """Return the parts in which two snapshots of a key differ; None if `after` is unknown."""
+        """Return how two snapshots of a key differ, by element, field or expiry time.
+
+        Returns None if the value in `after` is unknown.
+        """
         if after.unknown:
             return None
         return differences(before.value, after.value, (before.end, after.end))
@@ -372,7 +382,7 @@ class RecordedCommands(EngineModel):
         return any(each.unknown for each in alternatives(state))
 
     def width(self, state: Any) -> int:
-        """Return the number of alternatives in a state."""
+        """Return the number of possible states that a model state stands for."""
         return len(state.states) if isinstance(state, AnyOf) else 1
 
     # --- steps

@@ -13,7 +13,8 @@ from harness.redis.resp import Error
 from targets.engine.history_encoding import MAX_INLINE_CHARS, shorten_reply_string
 from targets.engine.introspection.syntax import UNORDERED
 
-FIELDS_SLACK_MS: Final = 60_000  # tolerance for hash field expiry times, which are far ahead
+# tolerance for the expiry times of hash fields, which lie far in the future
+FIELDS_SLACK_MS: Final = 60_000
 # Commands that return a TTL or an expiry time, with the unit in milliseconds.
 TTL_REPLY_UNITS_MS: Final = {
     "TTL": 1000, "PTTL": 1, "EXPIRETIME": 1000, "PEXPIRETIME": 1,

@@ -56,7 +56,7 @@ def example_values(members: Sequence[bytes]) -> Iterator[Value]:
 
 
 def edge_case_values(members: Sequence[bytes]) -> Iterator[Value]:
-    """Yield further samples that cause rare kinds of reply. Syntax checks do not need them."""
+    """Yield sample values that cause rare kinds of reply; checks of syntax do not need them."""
     yield from members
     for member in members:
         yield deque([member] * 12)
