@@ -1,4 +1,4 @@
-"""The time axis of a run: its lanes, zooming, and the events it sends to other views."""
+"""A report's time axis: its rows (lanes), zooming, and the events it sends to other views."""
 
 from __future__ import annotations
 
@@ -111,7 +111,10 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
 
 
 def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, float]]:
-    """Return n1's lane, given the roles that it reported each second. It is primary until 4 s."""
+    """Return the periods that the time axis shows for n1, given its role in each second.
+
+    Each report is (role, replication ID). n1 is the primary until 4 s.
+    """
     changes = [NodeRole(since=i * SECOND, node="n1", role=role, history=history)
                for i, (role, history) in enumerate(reports)]  # fmt: skip
     history = make_write_history(800)
@@ -123,7 +126,7 @@ def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, f
 
 
 def test_a_live_run_infers_the_primary_from_replies() -> None:
-    """The `Primaries` event is recorded only at the end of a run, so a live run lacks it."""
+    """The changes of primary are recorded only when a run ends, so a live run lacks them."""
     history = History()
     for i, (at, node, role) in enumerate(
         [(0, "n1", "primary"), (200, "n1", "primary"), (900, "n2", "replica"),
@@ -171,14 +174,14 @@ def open_report(page: Page, run: Path, width: int = 1280) -> Page:
 
 
 def new_events(page: Page, name: str) -> list[dict[str, float]]:
-    """Return the details of the events since the last call."""
+    """Return the details of the DOM events called `name` that fired since the last call."""
     page.settle()
     found = page.run("return window.heard.splice(0)")
     return [detail for event, detail in found if event == name]
 
 
 def visible_range_s(page: Page) -> tuple[float, float]:
-    """Return the visible range, from the event that the axis sent."""
+    """Return the time range that the axis shows, in seconds, from its last `range` event."""
     detail = new_events(page, "range")[-1]
     return round(detail["from"] / 1e6, 2), round(detail["to"] / 1e6, 2)
 
@@ -406,7 +409,7 @@ def static_chart_labels(run: Path) -> list[str]:
 
 
 def random_lane(rng: random.Random, name: str) -> Lane:
-    """Return a lane of a run of 6 s with overlapping periods and a replica's lag."""
+    """Return a time axis row for a 6 s run, with overlapping periods and a replica's lag."""
     periods = []
     for begin in sorted(rng.randrange(5_000_000) for _ in range(rng.randint(1, 4))):
         end = begin + rng.choice([10_000, 200_000, 1_000_000])

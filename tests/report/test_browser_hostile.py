@@ -35,7 +35,7 @@ PAGE_TEXT_JS = (
 
 @pytest.fixture(scope="module")
 def run(results: Path) -> Path:
-    """The folder of a run on a register."""
+    """The folder of a run of the `register` workload."""
     (found,) = results.glob("redis-model-register-*/2*")
     return found
 

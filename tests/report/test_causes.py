@@ -1,4 +1,4 @@
-"""A report's headline and its drawing attribute a violation to the same fault."""
+"""A report's headline and its diagram attribute a violation to the same fault."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Evidence is shown as phrases and tables, never as JSON."""
+"""A report shows the details of a violation as phrases and tables, never as JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A drawing marks only the faults that explain its last operation."""
+"""The diagram of a violation shows only the faults that explain its last operation."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def fault_stop_events(at: int, name: str, number: int) -> list[tuple[int, str, s
 def fault_mark_labels(
     events: list[tuple[int, str, str, Any]], routed: Primaries | None = None
 ) -> list[str]:
-    """Return the marks for a write from 10 to 11 ms and a read from 90 to 91 ms."""
+    """Return the fault labels in a diagram of a write at 10-11 ms and a read at 90-91 ms."""
     clients = [(10, "invoke", "write", 1), (11, "ok", "write", 1),
                (90, "invoke", "read", None), (91, "ok", "read", None)]  # fmt: skip
     rows = [(at, 0, fields) for at, *fields in clients] + [

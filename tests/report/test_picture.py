@@ -1,4 +1,4 @@
-"""The drawings of operations and of cycles."""
+"""A report's diagrams of operations and of dependency cycles."""
 
 from __future__ import annotations
 

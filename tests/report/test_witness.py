@@ -142,7 +142,7 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
 
 
 texts = st.text(st.characters(codec="utf-8", exclude_categories=["Cs"]), min_size=1, max_size=60)
-# Also use only characters whose widths are known.
+# Also generate texts that consist only of characters whose rendered widths are known.
 texts |= st.text("mwMW08 :eE", min_size=1, max_size=60)
 
 
@@ -209,8 +209,10 @@ return [found, document.querySelectorAll(".picture").length];
 
 @pytest.mark.parametrize("narrow", [False, True])
 def test_labels_fit(browser: Chrome, tmp_path: Path, narrow: bool) -> None:
-    """Whatever stands in them, where there is no more room than a drawing needs: their boxes are
-    measured in the browser."""
+    """Random labels must not overlap or overflow, even in a diagram of the minimum width.
+
+    Their bounding boxes are measured in the browser.
+    """
     drawings = []
 
     @seed(1)

@@ -28,7 +28,8 @@ def virtual_environment(folder: Path, package: str | Path) -> Path:
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with an sdist, and the wheel that is built from it."""
     folder = tmp_path_factory.mktemp("dist")
-    # All other tests use the optimized core, so only the nightly run optimizes it a second time.
+    # All other tests use the optimized C++ extension. Only the nightly run spends the time to
+    # compile it with optimization again.
     settings = [] if EXPLORING else ["--config-setting=cmake.define.CMAKE_CXX_FLAGS_RELEASE=-O0"]
     run_python("-m", "build", *settings, "--outdir", folder, ROOT)
     return folder

@@ -1,6 +1,7 @@
-"""Parses the code blocks of the README and of docs/, and the marks that configure their tests.
+"""Parses the code blocks of the README and of docs/, and their test annotations.
 
-A mark is an HTML comment on a line of its own, directly above a block. Readers do not see it.
+An annotation ("mark") is an HTML comment on a line of its own, directly above a block. Readers do
+not see it.
 
 Above a shell block:
     not run: REASON           The block needs something that tests do not have.
@@ -79,7 +80,7 @@ class Block:
         return [mark.value for mark in self.marks if mark.name == name]
 
     def apply_replacements(self, text: str) -> str:
-        """Apply the block's `replace` marks to `text`."""
+        """Apply the block's `<!-- replace: OLD => NEW -->` annotations to `text`."""
         for replacement in self.values("replace"):
             old, _, new = replacement.partition(" => ")
             assert old in self.text, f"{self.where}: the block has no {old!r} to replace"
@@ -123,9 +124,10 @@ def harness_arguments(command: str) -> list[str]:
 
 
 def missing_line(sample: str, output: str, varies: str = "") -> str | None:
-    """Return the first line of a sample that is missing from the output or out of order.
+    """Return the first line of documented output that is missing or out of order.
 
-    Padding is ignored: a sample may show a terminal, whose columns are wider than a pipe's.
+    Padding is ignored: the documentation may show a terminal, whose columns are wider than a
+    pipe's.
     """
     printed = iter(output.splitlines())
     for line in sample.splitlines():

@@ -2,7 +2,7 @@
 
 The blocks of a page run in order, in one shell and a scratch folder, with short time limits.
 Documented addresses are replaced by free local ports and by servers that the test starts.
-`pages.py` describes the marks by which a page excludes a block or states a result.
+`pages.py` describes the HTML comments by which a page excludes a block or states a result.
 """
 
 from __future__ import annotations
@@ -71,7 +71,8 @@ def has_verdict(command: str) -> bool:
 def may_be_invalid(command: str) -> bool:
     """Return whether a command may be invalid although its page states no verdict."""
     if not command.startswith("harness run"):
-        return command == "harness down"  # after the faults that the page's tests inject
+        # checks the run, which may be invalid after the faults that the page injected
+        return command == "harness down"
     has_faults = re.search(r"--(nemesis (?!none)|plan )", command)
     is_durable = re.search(r"--target (memorydb|\S+:MemoryLogDB)\b", command)
     return "--bug " in command or bool(has_faults and not is_durable)
@@ -83,7 +84,7 @@ def assert_local(command: str) -> None:
     is_assignment = re.match(r"\w+=", line)
     assert is_assignment or line.split()[0] in PROGRAMS, f"mark it as not run: {line}"
     assert not REMOTE.search(line), f"mark it as not run: {line}"
-    # `PageRunner` replaces these addresses.
+    # Ignore the --nodes of `harness run`, because `PageRunner` replaces them by test servers.
     others = re.sub(r"(?<=^harness run )(.*)--nodes \S+", r"\1", line)
     assert not re.search(r"--nodes(?! \d+( |$))", others), f"unknown servers: {line}"
     assert not re.search(r"(?<!rsa):\d{4,5}\b", PORT.sub("", others)), f"unknown address: {line}"
@@ -98,7 +99,8 @@ def shorten_command(command: str, time_limit: str) -> str:
     # an application decides when its run ends
     if time_limit == "full" or "--application" in command:
         return command
-    if command.startswith("harness selftest"):  # `none` stands in for the list of all bugs
+    # the bug name `none` replaces the slow search for all bugs
+    if command.startswith("harness selftest"):
         return command.replace(" none", "") + " none --budget 0.1s --at-once 1"
     if command.startswith("harness hunt"):
         command = re.sub(r" --for \S+", "", command) + " --runs 1 --no-shrink"
@@ -278,7 +280,7 @@ def assert_printed(block: Block, sample: str, output: str) -> None:
 
 
 def save_files(page: str, folder: Path) -> None:
-    """Write the files that a page shows or assumes. The README also gets the tour's files."""
+    """Write the files that a page shows or assumes. README.md also gets those of tour.md."""
     for block in blocks(page) + (blocks("docs/tour.md") if page == "README.md" else []):
         for name in block.values("file") + block.values("generated"):
             (folder / name).write_text(block.apply_replacements(block.text))

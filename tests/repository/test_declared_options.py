@@ -1,4 +1,4 @@
-"""Only `harness/environments` may refer to the options that environments declare."""
+"""Only `harness/environments` may refer to the options specific to an environment."""
 
 from __future__ import annotations
 

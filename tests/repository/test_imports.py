@@ -28,6 +28,6 @@ def test_the_core_imports_neither_the_redis_plug_in_nor_a_redis_library() -> Non
     redis_code = {"redis", "hiredis", "harness.redis", *imports.find_descendants("harness.redis")}
     importers = {m for each in redis_code for m in imports.find_modules_that_directly_import(each)}
     assert "harness.redis.client.connection" in importers
-    # `harness` only names its lazy exports, for type checkers.
+    # The top-level package imports Redis code only to declare its lazy exports to type checkers.
     core = {m for m in importers - redis_code if not m.startswith("harness.compat.")}
     assert core <= {"harness"}

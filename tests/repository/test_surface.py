@@ -49,7 +49,8 @@ def test_the_surface_of_a_release_never_changes() -> None:
 def test_the_loss_of_any_kind_of_item_is_reported() -> None:
     released = surface.releases()["c9740fa9"]
     for section, lines in released.items():
-        if section != "names":  # names are looked up in the code instead
+        # Python names are resolved by importing them, so they are tested separately below
+        if section != "names":
             name = parse_surface_line(lines[0])[0]
             assert f"[{section}] {name} is gone" in breaking_changes(
                 {section: lines}, {section: lines[1:]}

@@ -33,7 +33,7 @@ def make_clean_system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
 def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
     tmp_path: Path, wheel: Path
 ) -> None:
-    """Runs each command of the tour verbatim, in one shell."""
+    """Runs each command of docs/tour.md verbatim, in one shell."""
     clean = make_clean_system(tmp_path / "system", wheel, "redis-server")
     shutil.copy(wheel, clean.home)
     tour = (ROOT / "docs/tour.md").read_text()

@@ -54,7 +54,7 @@ def fetch_update(client: TestClient, since: int) -> dict:
 
 
 def test_an_update_has_only_new_operations(client: TestClient, run: Run, whole: Run) -> None:
-    """An update also repeats all faults, which are few, and the operations that were in flight."""
+    """A live page's update also repeats all faults, which are few, and in-flight operations."""
     lines = whole.history.read_bytes().splitlines(keepends=True)
     ops = [msgspec.json.decode(line) for line in lines]
     assert fetch_update(client, 0)["table"]["count"] == 0

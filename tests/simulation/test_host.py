@@ -1,4 +1,4 @@
-"""The contract of `Host`, tested on its simulated and its real implementation.
+"""The contract of `Host`, a server's interface to its machine, simulated and real.
 
 Each test is the main function of a server, run as a simulated process and on this machine.
 """

@@ -1,4 +1,4 @@
-"""`harness bench`: the load generator, the evaluation of its results, and the page."""
+"""`harness bench`: the load generator, the evaluation of its results, and its HTML page."""
 
 from __future__ import annotations
 
@@ -143,6 +143,7 @@ def latency(p50: float, count: int = 100) -> Latency:
 
 
 def point(server: str, mix: str, rate: float, p50: float) -> Point:
+    """Return the benchmark result of one server under one mix of reads and writes."""
     reads = latency(p50, 0 if mix == "SET" else 80)
     writes = latency(p50, 0 if mix == "GET" else 20)
     return Point(server=server, mix=mix, size=100, clients=10, rate=rate, reads=reads,
@@ -152,9 +153,10 @@ def point(server: str, mix: str, rate: float, p50: float) -> Point:
 def remote_log_point(
     round_trip_ms: float, write: float, clean: float, hot: float
 ) -> RemoteLogPoint:
-    """Return a measurement with a remote log. `write`, `clean` and `hot` are median latencies.
+    """Return a benchmark result with a distant transaction log.
 
-    `hot` is for reads of keys with a pending write, and `clean` for other reads.
+    `write`, `clean` and `hot` are median latencies. `hot` is for reads of keys with a pending
+    write, and `clean` for other reads.
     """
     return RemoteLogPoint(round_trip_ms=round_trip_ms, rate=10_000 / write, writes=latency(write),
                 reads=latency(clean), hot=latency(hot))  # fmt: skip
@@ -294,7 +296,7 @@ def test_a_signal_stops_the_benchmark_promptly_and_cleans_up(
 ) -> None:
     process = start_benchmark(nothing_left, "--seconds", "60")
     process.send_signal(sent)
-    # Without the signal, each of several loads would run for 60 s.
+    # Without the signal, each of the benchmark's several measurements would run for 60 s.
     _, err = process.communicate(timeout=60)
     assert (process.returncode, err.strip()) == (130, "harness: interrupted")
     assert not list(nothing_left.glob("harness-bench-*"))

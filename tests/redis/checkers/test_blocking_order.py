@@ -69,7 +69,10 @@ def test_the_first_blocked_client_is_served_first() -> None:
 
 @pytest.mark.parametrize("second", [20, 5])
 def test_a_later_client_must_not_be_served_first(second: int) -> None:
-    """The later pop is invoked after the first poll, or appears only in the second poll."""
+    """Both pops block, and the later one is served first.
+
+    It is invoked after the first poll of the blocked clients, or is listed only in the second poll.
+    """
     rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
     verdict = check_blocking_order(*rows, looks={10: [0], 30: [0, 1]})
     assert violation_counts(verdict) == {claim.WAITER_OVERTAKEN: 1}
@@ -136,6 +139,7 @@ def test_a_pop_need_not_wake_for_an_element_that_another_client_took() -> None:
 
 
 def read_next(elements: list[int], call: int, ret: int) -> Row:
+    """Return a blocking stream read that waits for new entries and receives `elements`."""
     return Row("next", "ok", [0, None], [0, elements], call, ret)
 
 
@@ -168,7 +172,7 @@ def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> No
 
 
 def test_a_completed_pop_is_not_blocked_whatever_its_client_name() -> None:
-    """A client keeps the name of its last pop while the server delays its next command."""
+    """A client's name identifies its last pop, even while the server delays its next command."""
     rows = pop(2, 0, 81), pop(1, 1, 8), push(1, 3, 4), push(2, 80, 82)
     assert not violation_counts(check_blocking_order(*rows, looks={10: [0], 30: [0, 1]}))
 

@@ -1,4 +1,4 @@
-"""Fixed multi-connection scenarios: the replies that a single server can and cannot return."""
+"""Scripted multi-connection scenarios: the replies that one server can and cannot return."""
 
 from __future__ import annotations
 
@@ -237,8 +237,11 @@ def test_each_fsync_delay_applies_until_the_next_slow_disk_event() -> None:
 def test_only_a_command_that_reads_an_expired_key_exposes_its_deletion(
     commands: list[str], is_exposed: bool
 ) -> None:
-    """The key k expires at about 200 ms. Syncs take 50 ms from 100 ms on, so its deletion is not
-    durable when the commands return."""
+    """The key k expires at about 200 ms.
+
+    From 100 ms on each fsync takes 50 ms, so the deletion of k is not durable when the commands
+    return.
+    """
     lines = ["a 0-1 SET s 1 => OK", "a 0-1 SET k 1 PX 200 => OK"]
     text = "\n".join([*lines, *(f"b 210-221 {command}" for command in commands)])
     slow = {"fault": SLOW_DISK, "fault_at": BEGIN + 100 * MS}
@@ -332,7 +335,8 @@ def test_the_verdict_is_unknown_without_a_successful_write() -> None:
         "a 0-1 SET k 1 => OK\na 2-3 EVAL SET k 2 => <!ERR>\na 4-5 GET k => 1",  # an ACL denied SET
         "a 0-1 SET k 1 PX 10 => OK\nb 30-31 WATCH k => OK\n"
         "b 32-33 MULTI => OK\nb 32-33 EXEC => nil",
-        "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # `unlike-the-model` reports this reply
+        # the separate check `unlike-the-model` reports this impossible reply
+        "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",
     ],
 )
 def test_only_real_servers_may_deviate_from_the_model_in_known_ways(text: str) -> None:

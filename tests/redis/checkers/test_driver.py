@@ -1,4 +1,7 @@
-"""Driver checks: each call takes effect at most once, and returns the server's actual reply."""
+"""Checks of a client library (driver).
+
+Each call must take effect at most once, and must return the server's actual reply.
+"""
 
 from __future__ import annotations
 
@@ -208,7 +211,7 @@ def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
     verdict = check_driver(build_run(sent, driver_call(other, 5), driver_call(INCREMENT, 7)))
     assert verdict.valid == UNKNOWN
     assert "INCRBY k 7 at 0.000 s" in verdict.why
-    # A duplicate after the data loss can be proven again.
+    # A command that is applied twice after the data loss is still detected.
     after = [
         (other, 5),
         (["INCRBY", "k", "1"], 1),
@@ -222,7 +225,7 @@ def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
         driver_call(INCREMENT, 15),
     ]
     assert check_driver(build_run(after, *calls)).evidence["violations"] == {APPLIED_TWICE: 1}
-    # The first attempt may be one of the lost writes.
+    # The driver's first attempt may be a lost write, so applying the retry proves nothing.
     before = [(INCREMENT, 7), (INCREMENT, 7), (["GET", "k"], "7")]
     assert check_driver(build_run(before, driver_call(INCREMENT, 7))).valid == UNKNOWN
 

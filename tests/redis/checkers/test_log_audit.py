@@ -26,9 +26,11 @@ class SingleKeyWorkload:
     """A stub workload whose operations `set` and `get` the value of key `k`."""
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the commands that an operation must add to the transaction log."""
         return [("SET", "k", str(op.value))] if op.f == "set" else []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the writes whose result an operation has observed."""
         return [("SET", "k", str(op.value))] if op.f == "get" else []
 
 
@@ -171,6 +173,7 @@ class CountingWorkload(SingleKeyWorkload):
     """A stub workload whose `set` also increments the counter `n`."""
 
     def beside(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the other commands that must share a log entry with an operation's write."""
         return [("INCR", "n")]
 
 

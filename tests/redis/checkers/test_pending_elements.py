@@ -1,4 +1,4 @@
-"""Elements held for consumers after a pop: each type of violation, and valid histories."""
+"""Popped but unacknowledged elements must be retained: violations, and valid histories."""
 
 from __future__ import annotations
 
@@ -44,7 +44,8 @@ def build_run(
     """Return a run of sequential operations that ends with the final reads.
 
     Args:
-        kept: The elements that each holder has at the end, or None if they were not read.
+        kept: The unacknowledged elements in each processing list at the end, or None if they were
+            not read.
         left: The elements that remain in the queue at the end.
     """
     final_reads = [("read", "ok", [0, None], [0, left or []])]
@@ -137,9 +138,10 @@ def test_runs_in_which_no_pop_holds_its_element_are_not_checked() -> None:
 def test_the_same_indeterminate_pop_must_explain_the_held_element_and_the_empty_queue(
     first: str, then: str, valid: bool
 ) -> None:
-    """Only the first indeterminate pop can have emptied the queue before the empty pop.
+    """Only the first indeterminate pop can have emptied the queue before a pop returned nil.
 
-    That pop must therefore be a `move`, because only a `move` leaves the element with a holder.
+    That pop must therefore be a `move`, because only a `move` leaves the element in a processing
+    list.
     """
     rows = [push(1), pop(first, None, "info"), pop("take", None), pop(then, None, "info")]
     run = build_run(*rows, kept={"list": [1]})

@@ -93,7 +93,8 @@ def test_a_replica_may_deliver_much_later() -> None:
          claim.UNCOMMITTED),
         ([publish_op(4, 30, f=claim.ABORTED_PUBLISH), subscription_op(0, 50, heard=[0, 2, 4])],
          claim.UNCOMMITTED),
-        # The message's element is missing from the final list, so its transaction was lost.
+        # The transaction that published this message also pushed to a list. That element is missing
+        # from the final read, so the transaction was lost.
         ([publish_op(4, 30, type="info"), subscription_op(0, 50, heard=[0, 2, 4])],
          claim.UNCOMMITTED),
         # The publishing node must deliver message 2 before it confirms the unsubscription.

@@ -137,7 +137,10 @@ class FakeNodeConnection:
 
 
 def probe_once(said: dict[str, Any]) -> RoutesSeen | None:
-    """Return the result of one topology poll. The fake clock then passes the time limit."""
+    """Poll the topology of a fake cluster once, and return the result.
+
+    The fake clock then passes the time limit, which prevents a second poll.
+    """
     clock = itertools.count(0, 10**12)
     open_to: Any = partial(FakeNodeConnection, said=said)
     return asyncio.run(check_reported_topology(["n1", "n2"], ["k"], open_to, clock.__next__))

@@ -23,7 +23,7 @@ def check_pending_entries(*rows: tuple) -> Verdict:
 
 
 def split_operation_names(run: Recorded) -> Recorded:
-    """Return the run with each operation name such as "pop c0" split into `f` and `how`."""
+    """Return the run with each name such as "pop c0" split into `f` and its variant `how`."""
     ops = []
     for op in run.history:
         f, _, how = op.f.partition(" ")

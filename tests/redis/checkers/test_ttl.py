@@ -174,7 +174,7 @@ def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
 
 @pytest.mark.parametrize(("ahead", "valid"), [((0, 30), False), ((0, 300), True), (None, True)])
 def test_monitored_clocks_use_their_measured_error(ahead: Any, valid: bool) -> None:
-    """Keys expire about 75 ms late. `ahead` is the range of the node's clock offset, in ms."""
+    """Keys expire about 75 ms late. `ahead` is the measured range of the clock offset, in ms."""
     rows = [set_with_ttl(), read(True, 20), read(True, 180), read(False, 2500), read(False, 2600)]
     run = history(*rows, clock_error_ms=1000)
     ops = run.history

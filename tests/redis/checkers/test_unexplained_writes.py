@@ -38,7 +38,7 @@ def in_sequence(*steps: tuple[str, Any]) -> list[Row]:
 
 
 def check_commands(rows: Sequence[Row]) -> tuple[Verdict, Verdict]:
-    """Return the verdicts of the linearizability check and of the unexplained-reply check."""
+    """Return the verdicts on linearizability and on replies that the model cannot explain."""
     recorded, linearizable = overlapping(rows), LinearizableCommands(MODEL)
     return linearizable.check(recorded), UnexplainedReplies(linearizable).check(recorded)
 
@@ -72,7 +72,8 @@ def test_an_unexplained_reply_is_reported_and_makes_the_run_unknown(
     [
         [MALFORMED, ("HGET h f", None), ("GET a", None)],
         [("HGET h f", None), MALFORMED],
-        [("GET a", 7), ("GET a", None)],  # a read has no effect
+        # an impossible reply to a read cannot have changed the key
+        [("GET a", 7), ("GET a", None)],
         [("SET a 2", [["error", "WEIRD"]]), ("GET a", "3")],
         [("SET a 2 NOSUCH", "OK"), ("GET b", "2"), ("RENAME a b", "OK")],
         [("SET b 2 NOSUCH", "OK"), ("SET a 2", NO_REPLY), ("GET a", "3")],

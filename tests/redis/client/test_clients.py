@@ -47,7 +47,7 @@ def test_a_definite_error_of_a_command_means_it_did_not_happen(text: str) -> Non
 
 @pytest.mark.parametrize("text", DEFINITE_ERRORS)
 def test_an_error_of_a_script_may_come_after_a_write(text: str) -> None:
-    """Only errors that depend on the data or the user can follow a write.
+    """In a script, only errors that depend on the data or the ACL user can follow a write.
 
     Redis checks its own state, such as memory and role, before a script's first write.
     """

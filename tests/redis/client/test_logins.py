@@ -54,7 +54,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     folder = tmp_path_factory.mktemp("server")
     reserved = PortReservations()
     endpoints = Server(reserved.take(), reserved.take(), str(folder / "a b.sock"))
-    # The Redis binary from the wheel is built without TLS.
+    # The Redis binary from the Python wheel is built without TLS, so use another binary.
     process = redis_process(
         binary("redis-7.0"), folder, endpoints.port, "--tls-port", str(endpoints.tls_port),
         "--unixsocket", endpoints.path, "--requirepass", PASSWORD, "--user", "Zoë", "on",

@@ -12,7 +12,7 @@ from tests.support.workers import redis_worker
 
 
 class FakeDiscovery:
-    """Fake topology discovery that returns one primary and maps redirections to 6302 to n2."""
+    """Fake topology discovery that names one primary, and resolves port 6302 to node n2."""
 
     def __init__(self, router: DiscoveringRouter) -> None:
         self.router = router

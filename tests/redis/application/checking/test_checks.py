@@ -1,4 +1,4 @@
-"""Tests the properties that are checked on an application's recorded commands."""
+"""Tests the checkers that run on an application's recorded commands."""
 
 from __future__ import annotations
 
@@ -237,7 +237,10 @@ def test_unchecked_replies_are_listed() -> None:
 
 
 def test_an_incorrect_reply_is_not_blamed_on_a_lost_flush() -> None:
-    """Before the flush, the keys of an external server may have held any value."""
+    """The keys of an external server may have held any value before the flush.
+
+    But no such value explains why INCR replies 1 and then 3.
+    """
     recorded = command_history((["FLUSHALL"], "OK"), (["INCR", "a"], 1), (["INCR", "a"], 3))
     for op in events.operations(TrafficSeen(), None, len(recorded.history), MS * 9):
         recorded.history.append(op)
@@ -247,7 +250,7 @@ def test_an_incorrect_reply_is_not_blamed_on_a_lost_flush() -> None:
 
 
 def test_a_flush_without_effect_is_detected_by_the_next_read() -> None:
-    """FLUSHDB names no key, but the search must still include it among a key's operations."""
+    """FLUSHDB names no key, but the linearizability search must include it for each key."""
     verdicts = application().claims()
     recorded = command_history((["SET", "a", "1"], "OK"), (["FLUSHDB"], "OK"), (["GET", "a"], "1"))
     assert worst(claim.check(recorded).valid for claim in verdicts.values()) is False

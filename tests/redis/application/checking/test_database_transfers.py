@@ -1,6 +1,7 @@
 """Tests that the checker tracks values through MOVE, COPY with DB and SWAPDB.
 
-An unexpected value in the destination leaves the write unchecked. It is not a violation.
+An unexpected value in the destination makes the checker report the write as unchecked, not as a
+violation.
 """
 
 from __future__ import annotations
@@ -88,8 +89,10 @@ def record_steps(path, server, steps):
 def is_trackable(steps):
     """Return whether the recording has enough information to track every transfer.
 
-    It cannot distinguish two transfers to the same key within one request. Of consecutive commands
-    on whole databases, it keeps only the first and the last.
+    A transfer moves or copies a value to another database.
+
+    The recording cannot distinguish two transfers to the same key within one request. Of
+    consecutive commands on whole databases, it keeps only the first and the last.
     """
     texts = [str(step) for step in steps]
     whole_database_commands = sum(text.count("SWAPDB") + text.count("FLUSHDB") for text in texts)

@@ -31,7 +31,7 @@ from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
 
 MS = 10**6
-# These commands remove or move existing data, whichever write produced it.
+# These commands remove or move a key's data, whichever earlier write produced that data.
 TAKING_ALL = {"DEL", "GETDEL", "LTRIM", "RENAME"}
 READS = [
     ["GET", "s"], ["LRANGE", "l", "0", "-1"], ["HGETALL", "h"], ["SMEMBERS", "z"],
@@ -44,7 +44,8 @@ def command(rng: random.Random, number: int) -> list[str]:
     """Return a random write that adds a new element, or removes or replaces a recent one."""
     new, old = f"e{number}", f"e{rng.randrange(max(1, number - 8), number + 1)}"
     field, index = f"f{rng.randrange(2)}", str(rng.randrange(-1, 2))
-    power = str(2**number)  # so that no two sums are equal
+    # distinct powers of two, so that a counter's value shows which increments were applied
+    power = str(2**number)
     return rng.choice(
         [
             ["SET", "s", new], ["APPEND", "s", new], ["GETDEL", "s"], ["SETRANGE", "s", "1", new],
@@ -123,10 +124,10 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
     [
         ([], [["SET", "a", "1", "PX", "1000"]], []),
         ([], [["SET", "a", "1", "PX", "9000"]], [0]),
-        # the old value has come back
+        # the lost SET would have expired by now, but the value that it replaced has come back
         ([["SET", "a", "0"]], [["SET", "a", "1", "PX", "1000"]], [0]),
         ([], [["SET", "a", "1"], ["EXPIRE", "a", "1"]], []),
-        # the SET may have survived and expired
+        # only the PERSIST counts as lost, because the SET may have survived and expired
         ([], [["SET", "a", "1", "PX", "1000"], ["PERSIST", "a"]], [1]),
     ],
 )
@@ -140,7 +141,9 @@ def test_a_write_that_has_since_expired_is_not_lost(
 
 
 def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int]]:
-    """Check commands given as (time in ms, node, command, reply). n2 is the primary from 1 s on.
+    """Find the lost writes among commands given as (time in ms, node, command, reply).
+
+    n2 replaces n1 as the primary at 1 s.
 
     Returns:
         For each lost write, its send time and the send time of the operation that reveals the loss.

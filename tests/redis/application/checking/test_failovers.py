@@ -64,7 +64,8 @@ def with_primaries(
 
 
 @given(st.integers(0, 10**9), st.lists(st.integers(0, 12), min_size=1, max_size=4))
-@example(10839072, [7])  # a short search has moved the queue's operations behind later ones
+# an earlier, short linearizability search moves the queue's operations behind later ones
+@example(10839072, [7])
 @example(7, [2, 6, 10])  # a retained write is replayed after a lost write to another key
 @example(239, [3])  # only the new primary shows the order of two pushes
 @example(40, [9, 8, 0, 3])  # the first lost pop is replayed before a retained pop
@@ -101,7 +102,7 @@ def test_thousands_of_lost_keys_do_not_need_one_search_each() -> None:
 
 
 def test_a_repromoted_node_starts_its_new_term_at_its_first_reply_after_a_gap() -> None:
-    """The harness observes the promotion only some time after the node's first replies."""
+    """The harness sees a node's promotion only some time after its first replies as primary."""
     served = ServerWithClients(random.Random(1), clients=1)
     served.run(3)
     served.roll_back(served.state, "n2")
@@ -109,7 +110,8 @@ def test_a_repromoted_node_starts_its_new_term_at_its_first_reply_after_a_gap() 
     served.now_ms = 5000
     served.roll_back(served.state, "n1")
     served.run(3)
-    served.now_ms = 60_000  # this later, longer gap must not be taken as the start of the term
+    # this later, longer pause in replies must not be taken as the node's promotion
+    served.now_ms = 60_000
     served.roll_back(served.state, "n1")
     served.run(1)
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
@@ -198,7 +200,11 @@ def test_an_indeterminate_write_to_a_former_primary_may_be_read_later() -> None:
 
 
 def test_the_latest_cutoff_that_explains_all_keys_is_chosen() -> None:
-    """The fault's time is tried first as the cutoff. It explains the new key b, but not key a."""
+    """The cutoff is the time after which the old primary's writes are lost.
+
+    The fault's time is tried first as the cutoff. It explains the reply for the new key b, but not
+    the reply for key a.
+    """
     history = History()
     for ms, node, arguments, reply in [
         (900, "n1", ["INCR", "a"], 1), (1000, "", [], None), (1100, "n1", ["INCR", "a"], 2),
@@ -236,7 +242,10 @@ def test_a_later_gap_in_replies_does_not_start_a_term() -> None:
 
 
 def test_an_empty_primary_loses_the_writes_of_both_previous_terms() -> None:
-    """A cutoff in one term cannot explain this loss, because the second primary had all writes."""
+    """Losing the last writes of one primary cannot explain an empty third primary.
+
+    The second primary had all writes of the first, so the writes of both are lost.
+    """
     served = ServerWithClients(random.Random(1), clients=1, late=2)
     changes: list[tuple[int, str, str | None]] = []
     for node in ("n1", "n2"):
@@ -255,7 +264,9 @@ def test_an_empty_primary_loses_the_writes_of_both_previous_terms() -> None:
 
 
 def lost_writes_across_terms(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
-    """Run one term for each (initial state, commands), and return the commands reported as lost.
+    """Run a series of primaries, and return the commands reported as lost.
+
+    Each primary is given as (initial state, commands).
 
     An initial state of None means that the primary continues with the state of its predecessor.
     """
@@ -285,7 +296,7 @@ def lost_writes_across_terms(*terms: tuple[State | None, list[list[str]]]) -> li
 def test_a_write_that_the_application_had_overwritten_is_not_lost(
     before: list[list[str]], after: list[list[str]]
 ) -> None:
-    """This holds for an overwrite before the failover, and for one before the key is next read."""
+    """The overwrite may come before the failover, or after it but before the key is next read."""
     durable, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
     other = ServerWithClients(random.Random(1), clients=1)
     other.run(1, lambda rng, i: durable)

@@ -1,4 +1,4 @@
-"""Tests guessing the effects of nondeterministic commands in scripts, such as SPOP.
+"""Tests how the checker guesses what a script's random commands, such as SPOP, changed.
 
 A guess makes more writes checkable, and must never hide a loss.
 """
@@ -59,7 +59,7 @@ def test_a_guess_neither_hides_a_loss_nor_proves_it(tmp_path, case):
 
 
 def test_a_guess_must_explain_the_reply_of_its_script(tmp_path):
-    """Both sets end up empty, but only the stale set could have returned 1."""
+    """Two SPOPs empty the set with or without the loss, but return 1 only if SREM was lost."""
     at_risk = [("SREM", "k", 1), ("SADD", "k", 3)]
     later = [eval_command("return {$('SPOP', 'k'), $('SPOP', 'k')}")]
     assert (
@@ -120,7 +120,7 @@ def test_an_unanswered_script_is_left_out_if_other_commands_explain_the_replies(
 
 
 def scripted_exchange(line, reply):
-    """Return a step that records the command `line` with the given reply."""
+    """Return a function that records the command `line` and its reply on a fake server."""
     return lambda server: server.tape.say(line, reply)
 
 

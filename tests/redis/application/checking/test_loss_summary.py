@@ -1,4 +1,4 @@
-"""Tests the summary of an application's lost writes, by primary term and key name pattern."""
+"""Tests the summary that groups an application's lost writes by primary and key pattern."""
 
 from __future__ import annotations
 

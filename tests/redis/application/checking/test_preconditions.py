@@ -1,4 +1,7 @@
-"""Tests that a command's precondition reads predict its reply exactly as executing it would."""
+"""Tests that a cheap read predicts a write's reply exactly as executing the write would.
+
+For example, LLEN predicts the reply to LPUSH.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Tests that the streaming check only makes checking cheaper, and never changes a verdict."""
+"""Tests that the streaming check only makes checking cheaper, and never changes a verdict.
+
+The streaming check verifies most keys of a large recording in one pass, without storing their
+operations.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ KEYS, CONNECTIONS = 4, (1, 2, 3)
 
 
 class MonitoredServer:
-    """Executes concurrent pipelines in a random order, and writes frames and MONITOR output."""
+    """Executes concurrent pipelines in random order, and records traffic and MONITOR output."""
 
     def __init__(self, path, rng):
         self.tape, self.rng, self.output = Tape(path), rng, io.BytesIO()
@@ -185,8 +189,10 @@ r.eval("redis.call('SET', 'at', redis.call('TIME')[2])", 0)
 @pytest.mark.real
 @pytest.mark.parametrize("target", ["redis", "memorydb"])
 def test_writes_to_a_real_server_are_verified_while_streaming(tmp_path, monkeypatch, target):
-    """The program ends with a script. Streaming can verify the writes only if the script is
-    traced."""
+    """The application ends with a Lua script, whose commands MONITOR must show.
+
+    Otherwise the one-pass (streaming) check cannot verify the writes.
+    """
     monkeypatch.setattr(traffic, "MIN_STREAMED_COMMANDS", 100)
     spec = Spec(
         target=target, nodes=1, nemesis="none",

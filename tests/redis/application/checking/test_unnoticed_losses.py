@@ -105,7 +105,7 @@ def eval_command(body):
     return "EVAL", code.replace("'k'", "KEYS[1]").replace("'j'", "KEYS[2]"), 2, "k", "j"
 
 
-# Each of these pairs is (setup commands, write at risk).
+# Each of these pairs is (setup commands, writes that the failover may lose).
 STRING_WRITES = [("SET", "k", 1)], [("INCR", "k")]
 LIST_WRITES = [("RPUSH", "k", "a")], [("RPUSH", "k", "b")]
 HASH_WRITES = [("HSET", "k", "f", 1, "g", 1)], [("HINCRBY", "k", "f", 1)]
@@ -196,7 +196,7 @@ MAKE_J_UNKNOWN = [("SADD", "j", 1, 2), ("EVAL", UNPREDICTABLE_SCRIPT, 1, "j")]
         ("return r[1]", (True, True)),
         ("return r[2]", (True, UNKNOWN)),
         ("return r[3]", (True, True)),
-        # With the loss, this sum equals the sum without the loss if `j` were absent.
+        # If `j` were absent, this sum would be the same with and without the lost write.
         ("return r[2] + r[3]", (UNKNOWN, UNKNOWN)),
     ],
 )

@@ -120,12 +120,12 @@ BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "DEL q", 1)], []),
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)], []),
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
-        # the key is known again, but not overwritten
+        # LLEN reveals the key's value, but does not overwrite it, so both writes stay unchecked
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "LLEN q", 0)], BOTH_UNCHECKED),
         (
             [PUSH, (9900, "M.TRIM q", ...)],
             BOTH_UNCHECKED[1:],
-        ),  # it gets no reply, but explains the loss
+        ),  # M.TRIM gets no reply, but could explain why the pushed element is missing
     ],
 )
 def test_a_later_unknown_command_hides_earlier_writes(

@@ -77,7 +77,10 @@ _VALUES_BY_ARGUMENT_NAME: Final[Mapping[str, Sequence[str]]] = {
 
 
 def key_name(kind: str, number: int) -> str:
-    """Return the name of a key. All keys share a hash slot, because the reference is a cluster."""
+    """Return the name of a key.
+
+    All keys share a hash slot, because the reference MemoryDB is a cluster.
+    """
     return f"{{p}}{kind}:{number}"
 
 

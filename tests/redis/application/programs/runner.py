@@ -36,8 +36,8 @@ def check_program(target: str, binary: str | None, seed: int, folder: Path) -> R
         time_limit_s=120,
         keep_values=True,
     )
-    # Both Redis' FAILOVER and the reference's planned failover wait for the replica to catch up, so
-    # no write is lost.
+    # Both Redis' FAILOVER and the reference MemoryDB's planned failover wait for the replica to
+    # catch up, so no write is lost.
     fault = "failover" if target == "memorydb" else "server-failover"
     planned = PlannedFault(at_s=FAILOVER_AT_S, fault=fault, until_s=FAILOVER_AT_S + 0.1)
     return pipeline.run(spec, Run(folder), plan=Plan(faults=(planned,)) if failover else None)

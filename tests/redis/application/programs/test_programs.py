@@ -57,7 +57,7 @@ def test_a_seed_determines_the_program(described) -> None:
         assert generate(docs, seed) != generate(docs, seed + 1)
 
 
-# Without a fault no write is at risk, so the verdict does not depend on the timing.
+# Without a fault no write can be lost, so the verdict does not depend on the timing.
 @pytest.mark.parametrize(("target", "seed"), [("redis", 8), ("memorydb", 16), soak("valkey", 19)])
 def test_a_program_on_a_correct_server_is_valid(target: str, seed: int, tmp_path: Path) -> None:
     results = check_program(target, None, seed, tmp_path / "run")

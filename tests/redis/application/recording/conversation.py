@@ -15,7 +15,7 @@ class Tape:
     """Writes a recording file, as the recorder would for an application and its servers.
 
     Attributes:
-        step: The interval between consecutive frames, in ns.
+        step: The interval between consecutive frames (records of the file), in ns.
         time: The time of the last frame, in ns. A test may set it to skip ahead.
     """
 
@@ -26,7 +26,7 @@ class Tape:
         self._reply_counts = {}
 
     def add(self, kind, connection, data=b""):
-        """Advance the time by one step and append a frame."""
+        """Advance the time by `step`, and append one record (frame) to the recording file."""
         self.time += self.step
         with self.path.open("ab") as file:
             frames.write(file, Frame(kind, connection, self.time, data))
@@ -65,7 +65,10 @@ class Tape:
         return operations(self.path, since=lambda time: time, ahead_ms=0, server=server, **options)
 
     def pairs(self):
-        """Return (type, f, key group, arguments, reply) per operation, in invocation order."""
+        """Return (type, f, key group, arguments, reply) per operation, in invocation order.
+
+        A key group identifies the keys that are checked together.
+        """
         from harness.history.operations import History
 
         ops = list(self.recording().operations)

@@ -1,4 +1,7 @@
-"""The final read fetches every written key, whatever its type, including deleted keys."""
+"""The harness's read at the end of a run fetches every written key, even deleted keys.
+
+It handles keys of every type.
+"""
 
 from __future__ import annotations
 
@@ -105,7 +108,10 @@ def test_each_key_is_read_with_the_command_for_its_type() -> None:
 def run_final_read(
     answer: Callable[[tuple[bytes, ...]], bytes], keys: list[bytes]
 ) -> tuple[list[str], dict[Any, str]]:
-    """Return the recorded commands of a final read after its SELECT, and the refused keys."""
+    """Read `keys` as the harness does at the end of a run, from a fake server.
+
+    Return the commands recorded after the initial SELECT, and the keys that the server refused.
+    """
     client_socket, server_socket = socket.socketpair()
     server = Thread(target=serve, args=(server_socket, answer))
     server.start()

@@ -48,7 +48,8 @@ def test_long_replies_that_are_equal_are_one_object(tape, tmp_path):
     values = ["0" * 90] * 10
     for number in (1, 1, 2, 1):
         tape.say("LRANGE a 0 -1", long_array_reply(number))
-    tape.say(["RPUSH", "b", *values], b":10\r\n")  # the arguments equal the reply below
+    # the pushed values equal the reply to the next LRANGE
+    tape.say(["RPUSH", "b", *values], b":10\r\n")
     tape.say("LRANGE b 0 -1", b"*10\r\n" + bulk(values[0].encode()) * 10)
     ops = list(tape.recording().operations)
     first, again, other, last, _, _ = (op.value[1][1] for op in ops if op.type == "ok")

@@ -1,4 +1,4 @@
-"""MONITOR output is matched to recorded commands, and an uncertain trace is never used."""
+"""MONITOR output is matched to recorded commands, and an uncertain match is never used."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def monitored_connection(*lines, port=b"7"):
 
 
 def traces_of_call(monitored, called_ms, returned_ms, reply=b":1\r\n"):
-    """Return the traces that MONITOR shows for the script call `CALL` in a time interval."""
+    """Return the commands that MONITOR shows the script `CALL` executing in a time interval."""
     exchange = Exchange(CALL[0], CALL, called_ms * MS, 0, returned_ms * MS, reply)
     monitored.executed_ns(exchange)
     return monitored.traces(exchange, [CALL])

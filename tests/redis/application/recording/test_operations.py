@@ -252,7 +252,7 @@ def test_script_source_is_resolved_from_anywhere_in_the_recording(tape):
     script = ("EVALSHA", sha, "1", "a")
     assert tape.pairs() == [
         ("ok", "script", "a", script, None),
-        # The unknown script appears twice: once as a database-wide operation.
+        # A script of unknown source is recorded twice: for its key, and for the whole database.
         *[("ok", "other", "a", ("EVALSHA", "f" * 40, "1", "a"), ("a",))] * 2,
         ("ok", "script", "a", script, None),
         ("ok", "exec", "a", ("EXEC", (), (("EVALSHA_RO", sha, "1", "a"),)), (None,)),

@@ -1,4 +1,4 @@
-"""From recorded frames to verdicts: pipelines that overlap with other connections."""
+"""From recorded traffic to verdicts: pipelines that overlap with other connections."""
 
 from __future__ import annotations
 

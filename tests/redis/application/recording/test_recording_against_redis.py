@@ -1,4 +1,4 @@
-"""The engine reproduces the replies in a recording of redis-py talking to a real Redis."""
+"""The Python command engine reproduces a real Redis' recorded replies to redis-py."""
 
 from __future__ import annotations
 

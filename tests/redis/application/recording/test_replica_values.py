@@ -14,7 +14,7 @@ def array(*values):
 
 
 def tape_with_replica_connection(path):
-    """Return a tape with connection 1 to n1, and READONLY connection 2 to n2."""
+    """Return a traffic recording with connection 1 to n1, and READONLY connection 2 to n2."""
     tape = Tape(path / "traffic.bin")
     tape.open()
     tape.open(2, "n2")

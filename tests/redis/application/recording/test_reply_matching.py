@@ -35,7 +35,7 @@ class Server:
         self.said.append((f"GET {text.decode()}", [] if quiet else [bulk(text)]))
 
     def say(self, step):
-        """Append the commands and replies of one of the `STEPS`."""
+        """Append the commands and replies of a named exchange, such as "skip" or "channels"."""
         match step:
             case "skip":
                 self.said.append(("CLIENT REPLY SKIP", []))

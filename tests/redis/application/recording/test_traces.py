@@ -1,4 +1,4 @@
-"""Scripts and functions, from recorded frames and MONITOR output to verdicts.
+"""Scripts and functions, from recorded traffic and MONITOR output to verdicts.
 
 A trace is the list of commands that a script executed, as MONITOR shows them.
 """
@@ -62,7 +62,7 @@ class TracingCall(Call):
 
 
 class Server:
-    """A correct server that records its commands on a `Tape` and as MONITOR output.
+    """A correct server that records its commands in a traffic file and as MONITOR output.
 
     Attributes:
         observed: Whether the MONITOR output is available to the checker.

@@ -65,7 +65,7 @@ def test_the_model_accepts_a_digest_in_place_of_the_value():
 
 
 def write_and_read_history(tape, path, **options):
-    """Write the tape's operations to a history file, and return the history read back."""
+    """Write the recorded operations to a history file, and return the history read back."""
     ops = list(tape.recording(**options).operations)
     with path.open("wb") as file:
         for index, op in enumerate(ops):

@@ -1,4 +1,4 @@
-"""From recorded frames to verdicts: a correct server causes no false positives."""
+"""From recorded traffic to verdicts: a correct server causes no false positives."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def check_recording(tape, *, empty=True, **recording_options):
 
 
 class Database:
-    """A minimal correct server (GET, SET, flushes) whose traffic is recorded on a `Tape`."""
+    """A minimal correct server (GET, SET, flushes) whose traffic is recorded in a file."""
 
     def __init__(self, tape):
         self.tape = tape
@@ -279,7 +279,7 @@ KEY_LISTINGS = [
 @pytest.mark.parametrize("listed", KEY_LISTINGS, ids=str)
 @pytest.mark.parametrize("how", ["answered", "under way", "unanswered"])
 def test_an_unmodeled_command_explains_unknown_keys_until_a_flush(tmp_path, odd, listed, how):
-    """Each listing shows a key that no recorded command has named."""
+    """The reply that lists the keys shows a key that no recorded command has named."""
     for number, flushed in enumerate((False, True)):
         tape = Tape(tmp_path / f"{number}.bin")
         tape.open()
