@@ -45,7 +45,8 @@ MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
 # divided by this.
 MIN_INTERVALS_PER_RUN = 40
 # Some faults only keep work in flight for longer (the trait `widens`). In a simulation with an
-# explicit --interval, the next fault follows such a fault after the interval divided by this.
+# explicit --interval and without `--nemesis all`, the next fault follows such a fault after the
+# interval divided by this.
 WIDENING_DIVISOR = 4
 STRENGTH_PERCENTS = (25, 50, 100, 200, 400)
 # Faults last this many times the primary's lease, so that another node has time to become the
