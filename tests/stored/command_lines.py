@@ -115,7 +115,8 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
 
     name = context.info_name
     module = importlib.import_module(context.command.callback.__module__)
-    # This module also runs on releases, in which these functions have other names.
+    # This module also runs against earlier releases, which name the function that starts a run
+    # differently.
     candidates = {
         "run": ("_execute_run", "_run_one", "run_one"),
         "hunt": ("_run_hunt", "_hunt"),

@@ -70,7 +70,8 @@ def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
         quiet = ("--target", "memorydb", "--workload", workload, "--time-limit", "2")
         faulty = ("--target", "redis-model", "--workload", workload, "--time-limit", "3",
                   "--nemesis", "partition,failover")  # fmt: skip
-        # The third release has the format of the second, which has fault-free samples already.
+        # Release c9740fa9 has the same file format as its predecessor, which has fault-free samples
+        # already.
         if commit != "c9740fa9" or workload in ("set", "messages", "dialogues"):
             runs.append((*quiet, "--env", "simulated"))
         if workload != "dialogues":  # redis-model lacks commands that `dialogues` needs

@@ -1,10 +1,10 @@
 """Data directories of the reference MemoryDB, as each release wrote them.
 
 An archive `reference-RELEASE.tar.xz` has two folders, `whole` (a complete log) and `trimmed` (a log
-whose beginning was dropped, and the snapshots that it needs). Each contains the folders of the AZs,
-`objects` with the snapshots, and `digests.json`, a digest of every key. From c9740fa9 on, a third
-folder, `functions`, is like `trimmed` but has a function library (snapshot format 3). To create an
-archive, pass a Python in which that release is installed:
+whose beginning was dropped, and the snapshots that it needs). Each contains the folders of the log
+replicas (AZs), `objects` with the snapshots, and `digests.json`, a digest of every key. From
+c9740fa9 on, a third folder, `functions`, is like `trimmed` but has a function library (snapshot
+format 3). To create an archive, pass a Python in which that release is installed:
 
     python -m tests.stored.reference_data .../bin/python tests/stored/reference-RELEASE.tar.xz
 """
@@ -77,7 +77,7 @@ def digests() -> Generator[tuple[Any, ...], Any, dict[str, str]]:
 
 
 class Cluster:
-    """Real processes of the reference database: three log replicas, a node and a snapshotter.
+    """Real processes of the reference MemoryDB: three log replicas, a node and a snapshotter.
 
     Their data is in the folders `az1` to `az3` and `objects`, and their output in `NAME.log`.
     """
@@ -198,7 +198,7 @@ def write_sample_keys(client: redis.Redis, seed: int) -> None:
 
 
 def is_trimmed(folder: Path) -> bool:
-    """Return whether every AZ has dropped the beginning of its log."""
+    """Return whether every log replica (AZ) has trimmed the beginning of its log."""
     return not list(folder.glob(f"az?/*segment-000000-{1:020}"))
 
 

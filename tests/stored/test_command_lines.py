@@ -18,14 +18,15 @@ SWARM = "run --target memorydb --env simulated --workload transactions --nemesis
 
 
 def with_known_changes(release: str, line: str, old: dict[str, Any]) -> dict[str, Any]:
-    """Return what a release resolved, with the deliberate changes since then."""
+    """Return a release's interpretation of a command line, updated for intended changes."""
     if release == "d120ed1" and "specs" in old:
         (spec,) = old["specs"]
         old["test-count"] = None  # one run, as before
         # Since 0.2, each client has a random timeout instead of one second.
         assert spec["timeout_s"] == 1.0
         spec["timeout_s"] = None
-        # Since 0.2, `world` replaces `swarm`, and a seed selects other random settings.
+        # Since 0.2, the field `world` (simulator settings) replaces `swarm`, and the same seed
+        # selects different random settings.
         if spec.pop("swarm"):
             assert line == SWARM
             del spec["nodes"], spec["interval_s"], spec["world"]

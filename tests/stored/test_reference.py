@@ -44,7 +44,7 @@ async def write_files_durably(disk: Any, files: Mapping[str, bytes]) -> None:
 
 
 class PreloadedShard(Shards):
-    """A simulated shard that starts from the AZ files and snapshots in a folder."""
+    """A simulated shard that starts from the log files and snapshots in a folder."""
 
     def __init__(self, seed: object, folder: Path, **shard_options: Any) -> None:
         self.store = MemoryStore()
@@ -56,7 +56,7 @@ class PreloadedShard(Shards):
             self.store.objects |= read_files(folder / "objects")
 
     async def load_az_disks(self) -> None:
-        """Copy the files of each AZ from the folder to the AZ's simulated disk."""
+        """Copy the files of each log replica (AZ) from the folder to its simulated disk."""
         for az in AZS:
             # Assign the AZ to its machine before it starts, so that other processes can find it.
             self.world.places[az] = self.world.machines[f"m{az[2:]}"]
@@ -181,7 +181,7 @@ class CrashingDisk:
 
 
 async def open_log_store(host: Any, disk: Any) -> tuple[Meta, list[Any]]:
-    """Open the data on a disk as an AZ does; return its metadata and records."""
+    """Open the log on a disk as a log replica does; return its metadata and records."""
     original_disk, host.disk = host.disk, disk
     try:
         await upgrade_data_directory(host, ["s1"], create=False)
@@ -193,7 +193,7 @@ async def open_log_store(host: Any, disk: Any) -> tuple[Meta, list[Any]]:
 
 
 async def open_and_crash(host: Any, after: int, *, power: bool) -> bool:
-    """Open the data and crash after `after` steps. Return whether the crash was reached."""
+    """Open the log and crash after `after` disk operations. Return whether it crashed."""
     try:
         await open_log_store(host, CrashingDisk(host.disk, after))
     except Crash:
@@ -257,7 +257,9 @@ def test_a_crash_after_any_step_of_opening_loses_nothing(
 
 @pytest.mark.parametrize("seed", seeds(2, 40))
 def test_machine_failures_during_a_format_upgrade_lose_no_data(seed: int, tmp_path: Path) -> None:
-    """AZs are killed or lose power at random times while they first open the old data.
+    """Log replicas (AZs) are killed or lose power while they first open the old data.
+
+    The failures come at random times.
 
     One AZ may therefore have files in the current format while another still has the old format.
     """
@@ -288,7 +290,7 @@ def test_machine_failures_during_a_format_upgrade_lose_no_data(seed: int, tmp_pa
 
 
 async def read_value(client: Redis, key: bytes, kind: str) -> Any:
-    """Return a key's value in the form used for the digests of the shared samples."""
+    """Return a key's value in the form from which the large archive's digests were computed."""
     match kind:
         case "string":
             return await client.get(key)

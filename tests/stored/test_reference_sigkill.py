@@ -1,4 +1,4 @@
-"""Tests that no data is lost if AZs get SIGKILL while they open data of the first release.
+"""Tests that SIGKILL loses no data while log replicas (AZs) open the first release's data.
 
 A client writes throughout. Both the original keys and the acknowledged writes must survive. Each
 round has five such kills. `test_reference.py` has the simulated counterparts.
@@ -52,7 +52,7 @@ def file_names(folder: Path) -> list[str]:
 
 
 def kill_az_during_startup(cluster: Cluster, az: str, rng: random.Random) -> str:
-    """Start an AZ, and kill it as soon as its file names change or it logs a line.
+    """Start a log replica (AZ), and kill it once its file names change or it logs a line.
 
     Return the format of the file names that the AZ leaves behind: `old`, `new` or `both`.
     """

@@ -70,7 +70,7 @@ def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def find_sample(samples: Path, prefix: str) -> Path:
-    """Return the path of the first sample whose name starts with `prefix`."""
+    """Return the path of the first stored sample run whose name starts with `prefix`."""
     return samples / next(name for name in SAMPLES if name.startswith(prefix))
 
 
@@ -107,7 +107,7 @@ def recheck_and_compare_verdicts(
 
 
 def is_nightly_only_sample(name: str) -> bool:
-    """Return whether a sample is a fault-free run whose workload also has a sample with faults."""
+    """Return whether a stored run is fault-free and its workload also has a run with faults."""
     release, test, _ = name.split("/")
     return release != "c9740fa9" and test.endswith("-none") and not re.search("commands|set", test)
 
@@ -225,7 +225,7 @@ def test_run_files_with_a_byte_order_mark_can_be_read(
 def test_a_plan_without_its_history_is_refused(
     samples: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The faults of this run are read from its history. Without it, no fault would be injected."""
+    """This old run's faults are stored only in its history, so test.json alone injects none."""
     shutil.copy(find_sample(samples, "d120ed1/redis-model") / "test.json", tmp_path)
     plan = str(tmp_path / "test.json")
     assert (

@@ -1,1 +1,1 @@
-"""Runs the test suites of other projects against the reference. The suites are not vendored."""
+"""Runs other projects' test suites against the reference MemoryDB. They are not vendored."""

@@ -1,4 +1,4 @@
-"""Runs the unmodified tests of redis-py against the reference and against Redis in cluster mode.
+"""Runs redis-py's unmodified tests on the reference MemoryDB and on Redis in cluster mode.
 
     python -m tests.suites.redis_py SOURCE OUT [--python PROGRAM] [--only tests/test_lock.py]
 
@@ -63,7 +63,7 @@ def run_test_file(args, file, server, name):
 
 
 def compare_with_redis(args, file):
-    """Return how many tests pass on Redis, and the errors of those that fail on the reference."""
+    """Return the number of passes on Redis, and the errors of those that fail on MemoryDB."""
     redis_errors = run_test_file(args, file, single_node_cluster(find_server("redis")), "redis")
     reference_errors = run_test_file(args, file, reference_server(), "reference")
     passing = [name for name, error in redis_errors.items() if not error]

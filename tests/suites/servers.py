@@ -16,7 +16,7 @@ RAM_DISK = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 @contextlib.contextmanager
 def reference_server(options=()):
-    """Run one node of the reference with its log, and yield the node's port."""
+    """Run one node of the reference MemoryDB with its transaction log; yield the node's port."""
     with (
         tempfile.TemporaryDirectory(dir=RAM_DISK) as folder,
         servers.running([servers.REFERENCE], Path(folder), options) as (server,),

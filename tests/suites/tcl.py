@@ -1,4 +1,4 @@
-"""Runs the unmodified TCL suite of Redis or Valkey against the reference.
+"""Runs the unmodified TCL suite of Redis or Valkey against the reference MemoryDB.
 
     python -m tests.suites.tcl SOURCE OUT [--option answers-as=valkey-8.0] [--only unit/type/set]
 
@@ -105,9 +105,10 @@ class RecordingProxy:
 
 
 def list_suite_tests(source, file, out):
-    """Run a file against the suite's own server, and return [name, reason] for each test.
+    """Run a file on the suite's own Redis or Valkey; return [name, reason] for each test.
 
-    The reason explains why the test does not apply to the reference. It is "" if the test applies.
+    The reason explains why the test does not apply to the reference MemoryDB. It is "" if the test
+    applies.
     """
 
     async def listen(port):
@@ -138,7 +139,10 @@ def is_valkey(source):
 
 
 def find_failed_tests(args, file, tests):
-    """Run a file against the reference. Return the applicable and the other failed tests."""
+    """Run a file against the reference MemoryDB, and return two lists of failed tests.
+
+    The first has the tests that apply to MemoryDB, and the second has the others.
+    """
     with reference_server(args.option) as port:
         log = args.out / f"{file.replace('/', '-')}.log"
         passed = run_suite_file(args.source, file, port, log, args.patience)

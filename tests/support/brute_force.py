@@ -13,7 +13,7 @@ from harness.models.base import INCONSISTENT, Model
 
 
 def is_linearizable_by_brute_force(entries: list[Entry], model: Model) -> bool:
-    """Try every order that respects real time; open operations may be left out."""
+    """Try every order that respects real time; indeterminate operations may be left out."""
     seen = set()
 
     def extend(done: frozenset[int], state: Any) -> bool:

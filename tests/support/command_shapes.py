@@ -1,4 +1,4 @@
-"""Generates random, mostly valid commands from argument templates for the engine's commands."""
+"""Generates random, mostly valid commands from argument templates of Redis commands."""
 
 from __future__ import annotations
 
@@ -175,11 +175,11 @@ class RandomCommands:
         return [self._rng.choice([k for keys in KEYS.values() for k in keys])]
 
     def _string1(self) -> list[str]:
-        """Return a string key. Unlike the shape `string`, this never picks a key of another
-        type."""
+        """Return a string key. Unlike the template word `string`, this never picks another type."""
         return [self._rng.choice(KEYS["string"])]
 
     def _lexset(self) -> list[str]:
+        """Return the key of the sorted set that is used for lexicographic ranges."""
         return ["x1"]  # lexicographic ranges are defined only if all scores are equal, as in x1
 
     def _zs(self) -> list[str]:
@@ -213,9 +213,11 @@ class RandomCommands:
         return [self._rng.choice(VALUES)]
 
     def _pair(self) -> list[str]:
+        """Return a key and a value for MSET."""
         return [self._random_key("string"), *self._value()]
 
     def _field(self) -> list[str]:
+        """Return a field and its value, for a hash or a stream entry."""
         return [*self._m(), *self._value()]
 
     def _scored(self) -> list[str]:
@@ -310,6 +312,7 @@ class RandomCommands:
         return ["BYBOX", *self._radius(), *self._radius(), *self._unit()]
 
     def _geoshow(self) -> list[str]:
+        """Return the WITH options of a geo search."""
         return self._choose_arguments(
             "WITHDIST", "WITHHASH", "WITHCOORD", "WITHCOORD WITHDIST WITHHASH"
         )
@@ -358,6 +361,7 @@ class RandomCommands:
         )
 
     def _xbound(self) -> list[str]:
+        """Return the MAXLEN or MINID clause that trims a stream."""
         return self._choose_arguments(
             "MAXLEN 3",
             "MAXLEN = 5",
@@ -425,6 +429,7 @@ class RandomCommands:
         return arguments + (self._consumer() if self._rng.random() < 0.4 else [])
 
     def _xcreate(self) -> list[str]:
+        """Return the last delivered ID for XGROUP CREATE or XGROUP SETID."""
         return self._choose_arguments("$", "0", "0-0", "3-1", "5", "x", "-")
 
     def _xgroupopt(self) -> list[str]:
@@ -432,6 +437,7 @@ class RandomCommands:
                             "ENTRIESREAD x", "ENTRIESREAD -2", "x")  # fmt: skip
 
     def _xgroupopt1(self) -> list[str]:
+        """Return an option for XGROUP SETID."""
         return self._choose_arguments("ENTRIESREAD 3", "ENTRIESREAD -1", "x", "MKSTREAM")
 
     def _NOACK1(self) -> list[str]:
@@ -455,6 +461,7 @@ class RandomCommands:
         return [*self._n(), *(self._n() if self._rng.random() < 0.95 else []), *unit]
 
     def _bitspan(self) -> list[str]:
+        """Return the range of BITPOS, which may have only a start."""
         return self._n() if self._rng.random() < 0.3 else self._bitrange()
 
     def _bitop(self) -> list[str]:
@@ -531,15 +538,18 @@ class RandomCommands:
         return self._choose_arguments("*", "s*", "?1", "[a-z]1", "[^s]*", "l[12]", "*1*", "x")
 
     def _where(self) -> list[str]:
+        """Return the position argument of LINSERT."""
         return self._choose_arguments("BEFORE", "AFTER", "x")
 
     def _side(self) -> list[str]:
         return self._choose_arguments("LEFT", "RIGHT")
 
     def _end(self) -> list[str]:
+        """Return the end of a sorted set from which ZMPOP pops."""
         return self._choose_arguments("MIN", "MAX")
 
     def _wait(self) -> list[str]:
+        """Return the timeout of a blocking command."""
         return self._choose_arguments("0.001", "0.002", "x", "-1")
 
     def _count(self) -> list[str]:
@@ -549,6 +559,7 @@ class RandomCommands:
         return self._choose_arguments("LIMIT 0 1", "LIMIT 1 2", "LIMIT 0 -1", "LIMIT -1 1")
 
     def _limit1(self) -> list[str]:
+        """Return the LIMIT option of SINTERCARD or ZINTERCARD."""
         return self._choose_arguments("LIMIT 1", "LIMIT 0", "LIMIT 5")
 
     def _lposopt(self) -> list[str]:
@@ -560,9 +571,11 @@ class RandomCommands:
         return self._choose_arguments("NX", "XX", "GT", "LT", "CH", "XX CH", "NX GT", "GT CH")
 
     def _bound(self) -> list[str]:
+        """Return one end of a score range."""
         return self._choose_arguments("-inf", "+inf", "0", "1", "(1", "2.5", "(3", "x", "(0.1")
 
     def _lex(self) -> list[str]:
+        """Return one end of a lexicographic range."""
         return self._choose_arguments("-", "+", "[a", "(a", "[c", "(b", "[aa", "x")
 
     def _weights(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Executes commands of the Python engine one by one, on a state that tests can inspect."""
+"""Executes Redis commands one by one in the Python engine, on data that tests can inspect."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ def execute(
     may_block: bool = False,
     mask: bool = True,
 ) -> Call:
-    """Execute a command and return its call; several effects are wrapped in MULTI and EXEC."""
+    """Execute a command, and return the `Call` with its reply and the writes to replicate.
+
+    Several such writes are wrapped in MULTI and EXEC.
+    """
     context = Context(time_ms, rng, deny, mask=mask, may_block=may_block)
     call = Call(state, COMMANDS, context)
     call.reply = call.run(command)

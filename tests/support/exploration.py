@@ -15,12 +15,12 @@ NIGHTLY_FACTOR = 5
 
 
 def amount(usual, nightly=None):
-    """Return how many rounds, operations or examples a test uses."""
+    """Return a test's number of rounds, operations or examples: `usual`, or more nightly."""
     return (nightly or NIGHTLY_FACTOR * usual) if EXPLORING else usual
 
 
 def seeds(count, nightly=None):
-    """Return the seeds of a property that must hold for every seed."""
+    """Return the seeds for a randomized test: `count` fixed seeds, or new seeds nightly."""
     first = SEED or 0
     return range(first, first + amount(count, nightly))
 

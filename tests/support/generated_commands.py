@@ -1,5 +1,7 @@
-"""Generates commands as the `commands` workload does, and compares the replies of a real server or
-an in-process engine with the model.
+"""Generates commands as the `commands` workload does, and checks their replies.
+
+The replies come from a real server or from the Python command engine in this process, and are
+compared with the checker's model of Redis.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ CommandRewrite = Callable[[Command], Command]
 
 
 class InProcessConnection:
-    """A connection to an engine in this process.
+    """A fake Redis connection that executes commands in this process, in the Python engine.
 
     Args:
         lie: Maps each command to the command that is really executed, to simulate a faulty server.
@@ -118,7 +120,7 @@ async def run_generated_operations(
 ) -> list[Op]:
     """Run `count` generated operations on one connection, and return their completions.
 
-    Operations on key groups that use hash field TTLs are omitted from the result.
+    Operations on a group of keys are omitted from the result if that group uses hash field TTLs.
     """
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server=version))
     await workload.prepare(connection)
@@ -154,7 +156,7 @@ def model_mismatches(ops: Sequence[Op], version: str) -> list[Any]:
 
 
 def _states_after_expiry(model: CommandModel, state: Any, seen: Any) -> Any:
-    """Return the possible states of a key group, given that keys may have expired.
+    """Return the possible states of a group of keys, given that keys may have expired.
 
     A key may have expired if its earliest expiry time had passed when the command returned.
     """

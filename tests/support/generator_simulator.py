@@ -36,8 +36,9 @@ def simulate(
     Args:
         nemesis: Run the generator on the nemesis, as its only worker.
         may_draw: Allow the generator to consume random numbers without returning an operation. A
-            `Mix` does so once per operation, when it chooses which of its generators to wait for.
-            Set this if the generator's repr does not show its `Mix`.
+            `Mix` (a random choice among generators) does so once per operation, when it chooses
+            which of its generators to wait for. Set this if the generator's repr does not show its
+            `Mix`.
     """
     count = 1 if nemesis else workers
     choice = stream(seed, "workers")

@@ -1,4 +1,4 @@
-"""Checks that the headline of a run is a short, complete sentence."""
+"""Checks that the one-line summary of a run is a short, complete sentence."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ REPEATED_WORD = re.compile(r"\b(\w+) \1\b")
 
 
 def headline_problems(headline: str) -> list[str]:
-    """Return the style problems of a violation's headline, or an empty list."""
+    """Return the style problems of a violation's one-line summary, or an empty list."""
     words = re.findall(r"\w+", headline)
     checks = {
         f"it has {len(headline)} characters": len(headline) >= MAX_HEADLINE_CHARS,

@@ -27,7 +27,8 @@ def snapshot(
     Args:
         namespaces: Network namespaces whose processes, rules and queues are also included.
         client: A Docker client whose containers and networks are included.
-        folders: Folders whose data files and cleanup journals are included.
+        folders: Folders whose data files and cleanup journals (lists of what a run must undo) are
+            included.
     """
     processes = _find_harness_processes(namespaces)
     state: dict[str, object] = {
@@ -84,7 +85,7 @@ def _read_journals() -> list[str]:
 
 
 def _find_harness_processes(namespaces: Sequence[str]) -> dict[str, str]:
-    """Return the command line of each server, proxy, guard and watchdog, by pid.
+    """Return the command line of each server, proxy and cleanup process, by pid.
 
     A process is included only if this test session started it or if it runs in one of `namespaces`.
     """
@@ -108,8 +109,11 @@ def _find_harness_processes(namespaces: Sequence[str]) -> dict[str, str]:
 
 
 def differences(before: dict[str, object], after: dict[str, object]) -> dict[str, object]:
-    """Return the parts of two snapshots that differ. The guard of an earlier run exits by itself
-    at any time, so only a new guard is a difference."""
+    """Return the differences between two snapshots of the machine's state.
+
+    A run's cleanup process (guard) exits by itself at any time, so only a new guard is a
+    difference.
+    """
     before = before | {"guards": before["guards"] & after["guards"]}
     return {
         name: (before.get(name), after.get(name))

@@ -59,6 +59,7 @@ def random_counter_op(rng: random.Random, i: int) -> tuple[str, Any]:
 
 
 def random_unit_counter_op(rng: random.Random, i: int) -> tuple[str, Any]:
+    """Return a counter read, or an add that always has the same amount."""
     return ("read", None) if rng.random() < 0.3 else ("add", -2)
 
 

@@ -38,8 +38,10 @@ def simulate(
     target: str = "memorydb",
     **options: Any,
 ) -> pipeline.CheckedRun:
-    """Run a plan in the simulator and check its history. Without `operations`, the workload
-    generates them. `options` are fields of `Spec`."""
+    """Run scripted faults and operations in the simulator, and check the history.
+
+    Without `operations`, the workload generates them. `options` are fields of `Spec`.
+    """
     spec = Spec(target=target, environment="simulated", **options)
     run = plan_run(folder, spec.directory_name)
     plan = Plan(faults=faults, operations=None if operations is None else tuple(operations))

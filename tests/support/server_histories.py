@@ -1,5 +1,6 @@
-"""Generates multi-client histories from an engine that executes random commands, and can lose
-acknowledged writes or reply incorrectly.
+"""Generates multi-client histories from a fake server that executes random commands.
+
+The server can lose acknowledged writes or reply incorrectly.
 """
 
 from __future__ import annotations
@@ -123,7 +124,7 @@ class ServerWithClients:
         self._next_send_ms = dict.fromkeys(self._next_send_ms, self.now_ms + 1)
 
     def saved(self) -> State:
-        """Return a copy of the state."""
+        """Return a copy of the server's data."""
         copy = State(sharded=True)
         for key, value in self.state.values.items():
             copy.put(key, copy_value(value))

@@ -88,7 +88,7 @@ class _AnyDefault:
 
 
 def imported_names(texts: Iterable[str]) -> list[str]:
-    """Return the names of the product that Python snippets import or access through modules."""
+    """Return the harness's names that Python snippets import or access through modules."""
     found: dict[str, None] = {}
     bound: dict[str, str] = {}
     for text in texts:
@@ -165,7 +165,10 @@ def resolve_dotted_name(name: str) -> Any:
 
 
 def surface_line(name: str) -> str:
-    """Return the listing line of a dotted Python name. Raises ImportError or AttributeError."""
+    """Return the API listing's line for a dotted Python name.
+
+    Raises ImportError or AttributeError.
+    """
     parent_name, _, last = name.rpartition(".")
     parent = resolve_dotted_name(parent_name) if parent_name else None
     if inspect.isclass(parent):
@@ -189,7 +192,7 @@ def surface_line(name: str) -> str:
 
 @functools.cache
 def _public_members(kind: type) -> list[str]:
-    """Return the public members and instance attributes that a class has from product classes."""
+    """Return the public members and attributes that a class gets from the harness's classes."""
     found: dict[str, None] = {}
     for each in kind.__mro__:
         if each.__module__.split(".")[0] in PRODUCT_PACKAGES:
@@ -214,7 +217,7 @@ def _class_definitions(module: str) -> dict[str, ast.ClassDef]:
 
 
 def fixture_types() -> list[str]:
-    """Return the product's classes that pytest fixtures return, which users use without import."""
+    """Return the harness's classes that pytest fixtures return, which users need not import."""
     source = inspect.getsource(resolve_dotted_name(PLUGIN))
     annotations = re.findall(r"^def harness_.*?-> (.*?):$", source, re.MULTILINE | re.DOTALL)
     returned = re.findall(r"\w+", " ".join(annotations))
@@ -409,7 +412,7 @@ def output_fields() -> Iterator[str]:
 
 
 def current_surface(root: Path = ROOT) -> Lines:
-    """Return the surface of the imported code by section. `root` is the checkout of that code."""
+    """Return the public API of the imported code by section. `root` is that code's checkout."""
     from harness import verdicts
     from harness.checkers import consistency, convergence
     from harness.checkers.isolation import LEVELS
@@ -463,7 +466,7 @@ def _sorted_unique(lines: Iterable[str]) -> list[str]:
 
 
 def parse_surface(text: str) -> Lines:
-    """Parse the text of a surface file into its lines, by section."""
+    """Parse the text of a public API listing into its lines, by section."""
     found: Lines = {}
     for line in text.splitlines():
         if line.startswith("["):
@@ -474,7 +477,7 @@ def parse_surface(text: str) -> Lines:
 
 
 def format_surface(lines: Lines, head: str) -> str:
-    """Return the text of a surface file that begins with `head`."""
+    """Return the text of a public API listing that begins with `head`."""
     return head + "".join(f"\n[{name}]\n" + "".join(f"{x}\n" for x in entries)
                           for name, entries in lines.items())  # fmt: skip
 
@@ -482,7 +485,9 @@ def format_surface(lines: Lines, head: str) -> str:
 def current_lines_by_name(
     section: str, listed: Iterable[str], now: Iterable[str]
 ) -> dict[str, str]:
-    """Return the current lines of a section by name, including unlisted items that still work.
+    """Return the current lines of one section of the API listing, by name.
+
+    Items that are no longer listed but still work are included.
 
     A previously listed item still works if it is a Python name that is no longer documented but can
     be imported, an entry point that has moved, or a value of an option that now accepts any value.
@@ -504,7 +509,10 @@ def current_lines_by_name(
 
 
 def updated_surface(listed: Lines, now: Lines) -> Lines:
-    """Return the listing with new items added. Broken items stay, so the test keeps failing."""
+    """Return the API listing with new items added.
+
+    Broken items stay, so the test keeps failing.
+    """
     updated: Lines = {}
     for section in {**now, **listed}:
         if section == REMOVALS_SECTION:
@@ -523,12 +531,12 @@ def updated_surface(listed: Lines, now: Lines) -> Lines:
 
 
 def releases() -> dict[str, Lines]:
-    """Return the surface of each release."""
+    """Return the public API listing of each release."""
     return {path.stem: parse_surface(path.read_text()) for path in sorted(RELEASED.glob("*.txt"))}
 
 
 def accumulated_surface() -> Lines:
-    """Return the surface of all releases together with what was added since."""
+    """Return the public API of all releases together with what was added since."""
     found: dict[str, dict[str, str]] = {}
     for lines in [*releases().values(), parse_surface(SURFACE_FILE.read_text())]:
         for section, entries in lines.items():
@@ -539,7 +547,7 @@ def accumulated_surface() -> Lines:
 
 
 def breaking_changes(listed: Lines, now: Lines) -> list[str]:
-    """Return the incompatible changes to the listed surface, except for accepted removals."""
+    """Return the incompatible changes to the listed API, except for accepted removals."""
     gone = {
         each.partition(": ")[0]
         for each in parse_surface(SURFACE_FILE.read_text())[REMOVALS_SECTION]
@@ -554,7 +562,7 @@ def breaking_changes(listed: Lines, now: Lines) -> list[str]:
 
 
 def write_release_surface(release: str, lines: Lines) -> None:
-    """Write the surface of a release. Raises FileExistsError rather than replace it."""
+    """Write the API listing of a release. Raises FileExistsError rather than replace it."""
     with (RELEASED / f"{release}.txt").open("x") as file:
         file.write(
             format_surface(lines, f"# The public surface of {release}. Never edit this file.\n")

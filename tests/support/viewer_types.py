@@ -1,4 +1,4 @@
-"""Generates TypeScript types for a report's data, against which the viewer is type-checked.
+"""Generates TypeScript types for a report's data, to type-check the report's JavaScript.
 
 python -m tests.support.viewer_types
 """
@@ -22,7 +22,7 @@ declare namespace data {"""
 
 
 def typescript_declarations() -> str:
-    """Return TypeScript declarations for `Document` and all structs nested in it."""
+    """Return TypeScript declarations for a report's data (`Document`) and its nested structs."""
     found: dict[str, str] = {}
     _typescript_type(types.type_info(Document), found)
     return "\n\n".join([HEAD, *found.values()]).replace("{\n\n", "{\n", 1) + "\n}\n"

@@ -1,4 +1,4 @@
-"""A Redis worker for tests that supply the commands of an operation themselves."""
+"""Builds the harness's Redis client for tests that choose an operation's commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests that deliberate bugs can be enabled, disabled and detected, and that hits are counted."""
+"""Tests that deliberate bugs can be enabled, disabled and detected.
+
+Also tests the count of how often a bug's faulty code takes effect ("hits").
+"""
 
 from __future__ import annotations
 
@@ -146,7 +149,10 @@ def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: s
 def scripted_hunt(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> BugSearch:
-    """A hunt for reads-not-held with one run, in which the primary is partitioned and killed."""
+    """A search for the deliberate bug `reads-not-held`, limited to one scripted run.
+
+    In that run, the primary is partitioned from the log and killed.
+    """
     plan = tmp_path / "plan.json"
     plan.write_bytes(msgspec.json.encode({"plan": [CRASH], "operations": UNCOMMITTED_WRITE}))
     spec = Spec(
@@ -191,7 +197,7 @@ def test_unrelated_violation_does_not_count_as_detecting_the_bug(
 def test_selftest_finds_bugs_and_can_be_resumed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
 ) -> None:
-    """The search is random, but a hunt begins with the cut-and-kill fault.
+    """The search is random, but its first run partitions and then kills the primary.
 
     That first run found the bug with 8 of 8 measured seeds, in at most 3.2 s of CPU time.
     """

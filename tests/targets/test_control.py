@@ -1,4 +1,4 @@
-"""Tests that the control path's errors explain why a node is not ready."""
+"""Tests that errors of the harness's admin connections explain why a node is not ready."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Runs the anomaly scenarios on real processes.
 
-The anomalies must occur on real servers and on the Redis model, but not on the MemoryDB reference.
+The anomalies must occur on real servers and on the Python model of Redis, but not on the reference
+MemoryDB.
 """
 
 from __future__ import annotations

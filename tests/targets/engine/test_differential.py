@@ -146,7 +146,8 @@ def compare_random_commands(
             continue  # otherwise the data set would stay small
         command = shapes.invalid_command(name) if use_invalid else shapes.valid_command(name)
         if "group" in SHAPES.get(name, "") and rng.random() < 0.5:
-            for key in [k for k in KEYS["stream"] if k in command]:  # otherwise groups are rare
+            # create a consumer group, because otherwise few commands would find one
+            for key in [k for k in KEYS["stream"] if k in command]:
                 comparison.step(["XGROUP", "CREATE", key, "g", "0", "MKSTREAM"])
         reply = compare_command(comparison, name, command)
         (errors if reply[:1] == b"-" else successes)[name] += 1

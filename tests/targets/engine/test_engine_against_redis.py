@@ -1,4 +1,7 @@
-"""Tests that the engine has the same replies, effects and command table as a live Redis 7.0."""
+"""Compares the Python command engine with a live Redis 7.0.
+
+Replies, replicated writes ("effects") and the command table must match.
+"""
 
 from __future__ import annotations
 
@@ -138,7 +141,7 @@ def same_effects(one: list[tuple[bytes, ...]], other: list[tuple[bytes, ...]]) -
 def normalize_engine_effects(
     command: list[str], effects: list[tuple[bytes, ...]]
 ) -> list[tuple[bytes, ...]]:
-    """Convert the engine's effects to the form that Redis propagates.
+    """Convert the writes that the engine replicates to the form that Redis propagates.
 
     After XREADGROUP, the engine also propagates XGROUP SETID to replicate the group's position,
     which Redis does not. For a geo search that stores its result, Redis propagates the command. The
@@ -184,7 +187,7 @@ CLEAR_ERRNO = ("ZADD", "absent key", "XX", "1.5", "member")
 class Comparison:
     """Executes the same commands on a live Redis and on the engine, and compares the results.
 
-    The engine's effects are also replayed into a separate state, as on a replica.
+    The writes that the engine replicates are also replayed into a separate state, as on a replica.
     """
 
     def __init__(self, port: int, seed: int) -> None:
@@ -199,14 +202,15 @@ class Comparison:
         return time.time_ns() // 1_000_000
 
     def run(self, command: Sequence[str | bytes]) -> tuple[bytes, bytes, list[Any], list[Any]]:
-        """Return (Redis' reply, the engine's reply, Redis' effects, the engine's effects)."""
+        """Return the replies of Redis and of the engine, then the writes that each replicates."""
         if command[0] in ("SORT", "SORT_RO"):
             self.redis.call(*CLEAR_ERRNO)
         expected = self.redis.call(*command)
         arguments = tuple(w if isinstance(w, bytes) else w.encode() for w in command)
         call = execute(self.state, arguments, self.now_ms(), self.rng)
         self._count += 1
-        # PUBLISH is replicated, so it marks the end of this command's effects in the stream.
+        # PUBLISH is replicated, so it marks the end of this command's writes in the replication
+        # stream.
         self.redis.call("PUBLISH", "m", str(self._count))
         effects = self._stream.read_until_marker(str(self._count).encode())
         for effect in call.effects:
@@ -216,7 +220,7 @@ class Comparison:
         return expected, encode(call.reply, self.protocol), effects, call.effects
 
     def step(self, command: Sequence[str | bytes]) -> bytes:
-        """Execute a command on both; replies and effects must match. Return Redis' reply."""
+        """Assert that Redis and the engine reply and replicate alike. Return Redis' reply."""
         expected, got, effects, engine_effects = self.run(command)
         arguments = [w.decode("latin-1") if isinstance(w, bytes) else w for w in command]
         name = arguments[0].upper()
@@ -256,7 +260,7 @@ class Comparison:
 @pytest.mark.real
 @pytest.mark.parametrize("seed", seeds(2))
 def test_replies_effects_and_state_match_redis(port: int, seed: int) -> None:
-    """The engine's effects must equal the commands on the replication stream of Redis."""
+    """The writes that the engine replicates must equal the replication stream of Redis."""
     comparison = Comparison(port, seed)
     shapes = RandomCommands(random.Random(f"{seed}/shapes"), comparison.now_ms)
     for _ in range(COMMANDS_PER_SEED):
@@ -321,7 +325,7 @@ def _docs_by_name(docs: Any) -> dict[str, Any]:
 
 
 def _normalize_argument_doc(argument: Any) -> dict[str, Any]:
-    """Return an argument's documentation without versions and without the names of groups."""
+    """Return an argument's COMMAND DOCS without versions, and with only value arguments named."""
     fields = argument if isinstance(argument, dict) else dict(
         zip(argument[::2], argument[1::2], strict=True)
     )  # fmt: skip

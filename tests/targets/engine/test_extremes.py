@@ -1,4 +1,4 @@
-"""Tests that extreme arguments still produce replayable effects and a state that can be saved."""
+"""Tests that after extreme arguments, writes can still be replicated and the data saved."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests commands generated from COMMAND DOCS, and the model that runs them on the engine."""
+"""Tests commands generated from COMMAND DOCS, and the checker's model of their replies.
+
+The model executes the commands in the Python engine.
+"""
 
 from __future__ import annotations
 
@@ -284,7 +287,7 @@ def test_stream_entries_are_a_possible_reply_to_xreadgroup() -> None:
 
 
 def test_group_state_that_a_restart_loses_is_not_compared() -> None:
-    """Only the entries that XREADGROUP delivers are logged, so other group state can be lost."""
+    """Only XREADGROUP's deliveries are logged, so other consumer group state can be lost."""
     arguments = ("XINFO", "GROUPS", "k")
 
     def reply(consumers: int, pending: int, last: str, read: int | None) -> Any:

@@ -199,7 +199,8 @@ def test_correct_replies_are_accepted(server, templates):
             assert accepted, "\n".join([f"seed {seed}", *session.log])
             if (
                 templates is STREAM_TEMPLATES
-            ):  # the search shares values between states during a read
+                # reads must not modify values, which the linearizability search shares between states
+            ):
                 assert before == {key: FrozenValue(value) for key, value in held.items()}, command
             for key in list(session.keyspace.unknown):
                 assert session.send(f"DEL {key.decode()}")

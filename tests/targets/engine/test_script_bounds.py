@@ -87,8 +87,8 @@ EXPENSIVE_SCRIPTS = {
     "byte": "return #{string.byte(string.rep('x', 1e8), 1, -1)}",
     "upper": "local s=string.rep('x',2^25) for i=1,1e6 do s:upper() end return 1",
 }
-# These scripts reach their expensive step immediately, so a tenth of the limits is an equally good
-# test. The nightly run uses the full limits.
+# These scripts reach their expensive step immediately, so a tenth of the work and time limits is an
+# equally good test. The nightly run uses the full limits.
 IMMEDIATELY_EXPENSIVE = {
     "find", "find, options", "match", "gmatch", "gsub", "gsub, replacement", "gfind", "pcall",
     "xpcall", "loadstring", "bit", "redis.call", "rep, nan", "map, shared", "foreach",
@@ -122,7 +122,8 @@ def test_a_script_stops_within_its_limits(
     reply = eval_script(engine, EXPENSIVE_SCRIPTS[name])
     assert isinstance(reply, Error), reply
     assert any(text in str(reply) for text in LIMIT_ERROR_MESSAGES), reply
-    # Some scripts stop at a size limit, which the divisor does not scale, so allow the full time.
+    # Some scripts stop at a size limit, which this test does not reduce, so allow the full time
+    # limit.
     assert time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
     # The failed script's garbage must not count against the next script's memory limit.

@@ -15,7 +15,7 @@ from targets.engine.version import REFERENCE
 
 
 class InterruptedCall(Call):
-    """A call that raises KeyboardInterrupt when a script executes a command."""
+    """A command execution that raises KeyboardInterrupt when its script calls a command."""
 
     def run(self, command: Any) -> Any:
         if self.in_script:

@@ -75,7 +75,7 @@ class ServerAndModel:
     def send_and_check(self, arguments, *, told=True):
         """Send a command and return its reply.
 
-        If `record` is true, the model must accept the reply.
+        If `told` is true, the model also executes the command, and must accept the reply.
         """
         reply = decode(self.redis.call(*arguments))
         if told:
@@ -90,7 +90,10 @@ class ServerAndModel:
 @pytest.mark.parametrize("first", ["known", "unknown", "read", "script"])
 @pytest.mark.parametrize("setup", CASES, ids=lambda setup: setup[0].split()[0])
 def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
-    """`first` selects how the model learns the keys' state, or runs the command in a script."""
+    """`first` selects whether the model knows the keys' values, or learns them by reads.
+
+    With "unknown" it does neither. With "script" it knows them, and the command runs in a script.
+    """
     for command in CASES[setup]:
         pair = ServerAndModel(port, [b"k", b"o", b"z"] if first in ("unknown", "read") else ())
         pair.redis.call("FLUSHDB")

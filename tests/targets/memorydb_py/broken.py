@@ -43,11 +43,13 @@ def read_sources() -> dict[Path, str]:
 def apply_mutant(mutant: Mutant) -> tuple[Path, ast.Module]:
     """Return the file that a mutant changes, and its mutated syntax tree.
 
-    Raises ValueError unless both the mutant's definition and its old code are found exactly once.
+    Raises ValueError unless the definition to change and the code to replace are each found exactly
+    once.
     """
     found = []
     for path, text in read_sources().items():
-        # Parsing every file would take longer than most of the tests that a mutant names.
+        # Skip files that cannot match. Parsing every file would take longer than most of the tests
+        # that detect a mutant.
         if all(part == path.stem or part in text for part in mutant.place.split(".")):
             tree = ast.parse(text)
             found += [

@@ -88,7 +88,7 @@ class Cluster(Shards):
     def start_node(self, name: str, **options: str) -> None:
         shard = self.shard_of(name)
         first, last = split_slots(len(self.names_of_logs))[self.names_of_logs.index(shard)]
-        # List the node's own AZ first.
+        # List the log replica in the node's own availability zone (AZ) first.
         azs_by_proximity = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:

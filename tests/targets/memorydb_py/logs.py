@@ -19,7 +19,7 @@ MS = 1_000_000
 
 
 class Logs:
-    """A simulated log with three AZs and some log clients.
+    """A simulated transaction log with three log replicas (AZs) and some log clients.
 
     The AZs run on the machines m1 to m3. The clients ("users") u1, u2, ... run on w1, w2, ....
     """
@@ -42,7 +42,8 @@ class Logs:
             self.world.add_machine(f"w{i + 1}")
 
     def run(self, scenario: Callable[[Logs], Awaitable[None]], *, begin: bool = True) -> None:
-        """Run a scenario in the simulator. With `begin`, first start the AZs and the clients."""
+        """Run a scenario in the simulator. With `begin`, first start the log replicas and
+        clients."""
 
         async def main() -> None:
             if begin:
@@ -74,7 +75,7 @@ class Logs:
         return self.clients[name]
 
     async def lose_azs(self, rng: random.Random, rounds: int, ways: Sequence[str]) -> None:
-        """Fail and restore one random AZ in each round.
+        """Fail and restore one random log replica (AZ) in each round.
 
         Args:
             ways: The failures to choose from: `kill`, `wipe` (kill and erase the disk), `power`
@@ -104,16 +105,16 @@ class Logs:
         return self.world.loop.now_ns / MS
 
     def leader(self) -> str:
-        """Return the AZ that most recently logged that it became the leader."""
+        """Return the log replica (AZ) that most recently logged that it became the Raft leader."""
         leaders = [line.split()[0] for line in self.lines if "leads the log" in line]
         return leaders[-1]
 
     def wipe(self, az: str) -> None:
-        """Empty the disk of an AZ, which must be dead."""
+        """Empty the disk of a log replica (AZ), which must be dead."""
         self.world.disk(az).wipe()
 
     def cut(self, *names: str) -> None:
-        """Isolate the named processes from all AZs and clients, and heal all other partitions."""
+        """Isolate the named processes from all log replicas and clients; heal other partitions."""
         processes = [*AZS, *self.clients]
         self.world.cut(
             pair
@@ -130,11 +131,15 @@ def fail_if_trimmed(n: int) -> None:
 
 
 def leadership_entry(after: Id, payload: bytes) -> Batch:
-    """Return a batch with the leadership entry that starts a new epoch after the ID `after`."""
+    """Return a batch whose one entry makes its sender the log's writer, in a new epoch.
+
+    The entry follows the entry with the ID `after`.
+    """
     return Batch(after.n + 1, after.n + 1, after.n + 1, payload)
 
 
 def entries(after: Id, count: int, payload: bytes = b"x") -> Batch:
+    """Return a batch of `count` entries that follow the ID `after`, in the same epoch."""
     return Batch(after.epoch, after.n + 1, after.n + count, payload)
 
 

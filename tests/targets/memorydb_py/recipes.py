@@ -1,7 +1,7 @@
-"""The anomaly scenarios of Redis (tests/support/anomaly_scenarios.py), adapted to the reference.
+"""Scenarios in which Redis shows anomalies, adapted to the reference MemoryDB.
 
-Each scenario ends with the same check: every acknowledged write is present, and no value that was
-read is lost.
+The originals are in tests/support/anomaly_scenarios.py. Each scenario ends with the same check:
+every acknowledged write is present, and no value that was read is lost.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CONNECTION_ERRORS = (rx.ConnectionError, OSError)
 
 
 class ScenarioDriver:
-    """A shard of the reference, and the actions that a scenario performs on it.
+    """A shard of the reference MemoryDB, and the actions that a scenario performs on it.
 
     Attributes:
         acknowledged: The largest number whose write to key A was acknowledged.
@@ -181,7 +181,7 @@ async def a_write_whose_acknowledgement_is_lost_is_not_answered(shard: ScenarioD
 
 
 async def a_paused_log_blocks_reads_and_writes(shard: ScenarioDriver) -> None:
-    """Two AZs are paused, not partitioned, so they may later append the data in their sockets."""
+    """Two log replicas are paused, not partitioned, so they may append buffered data later."""
     primary = await shard.primary()
     a, b = await shard.open(primary), await shard.open(primary, "c2")
     await shard.env.pause("az1")
@@ -217,9 +217,10 @@ async def a_lagging_replica_does_not_lead(shard: ScenarioDriver) -> None:
 
 
 async def a_partitioned_primary_stops_serving(shard: ScenarioDriver) -> None:
-    """The primary, its AZ and a client are partitioned while the others elect a new primary.
+    """The primary, its nearest log replica and a client are partitioned from the others.
 
-    The old primary must stop serving, so that there is no split brain.
+    The others elect a new primary. The old primary must stop serving, so that there is no split
+    brain.
     """
     primary = await shard.primary()
     az = f"az{primary[1:]}"

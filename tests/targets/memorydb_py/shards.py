@@ -98,7 +98,7 @@ class NodeConnection(asyncio.Protocol):
 class Shards(Logs):
     """A simulated shard: a log and the nodes n1, n2, ....
 
-    Node i shares the machine of AZ i, if that AZ exists.
+    Node i shares the machine of log replica (AZ) i, if there is one.
 
     Args:
         objects: The object store for snapshots.
@@ -133,7 +133,7 @@ class Shards(Logs):
 
     def start_node(self, name: str, **options: str) -> None:
         nodes = {n: (n, 6379) for n in self.names}
-        # List the node's own AZ first.
+        # List the log replica in the node's own availability zone (AZ) first.
         azs_by_proximity = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
@@ -223,7 +223,7 @@ class Shards(Logs):
     # --- the log
 
     def hold(self, *names: str) -> None:
-        """Hold back the messages from the AZs to these nodes, including acknowledgements."""
+        """Hold back the log's messages to these nodes, including acknowledgements."""
         self.world.cut([(az, name) for name in names for az in AZS])
 
     def cut_from_log(self, *names: str) -> None:
@@ -239,7 +239,7 @@ class Shards(Logs):
         self.world.cut(())
 
     async def log(self) -> list[Batch]:
-        """Return all committed batches."""
+        """Return all committed batches of log entries."""
         reader = await self.user("reader", "m1")
         tail = await reader.tail()
         batches: list[Batch] = []
@@ -251,7 +251,7 @@ class Shards(Logs):
         return batches
 
     async def effects(self) -> list[list[list[bytes]]]:
-        """Return the effects in the log, one list for each entry."""
+        """Return the write commands in the log, one list for each entry."""
         return [
             entry
             for batch in await self.log()
