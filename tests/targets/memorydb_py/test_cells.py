@@ -1,4 +1,4 @@
-"""Tests that the simulated reference keeps its guarantees for every workload and fault.
+"""Tests that the simulated reference MemoryDB is valid for every workload and fault.
 
 A "cell" is one combination of a workload and a nemesis. `test_scenarios` reproduces the failures
 that individual seeds have found.
@@ -50,7 +50,8 @@ def simulated_spec(workload: str, seed: int, **fields: Any) -> Spec:
 
 
 GRUDGE = {"primary": list(AZS)} | {az: ["primary"] for az in AZS}
-# Each fault replaces the primary, as it lasts longer than the backoff.
+# Each fault replaces the primary, because it lasts longer than replicas wait before an election
+# (the backoff).
 FAULTS = [
     ("kill", {"victim": "primary"}),
     ("pause", {"victim": "primary"}),

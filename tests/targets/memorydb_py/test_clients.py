@@ -1,4 +1,4 @@
-"""Tests third-party clients against real processes of the reference."""
+"""Tests third-party clients against real processes of the reference MemoryDB."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests the startup errors of manually started processes of the reference implementation."""
+"""Tests the startup errors of manually started processes of the reference MemoryDB."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.exploration import soak
 
 
 def run_process_to_exit(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
-    """Run a process of the reference that is expected to exit at once, and return its result."""
+    """Run a reference MemoryDB process that should exit at once, and return its result."""
     command = [sys.executable, "-m", "targets.memorydb_py", *argv]
     return subprocess.run(
         command, env=os.environ | env, capture_output=True, text=True, timeout=30, check=False
@@ -117,7 +117,7 @@ def azs() -> Iterator[list[str]]:
     ports.close()
 
 
-# The option that names the folder to which each role writes.
+# By type of process, the option that names the folder to which it writes.
 WRITABLE_FOLDER_OPTION = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"}
 
 

@@ -30,13 +30,13 @@ ENTRIES = 12
 
 
 def corrupt_a_store(seed: int, bits: int, positions: Sequence[int]) -> tuple[int, int]:
-    """Corrupt bytes of an AZ's store one at a time, and assert that the AZ recovers each time.
+    """Corrupt a log replica's files one byte at a time, and assert that it always recovers.
 
-    Return the size of the store and the number of corruptions.
+    Return the total size of the files and the number of corruptions.
 
     Args:
         bits: The mask of the bits to flip.
-        positions: Byte offsets into the concatenated files of the store.
+        positions: Byte offsets into the concatenated files.
     """
     size = corruptions = 0
 
@@ -47,7 +47,8 @@ def corrupt_a_store(seed: int, bits: int, positions: Sequence[int]) -> tuple[int
             last = await append_one_entry(logs, last, b"entry %d" % i)
         az = AZS[seed % 3]
         disk = logs.world.disk(az)
-        await asyncio.sleep(0.5)  # a quorum has synced the entries, but this AZ may lag behind
+        # a quorum has synced the entries, but this log replica may lag behind
+        await asyncio.sleep(0.5)
         assert disk.durable_sizes() == {name: disk.size(name) for name in disk.names()}
         size = sum(disk.durable_sizes().values())
         for position in positions:
@@ -63,7 +64,7 @@ def corrupt_a_store(seed: int, bits: int, positions: Sequence[int]) -> tuple[int
             assert any("damaged" in line or "the trailer" in line for line in reports), (
                 names[0], at, reports,
             )  # fmt: skip
-            # The AZ must be readmitted as a member and copy the log from the others.
+            # The log replica must rejoin the Raft group and copy the log from the others.
             async with asyncio.timeout(5):
                 while not await inspect.is_member(az, (f"{az}@operator", 6379)):
                     await asyncio.sleep(0.05)

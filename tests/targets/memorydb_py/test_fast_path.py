@@ -1,4 +1,4 @@
-"""Compares a real node's native fast path with a node that serves clients in pure Python."""
+"""Compares a real node that uses its C++ fast path with a node that uses only Python."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ def server(shared_node):
 
 @pytest.fixture
 def resting():
-    """Yield a function that opens idle connections, whose next requests use the fast path."""
+    """Yield a function that opens idle connections, whose next requests take the C++ fast path."""
     connections = []
 
     def connect(server, count):
@@ -149,7 +149,8 @@ def test_fast_path_hides_uncommitted_writes(resting, server):
     assert receives_nothing(writer)
     reader.send("GET", "a")
     assert receives_nothing(reader)
-    writer.send("GET", "b")  # this reply must queue behind the held reply to SET
+    # this reply must queue behind the reply to SET, which waits for its commit
+    writer.send("GET", "b")
     assert other.call("GET", "b") == b"$-1\r\n"
     assert receives_nothing(writer)
     for az in server.processes[:3]:
@@ -253,7 +254,7 @@ def test_slow_reader_gets_all_replies_and_blocks_no_other_client(resting, server
 
 
 def test_batched_sets_have_same_effects_as_individual_sets(resting, tmp_path):
-    """The fast path batches several SETs into one log entry.
+    """The C++ fast path batches several SETs into one log entry.
 
     WATCH, client-side cache invalidation, TTL removal and the order of two SETs to one key must all
     behave as they do without batching.

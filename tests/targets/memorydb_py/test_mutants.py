@@ -1,4 +1,4 @@
-"""Tests that each mutant of the reference is detected by the test that the mutant names.
+"""Tests that each mutant of the reference MemoryDB fails the test that should detect it.
 
 `python -m pytest -m soak tests/targets/memorydb_py/test_mutants.py` runs all mutants.
 """

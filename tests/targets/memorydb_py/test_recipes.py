@@ -1,4 +1,4 @@
-"""Runs the anomaly scenarios of Redis on the simulated reference."""
+"""Runs scenarios in which Redis shows anomalies on the simulated reference MemoryDB."""
 
 from __future__ import annotations
 

@@ -90,8 +90,8 @@ def test_planned_failover_takes_effect_while_a_node_is_paused(
 
     If no node can take over, the primary still stops serving.
 
-    Found in the cell `wait, all`, seed 2013 (two nodes): the failover had no effect. Fixed in
-    ed77409 and in fc7d266, which waits for a primary.
+    Found with workload `wait`, nemesis `all`, seed 2013 (two nodes): the failover had no effect.
+    Fixed in ed77409 and in fc7d266, which waits for a primary.
     """
     done = run_with_faults(
         tmp_path, nodes,
@@ -107,7 +107,7 @@ def test_planned_failover_takes_effect_while_a_node_is_paused(
 
 @pytest.mark.parametrize("seed", seeds(20))
 def test_no_other_fault_targets_primary_during_planned_failover(tmp_path: Path, seed: int) -> None:
-    """If a cycle contains a failover, its other faults never target the primary (ed77409)."""
+    """Faults that are injected together with a failover never target the primary (ed77409)."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     system = System(env, MemoryDB(env, TargetOptions()))
     together = [catalogue.fault(name) for name in ("kill", "failover")]
@@ -119,10 +119,11 @@ def test_no_other_fault_targets_primary_during_planned_failover(tmp_path: Path, 
 
 
 def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
-    """A shard counts as settled only when every AZ is a member, so that the audit can read each.
+    """A shard counts as recovered only when every log replica (AZ) is a Raft member.
 
-    Found in the cell `register, all`, seed 3038: az1 was running but not listening yet and refused
-    the audit's connection. Fixed in 49069d8.
+    The final audit of the log can then read each AZ. Found with workload `register`, nemesis `all`,
+    seed 3038: az1 was running but not listening yet and refused the audit's connection. Fixed in
+    49069d8.
     """
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     target = MemoryDB(env, TargetOptions(options=OPTIONS, timeout_s=5.0))
@@ -134,7 +135,7 @@ def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
         assert primary is not None
         await env.kill("az1")
         assert await target.control.ask(primary, "SET", "k", "v") == "OK"
-        env.world.disk("az1").fsync_ns = (500 * MS, 500 * MS)  # slow down opening the store
+        env.world.disk("az1").fsync_ns = (500 * MS, 500 * MS)  # slow down the log replica's startup
         await target.restart("az1")
         assert await env.state("az1") == "running"
         await target.settle(20)
@@ -152,10 +153,11 @@ def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
 
 
 def test_az_responds_while_installing_log_base() -> None:
-    """All entries up to the log's base are committed, even if the AZ's commit index is lower.
+    """All trimmed entries are committed, even if a log replica's commit index is lower.
 
-    Found in the cell `lock, all`, seed 60006: the AZ dropped the connection of a status request.
-    Fixed in 769c7dc (`Replica.commit`).
+    The log's base is the position up to which it was trimmed. Found with workload `lock`, nemesis
+    `all`, seed 60006: the log replica dropped the connection of a status request. Fixed in 769c7dc
+    (`Replica.commit`).
     """
 
     async def scenario(logs: Logs) -> None:
@@ -169,7 +171,8 @@ def test_az_responds_while_installing_log_base() -> None:
         logs.start(lagging_az)
         statuses: list[int] = []
         while not statuses:
-            with contextlib.suppress(ConnectionRefusedError):  # the AZ is still opening its store
+            # the log replica is still opening its files
+            with contextlib.suppress(ConnectionRefusedError):
                 statuses.append(await trim_point_of(lagging_az))
             await asyncio.sleep(0.005)
         while not any(f"{lagging_az} s1 log: begins after" in line for line in logs.lines):
@@ -189,11 +192,13 @@ def test_az_responds_while_installing_log_base() -> None:
 def test_overlapping_trims_each_log_their_own_position(
     monkeypatch: pytest.MonkeyPatch, other: str
 ) -> None:
-    """While a trim is being synced, another trim or a new base advances the log's start further.
+    """While a trim is being synced, the start of the log advances further.
 
-    Found in the cell `lock, all`, seed 60008: the first trim looked up an entry that had been
-    removed. Fixed in 769c7dc. Since f8831e3 the trims of an AZ are serialized, but a base can still
-    be installed during a trim.
+    The cause is another trim, or the installation of the leader's trim point (base).
+
+    Found with workload `lock`, nemesis `all`, seed 60008: the first trim looked up an entry that
+    had been removed. Fixed in 769c7dc. Since f8831e3 the trims of a log replica are serialized, but
+    a base can still be installed during a trim.
     """
 
     async def scenario(logs: Logs, store: Store) -> None:
@@ -227,10 +232,10 @@ def test_overlapping_trims_each_log_their_own_position(
 def test_emptied_last_segment_is_reused_and_can_be_trimmed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A trim closes the last segment, whose uncommitted records are then all truncated.
 
-    The store must reuse the empty segment, because the next segment would have the same name.
+    The log replica must reuse the empty segment, because the next segment would have the same name.
 
-    Found on the unmodified reference in `queue, split-and-kill`, seed 880: the store listed the
-    name twice, and the AZ crashed when a later trim removed the file twice.
+    Found without a deliberate bug, with workload `queue`, nemesis `split-and-kill`, seed 880: the
+    log replica listed the name twice, and crashed when a later trim removed the file twice.
     """
 
     async def scenario(logs: Logs, store: Store) -> None:
@@ -257,11 +262,13 @@ def test_emptied_last_segment_is_reused_and_can_be_trimmed(monkeypatch: pytest.M
 
 
 def test_slow_az_does_not_delay_the_audit_of_other_azs(tmp_path: Path) -> None:
-    """The log is trimmed several times a second. The audit reads each AZ independently, so every
-    entry is read before it is trimmed.
+    """The log is trimmed several times a second.
 
-    Found in the cell `queue, all`, seed 62064: entries were trimmed unread while the audit waited
-    for one AZ. Fixed in c34fe5b.
+    The harness's audit of the log reads each log replica (AZ) independently, so every entry is read
+    before it is trimmed.
+
+    Found with workload `queue`, nemesis `all`, seed 62064: entries were trimmed unread while the
+    audit waited for one AZ. Fixed in c34fe5b.
     """
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
     target = MemoryDB(env, TargetOptions(options={**OPTIONS, "snapshots": "20"}, timeout_s=5.0))
@@ -271,7 +278,8 @@ def test_slow_az_does_not_delay_the_audit_of_other_azs(tmp_path: Path) -> None:
         await target.start()
         primary = target.topology().shards[0].primary
         assert primary is not None
-        await env.network.shape("az1", OPERATOR, delay_s=2)  # delays only the replies to the audit
+        # delays only az1's replies to the harness, which reads the log to audit it
+        await env.network.shape("az1", OPERATOR, delay_s=2)
         for n in range(600):
             assert await target.control.ask(primary, "SET", "k", n) == "OK"
             await asyncio.sleep(0.01)
@@ -291,10 +299,11 @@ def test_slow_az_does_not_delay_the_audit_of_other_azs(tmp_path: Path) -> None:
 
 
 def test_an_az_is_readmitted_although_another_lacked_the_log_of_a_new_shard(tmp_path: Path) -> None:
-    """az3 is paused while a shard is created, so it misses the creation of that shard's log.
+    """The log replica az3 is paused, so it misses the creation of a new shard's log.
 
     The shard is removed again, and az1 loses its disk. In the bug that this test covers, which was
-    found by reading the code, no AZ readmitted az1, so the fault could not be healed.
+    found by reading the code, no log replica readmitted az1 to the Raft group, so the fault could
+    not be healed.
     """
     done = run_with_faults(
         tmp_path, 6,

@@ -1,4 +1,4 @@
-"""Tests that the source map in docs/memorydb.md matches the files on disk."""
+"""Tests that the list of source files in docs/memorydb.md matches the files on disk."""
 
 from __future__ import annotations
 
@@ -16,6 +16,6 @@ def test_source_map_lists_exactly_the_existing_files_and_folders() -> None:
     documented = {name.partition("/")[0] for name in named}
     on_disk = {path.name for path in SOURCE.iterdir() if path.name[:2] != "__"} | {"__main__.py"}
     assert documented == on_disk
-    for folder in ("audit", "snapshots"):  # the map lists each file of these folders
+    for folder in ("audit", "snapshots"):  # the document lists each file of these folders
         files = {f"{folder}/{path.name}" for path in (SOURCE / folder).glob("[a-z]*.py")}
         assert files <= named

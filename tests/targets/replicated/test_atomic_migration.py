@@ -15,7 +15,10 @@ TARGET_OPERATION, SOURCE_OPERATION = "import", "migrate"
 
 
 class Redis:
-    """A fake control path with the migration commands of Redis 8.4, per its docs and source."""
+    """Fake admin connections to nodes with the slot migration commands of Redis 8.4.
+
+    The replies follow the documentation and source of Redis.
+    """
 
     def __init__(self, state: str = "") -> None:
         self.told: list[tuple[Any, ...]] = []
@@ -33,7 +36,7 @@ class Redis:
 
 
 class Valkey(Redis):
-    """A fake control path with the migration commands of Valkey 9."""
+    """Fake admin connections to nodes with the slot migration commands of Valkey 9."""
 
     async def ask(self, node: str, *command: Any) -> Any:
         if command[0] == "INFO":

@@ -34,7 +34,10 @@ NODES = (
 
 @pytest.fixture
 def said(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    """Stub the seed server; tests fill the returned dict with its replies, keyed by command."""
+    """Stub the server that discovery starts from; tests put its replies in the returned dict.
+
+    The dict is keyed by command.
+    """
     replies: dict[str, Any] = {}
 
     def fake_seed(seeds: Any, credentials: Credentials) -> Any:
@@ -58,9 +61,9 @@ A, B = ("127.0.0.1", 7000), ("10.0.0.2", 7000)
 
 @pytest.fixture
 def at(monkeypatch: pytest.MonkeyPatch) -> dict[Address, Any]:
-    """Stub the other servers; tests fill the returned dict with one reply per address.
+    """Stub the servers that discovery finds; tests put their replies in the returned dict.
 
-    An address that is not in the dict is unreachable.
+    The dict has one reply per address. An address that is not in the dict is unreachable.
     """
     replies: dict[Address, Any] = {}
 

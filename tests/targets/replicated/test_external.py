@@ -1,4 +1,4 @@
-"""Tests how the target tracks the roles of external servers and waits for them to settle."""
+"""Tests how the harness tracks the roles of external servers and waits for them to converge."""
 
 from __future__ import annotations
 

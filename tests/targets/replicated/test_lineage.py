@@ -6,6 +6,7 @@ from targets.replicated.replication_state import PrimaryClaim, PrimaryLineage, l
 
 
 def claim(node: str, id: str, second_id: str = "0", offset: int = 100) -> PrimaryClaim:
+    """Return the replication IDs and offset of a node that reports being a primary."""
     return PrimaryClaim(node, id, second_id, offset)
 
 

@@ -1,4 +1,4 @@
-"""Compares the Redis model's replies with a real server, and runs the model as real processes."""
+"""Compares the Python model of Redis with a real server, and runs it as real processes."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ SCRIPTS = [
 UNORDERED_REPLY_COMMANDS = {"SMEMBERS"}
 # DBSIZE varies because a real server also removes expired keys in the background.
 NONDETERMINISTIC_COMMANDS = {"SPOP", "DBSIZE"}
-# The engine's own tests compare every command with a real server. This file needs only a few
-# commands, to compare what a node adds: sessions, transactions and scripts.
+# The tests of the command engine compare every command with a real server. This file needs only a
+# few commands, to compare what a server adds to the engine: sessions, transactions and scripts.
 DATA_COMMANDS = [
     "APPEND",
     "DBSIZE",

@@ -1,4 +1,4 @@
-"""Tests that an audit reports nodes and snapshots whose data differs from the log."""
+"""Tests that the final audit reports nodes and snapshots that differ from a log replay."""
 
 from __future__ import annotations
 

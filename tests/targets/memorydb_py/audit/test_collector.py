@@ -1,4 +1,4 @@
-"""Tests merging and comparing the AZs' copies of a log while the AZs trim them."""
+"""Tests merging and comparing the log replicas' copies of a log while they are trimmed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests finding and describing keys that differ between the log and a copy of the data."""
+"""Tests finding and describing keys that differ between a log replay and a node's data."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def engine_with(*commands: str | tuple[bytes, ...]) -> PythonEngine:
 
 
 def describe_differences(held: PythonEngine, logged: PythonEngine) -> list[tuple[str, str, str]]:
-    """Return (key, value in `held`, value in `logged`) for each key that differs."""
+    """Return (key, a node's value, the value after a log replay) for each key that differs."""
     differences, contents = KeyDiffer(logged, PythonEngine), engine_contents(held)
     found = [
         differences.describe_difference("n1", key, contents)

@@ -1,4 +1,4 @@
-"""Tests that connections to the log must authenticate with the shared secret."""
+"""Tests that connections to the transaction log must authenticate with the shared secret."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class RawLogConnection(asyncio.Protocol):
-    """A connection to an AZ that sends arbitrary messages without the normal handshake.
+    """A connection to a log replica that sends arbitrary messages without the handshake.
 
     Attributes:
         got: The messages received so far.
@@ -64,7 +64,7 @@ class RawLogConnection(asyncio.Protocol):
 
 
 class AuthenticatedLogs(Logs):
-    """A simulated log whose AZs require the shared secret."""
+    """A simulated log whose replicas (AZs) require the shared secret."""
 
     def start(self, az: str, *, create: bool = False) -> None:
         async def main(host: Any) -> None:
@@ -93,7 +93,7 @@ async def connect_raw(az: str) -> RawLogConnection:
 
 
 async def connect_with_proof(az: str, name: str) -> RawLogConnection:
-    """Connect to the AZ `az`, and answer its challenge with a proof meant for the AZ `name`."""
+    """Connect to the log replica `az`, and authenticate as if it were the replica `name`."""
     connection = await connect_raw(az)
     while not connection.got:
         await asyncio.sleep(0.001)
@@ -172,7 +172,10 @@ def test_silent_or_flooding_unauthenticated_peer_is_disconnected() -> None:
 
 
 def test_proof_for_one_az_is_rejected_by_another() -> None:
-    """An impostor at a dead AZ's address must not be able to relay another AZ's challenge."""
+    """An impostor at a dead log replica's address must not be able to relay a challenge.
+
+    The challenge would come from another log replica, for a client to answer.
+    """
 
     async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.start_client("member", SECRET)
@@ -188,7 +191,7 @@ def test_proof_for_one_az_is_rejected_by_another() -> None:
 
 
 class ImpostorAz(RawLogConnection):
-    """A fake AZ that accepts connections without knowing the secret.
+    """A fake log replica that accepts connections without knowing the secret.
 
     Attributes:
         all: Every connection accepted so far.
@@ -229,7 +232,7 @@ def test_impostor_az_receives_no_log_data() -> None:
 
 
 def test_az_cannot_impersonate_another_az() -> None:
-    """An AZ accepts peer messages only from a known AZ, and only in that AZ's own name."""
+    """A log replica accepts Raft messages only from a known peer, in that peer's own name."""
 
     async def scenario(logs: AuthenticatedLogs) -> None:
         await logs.start_client("member", SECRET)

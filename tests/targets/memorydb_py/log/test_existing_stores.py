@@ -21,7 +21,10 @@ FIRST_SEGMENT = f"segment-000000-{1:020}"
 
 
 def meta_file(*extra_fields: Any, incarnation: int = 0, term: int = 5) -> bytes:
-    """Return the contents of a `meta_file` file. `extra_fields` follow the fields of format 1."""
+    """Return the contents of a log replica's `meta` file.
+
+    `extra_fields` follow the fields of on-disk format 1.
+    """
     body = msgspec.msgpack.encode(
         [incarnation, term, None, int(not incarnation), LogBase(), *extra_fields]
     )
@@ -29,7 +32,7 @@ def meta_file(*extra_fields: Any, incarnation: int = 0, term: int = 5) -> bytes:
 
 
 def encode_format_2(r: Record) -> bytes:
-    """Encode a record as formats 1 and 2 do."""
+    """Encode a log record in the on-disk formats 1 and 2."""
     header = FORMAT_2_HEADER.pack(
         0, len(r.payload), r.index, r.term, r.kind, r.epoch, r.first, r.last
     )
@@ -46,8 +49,8 @@ def segment_file(count: int, encode: Callable[[Record], bytes] = encode_format_2
 
 FORMAT_1_FILES = {"meta": meta_file(), FIRST_SEGMENT: segment_file(7)}
 FORMAT_2_FILES = {f"s1-{name}": data for name, data in FORMAT_1_FILES.items()}
-# The metadata of a wiped AZ. The upgrade leaves it behind, because release d120ed1 erases all files
-# in a folder without `meta_file`.
+# The metadata of a log replica that has lost its disk. The upgrade leaves it behind, because
+# release d120ed1 erases all files in a folder without a `meta` file.
 _WIPED = msgspec.msgpack.encode((1, 0, None, 0))
 WIPED_META_FILE = zlib.crc32(_WIPED).to_bytes(4, "big") + _WIPED
 
@@ -55,7 +58,7 @@ WIPED_META_FILE = zlib.crc32(_WIPED).to_bytes(4, "big") + _WIPED
 def start_az_with_files(
     files: Mapping[str, bytes], *logs: str, create: bool = False
 ) -> tuple[list[str], dict[str, bytes], list[int]]:
-    """Start an AZ on a disk with `files`. Return its log lines, final files and exit codes."""
+    """Start a log replica on `files`. Return its output lines, final files and exit codes."""
     world = Logs(0)
     world.names_of_logs = logs or ("s1",)
     files_after = {}
@@ -129,7 +132,10 @@ def test_az_reports_that_its_folder_has_the_log_of_another_shard() -> None:
 
 
 def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
-    """Release 8f14c01 ignored format 1 files, and created an empty wiped store next to them."""
+    """Release 8f14c01 ignored format 1 files, and created an empty log next to them.
+
+    That log is marked as wiped, as after the loss of a disk.
+    """
     lines, files, exits = start_az_with_files(
         FORMAT_1_FILES | {"s1-meta": meta_file(incarnation=77, term=0)}
     )
@@ -151,7 +157,7 @@ def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
 def test_used_store_takes_precedence_over_format_1_files(
     beside: Mapping[str, bytes],
 ) -> None:
-    """The AZ keeps the store that it has been serving, and logs how to open the older log."""
+    """The log replica keeps the log that it has been serving, and logs how to open the old one."""
     lines, files, exits = start_az_with_files(FORMAT_1_FILES | beside)
     assert "to open the older log, move all s1-* files out" in lines[0]
     assert files.items() >= FORMAT_1_FILES.items()
@@ -172,8 +178,10 @@ def test_az_does_not_remove_files_of_other_logs() -> None:
 @pytest.mark.parametrize("create", [False, True])
 @pytest.mark.parametrize(("name", "missing"), [(FIRST_SEGMENT, "meta is"), ("meta", "records are")])
 def test_incomplete_store_is_set_aside(name: str, missing: str, create: bool) -> None:
-    """The remaining file shows that a log existed, so no new log is created and the AZ cannot
-    vote."""
+    """The remaining file shows that a log existed, so no new log is created.
+
+    The log replica cannot vote.
+    """
     lines, files, exits = start_az_with_files({f"s1-{name}": FORMAT_1_FILES[name]}, create=create)
     assert any(f"{missing} missing; the store is set aside" in line for line in lines)
     assert files[f"s1-damaged-{name}"] == FORMAT_1_FILES[name]
@@ -195,15 +203,15 @@ def test_a_store_whose_creation_was_interrupted_is_created(
 def test_format_number_keeps_its_position_in_the_metadata() -> None:
     """Every release must find the format number at the same position.
 
-    Release 8f14c01 ignores the format number. The leading nils keep it from truncating records that
-    it cannot decode.
+    Release 8f14c01 ignores the format number. Five nils at the start of the metadata keep that
+    release from truncating records that it cannot decode.
     """
     _, files, _ = start_az_with_files({}, create=True)
     assert msgspec.msgpack.decode(files["s1-meta"][4:])[:6] == [None] * 5 + [3]
 
 
 def test_empty_az_logs_once_that_it_waits_for_peers() -> None:
-    """All three AZs start without data and without `--create`."""
+    """All three log replicas start without data and without `--create`."""
     logs = Logs(0, users=1)
 
     async def scenario(_: Logs) -> None:

@@ -56,9 +56,9 @@ def test_system_exit_in_a_message_handler_exits_the_process(loop: str) -> None:
 def test_az_with_an_unwritable_folder_exits_with_one_line_error(
     create: list[str], tmp_path: Path
 ) -> None:
-    """A directory occupies the name of a file that the AZ writes, so even root gets an error."""
+    """A directory has the name of a file that the log replica writes, so even root fails."""
     (tmp_path / "s1-meta-new").mkdir()
-    address = "127.0.0.1:1"  # never bound: an AZ listens only once it has a log
+    address = "127.0.0.1:1"  # never bound: a log replica listens only once it has a log
     argv = ["az", "--name", "az1", "--listen", address, "--az", f"az1={address}", *create]
     done = subprocess.run(
         [sys.executable, "-m", "targets.memorydb_py", *argv, "--dir", str(tmp_path)],

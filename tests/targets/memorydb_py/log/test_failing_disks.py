@@ -1,7 +1,7 @@
 """Tests that a transient disk failure at any step loses no acknowledged record or vote.
 
 Only a failed fsync or an unreadable record makes the process exit, with a one-line error. After any
-other error the store continues.
+other error the log replica's storage continues to work.
 
 If the disk fails during startup, the process exits with code 1 and one line that names the error
 and the folder.
@@ -40,7 +40,7 @@ ALLOWED_EXIT_MESSAGES = ("a crash", "fsync of", "can't be read", "can't open")
 
 
 class DurableState:
-    """The state that a store has reported as durable, and that must survive any failure.
+    """The state that a log replica has reported as durable, which must survive any failure.
 
     Attributes:
         records: The term of each durable record, by index.
@@ -61,7 +61,7 @@ class DurableState:
 
 
 class StoreWorkload:
-    """Performs every kind of change to a store, and retries each change after a disk error."""
+    """Changes a log replica's storage in every way, and retries after each disk error."""
 
     def __init__(self, store: Store, durable_state: DurableState) -> None:
         self._store = store
@@ -148,9 +148,9 @@ async def run_az_process(logs: Logs, main: Any) -> None:
 def check_recovery_after_disk_failure(
     first: int, count: int, error: int, power: tuple[bool, bool]
 ) -> bool:
-    """Run the workload on a failing disk, then reopen and check the store twice.
+    """Change a log replica's storage on a failing disk, then reopen and check it twice.
 
-    Return whether the workload reached the failing call.
+    Return whether the changes reached the failing call.
 
     Args:
         power: For each of the two restarts, whether the machine loses power before it.
@@ -252,7 +252,7 @@ def test_a_partial_write_is_removed_before_the_next_segment_begins() -> None:
 def try_start_on_failing_disk(
     files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequence[str]
 ) -> bool:
-    """Start an AZ whose disk fails from call number `first` on. Return whether the AZ started."""
+    """Start a log replica whose disk fails from call `first` on. Return whether it started."""
     logs = Logs(first, users=0)
 
     async def scenario(_: Logs) -> None:
@@ -291,7 +291,7 @@ def test_disk_failure_at_startup_exits_with_one_line_error(
 
 
 class LogsWithFailingDisks(Logs):
-    """A simulated log in which each AZ's disk fails a few consecutive operations of `kinds`.
+    """A simulated log in which each replica's disk fails a few consecutive calls of `kinds`.
 
     The failures begin at a random call whose number is at most `most`.
     """
@@ -320,12 +320,15 @@ class LogsWithFailingDisks(Logs):
         (WRITE_OPERATIONS, 1500),
         (["truncate"], 1),
         (["rename"], 2),
-    ],  # the first rename creates the store
+    ],  # `most` is 2 because the first rename is part of creating the log's files
     ids=["changes", "truncate", "rename"],
 )
 @pytest.mark.parametrize("seed", seeds(1))
 def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: int) -> None:
-    """Only a failed fsync makes an AZ exit. No acknowledged entry is lost or duplicated."""
+    """Only a failed fsync makes a log replica exit.
+
+    No acknowledged entry is lost or duplicated.
+    """
     logs = LogsWithFailingDisks(seed, kinds, most)
 
     async def restart() -> None:
@@ -335,7 +338,7 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
                 logs.start(az)
 
     async def isolate_leaders() -> None:
-        """Repeatedly partition the leader from the other AZs, so that its records get replaced."""
+        """Repeatedly partition the Raft leader from its peers, so that its records get replaced."""
         for _ in range(6):
             await asyncio.sleep(0.3)
             leader = logs.leader()

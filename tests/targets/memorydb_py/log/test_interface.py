@@ -20,7 +20,10 @@ from tests.targets.memorydb_py.logs import (
 
 
 async def become_log_writer(log, payload: bytes = b"me") -> Id:
-    """Append a leadership entry, retrying until one is accepted; return its id."""
+    """Become the log's only writer by appending a leadership entry; return that entry's id.
+
+    Retries until the log accepts the entry.
+    """
     while True:
         tail = await log.tail()
         batch = leadership_entry(tail, payload)
@@ -57,7 +60,7 @@ def test_exactly_one_of_fifty_conditional_appends_succeeds() -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_exactly_one_of_fifty_leadership_entries_succeeds(seed: int) -> None:
-    """All entries have the same precondition. In one round, the log's leader is also killed."""
+    """All entries name the same predecessor. In one round, the Raft leader is also killed."""
 
     async def scenario(logs: Logs) -> None:
         users = list(logs.clients.values())
@@ -79,7 +82,7 @@ def test_exactly_one_of_fifty_leadership_entries_succeeds(seed: int) -> None:
 
 
 def test_entries_are_followed_in_order_without_gaps() -> None:
-    """A reader gets every entry, in order and once, while AZs are killed and restarted."""
+    """A reader gets every entry once and in order, while log replicas are killed and restarted."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
@@ -107,7 +110,7 @@ def test_entries_are_followed_in_order_without_gaps() -> None:
 
 
 def test_reader_catches_up_with_a_large_log_without_new_appends() -> None:
-    """The reader reads from a follower AZ, over a link so slow that the socket buffer fills up."""
+    """The reader reads from a Raft follower, over a link so slow that the socket buffer fills."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
@@ -155,8 +158,10 @@ def test_readers_do_not_receive_uncommitted_entries() -> None:
 
 
 def test_a_lost_acknowledgement_is_resolved_by_the_log() -> None:
-    """The connection breaks after the AZ received the append; the retry is acknowledged and the
-    entry is in the log once."""
+    """The connection breaks after the log received the append.
+
+    The retry is acknowledged and the entry is in the log once.
+    """
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()
@@ -181,7 +186,10 @@ def test_a_lost_acknowledgement_is_resolved_by_the_log() -> None:
 
 
 def test_append_of_a_superseded_writer_is_refused() -> None:
-    """An append with a superseded epoch is refused whichever entry it names as its predecessor."""
+    """Once a new writer has taken over, the old writer's appends are refused.
+
+    This holds whichever entry an append names as its predecessor.
+    """
 
     async def scenario(logs: Logs) -> None:
         old, new = logs.clients.values()
@@ -193,7 +201,7 @@ def test_append_of_a_superseded_writer_is_refused() -> None:
         assert refused.value.tail == second
         with pytest.raises(Refused):
             await old.append(first, Batch(first.epoch, first.n + 1, first.n + 1, b"stray"))
-        with pytest.raises(Refused):  # even if it names the new leader's entry
+        with pytest.raises(Refused):  # even if it names the new writer's entry as its predecessor
             await old.append(second, Batch(first.epoch, second.n + 1, second.n + 1, b"stray"))
 
     Logs(6).run(scenario)
@@ -223,7 +231,7 @@ def test_appends_are_pipelined() -> None:
 
 
 def test_the_tail_is_never_stale() -> None:
-    """A deposed leader that has not noticed its replacement must not report an old tail."""
+    """A deposed Raft leader that is unaware of its successor must not report an old last entry."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients.values()

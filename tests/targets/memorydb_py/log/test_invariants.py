@@ -158,7 +158,7 @@ def find_invariant_violations(
 
 
 async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
-    """Create the situation that each case needs, by deciding which AZs may campaign."""
+    """Provoke each invariant violation, by controlling which log replicas may start elections."""
     candidates: list[str] = []
     campaign = ElectionState.campaign_if_timed_out
     monkeypatch.setattr(

@@ -130,7 +130,7 @@ def test_large_record_on_slow_links_causes_no_election(size: int) -> None:
 
 
 def test_a_wiped_az_forms_no_quorum_with_a_lagging_az() -> None:
-    """A quorum of a wiped AZ and a lagging AZ would lose a committed entry.
+    """A quorum of a wiped and a lagging log replica (AZ) would lose a committed entry.
 
     Two AZs store the entry `e`. One is wiped and restarts empty, and the other is partitioned. The
     two AZs that can still communicate both lack `e`.
@@ -172,7 +172,8 @@ def test_a_wiped_az_is_readmitted_and_counts_towards_the_quorum(seed: int) -> No
             await asyncio.sleep(1)
             assert sum("is readmitted" in line for line in logs.lines) == round + 1
             other = AZS[(round + seed + 1) % 3]
-            logs.world.kill(logs.azs[other])  # so a quorum needs the readmitted AZ
+            # so a quorum needs the wiped log replica, which has rejoined
+            logs.world.kill(logs.azs[other])
             last = await append_one_entry(logs, last)
             logs.start(other)
             await asyncio.sleep(1)
@@ -182,7 +183,9 @@ def test_a_wiped_az_is_readmitted_and_counts_towards_the_quorum(seed: int) -> No
 
 @pytest.mark.parametrize("seed", seeds(10))
 def test_appends_block_while_one_az_is_wiped_and_another_is_down(seed: int) -> None:
-    """Readmitting the wiped AZ needs a membership record, which cannot commit without a quorum.
+    """A log replica (AZ) that lost its disk rejoins through a Raft membership change.
+
+    That change cannot commit without a quorum.
 
     Until the second AZ returns, the wiped AZ neither votes nor leads.
     """
@@ -236,7 +239,7 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
 def test_acknowledged_entries_survive_random_faults_of_one_az_at_a_time(
     seed: int, size: int
 ) -> None:
-    """Two writers contend while AZs are killed, partitioned, wiped or powered off.
+    """Two writers contend while log replicas are killed, partitioned, wiped or powered off.
 
     Every acknowledged entry must be in the log exactly once, and no refused entry may be in it.
     """
@@ -295,7 +298,7 @@ def test_acknowledged_entries_survive_random_faults_of_one_az_at_a_time(
 
 
 def test_leader_resends_the_damaged_last_record_of_a_follower() -> None:
-    """The follower has already acknowledged the record, so the leader must rewind for it."""
+    """The follower has already acknowledged the record, so the leader must go back to resend it."""
 
     async def scenario(logs: Logs) -> None:
         last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]))
@@ -316,7 +319,7 @@ def test_leader_resends_the_damaged_last_record_of_a_follower() -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
-    """A bit flip on an AZ's disk is detected and logged when the AZ starts; no entry is lost."""
+    """A bit flip on a log replica's disk is detected and logged at startup; no entry is lost."""
 
     async def scenario(logs: Logs) -> None:
         last = await become_log_writer(logs.clients["u1"])
@@ -378,7 +381,7 @@ def test_a_failed_fsync_terminates_the_process() -> None:
 
 
 def test_a_resumed_leader_reports_no_stale_tail() -> None:
-    """A leader confirms its leadership with a round of appends before it reports the tail."""
+    """A Raft leader confirms its leadership with a quorum before it reports the last entry."""
 
     async def scenario(logs: Logs) -> None:
         writer, reader = logs.clients["u1"], logs.clients["u2"]

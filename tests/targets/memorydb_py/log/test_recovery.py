@@ -66,7 +66,7 @@ def run_on_simulated_host(scenario: Callable[[Any], Awaitable[None]]) -> None:
 
 
 async def open_test_store(host: Any, files: Files | None = None) -> Store:
-    """Open a store, after replacing the contents of the disk if `files` are given."""
+    """Open a log replica's storage, after replacing the disk's contents if `files` are given."""
     if files is not None:
         host.disk.wipe()
         await write_files_durably(host.disk, files)
@@ -76,7 +76,7 @@ async def open_test_store(host: Any, files: Files | None = None) -> Store:
 
 
 async def seven_record_files_factory(host: Any) -> Callable[[bytes], Files]:
-    """Return a function that builds the files of a store: 7 records, then the given bytes."""
+    """Return a function that builds a log replica's files: 7 records, then the given bytes."""
     await open_test_store(host, {"meta": meta_file(), FIRST_SEGMENT: segment_file(7)})
     saved, records = host.disk.read("meta"), host.disk.read(FIRST_SEGMENT)
     return lambda more: {"meta": saved, FIRST_SEGMENT: records + more}
@@ -86,7 +86,7 @@ async def seven_record_files_factory(host: Any) -> Callable[[bytes], Files]:
 def test_any_flipped_bit_of_the_last_record_is_detected_as_damage(payload: bytes) -> None:
     """The damage must be detected even if a torn record follows.
 
-    Only a damaged trailer can be repaired without a copy from another AZ.
+    Only damage in the record's trailer can be repaired without a copy from another log replica.
     """
 
     async def scenario(host: Any) -> None:
@@ -246,7 +246,7 @@ def kill(logs: Logs, *azs: str) -> None:
 
 
 async def commit_without_az_and_power_off(logs: Logs, behind: str) -> Id:
-    """Commit the entry `paid` while the AZ `behind` is down, then power off all AZs."""
+    """Commit the entry `paid` while the log replica `behind` is down, then power off all three."""
     last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"before")
     await asyncio.sleep(0.1)
     kill(logs, behind)
@@ -273,9 +273,9 @@ async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
 def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
     monkeypatch: pytest.MonkeyPatch, damaged: str, intact: str, segment_bytes: int
 ) -> None:
-    """The damaged AZ and the lagging AZ form a majority, but must not elect a leader.
+    """The damaged and the lagging log replica form a majority, but must not elect a leader.
 
-    The same holds after the damaged AZ restarts a second time.
+    The same holds after the damaged replica restarts a second time.
     """
     monkeypatch.setattr(stores, "SEGMENT_BYTES", segment_bytes)
     (behind,) = (az for az in AZS if az not in (damaged, intact))
@@ -300,7 +300,7 @@ def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
 @pytest.mark.parametrize("intact", AZS)
 @pytest.mark.parametrize("where", ["last", "first"])
 def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None:
-    """The first record is a special case, because it lists the members of the log."""
+    """The first record is a special case, because it lists the members of the Raft group."""
 
     async def scenario(logs: Logs) -> None:
         last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"paid")
@@ -332,7 +332,7 @@ def test_the_log_waits_if_every_copy_of_a_record_is_damaged() -> None:
 
 
 async def add_unreplicated_record(logs: Logs, az: str, written_bytes: int | None = None) -> None:
-    """Append a record that no other AZ has to the segment file of a stopped AZ.
+    """Append a record to the segment file of one stopped log replica only.
 
     Args:
         written_bytes: If set, the write is torn: zeros replace the rest of the record.
@@ -348,7 +348,7 @@ async def add_unreplicated_record(logs: Logs, az: str, written_bytes: int | None
 
 @pytest.mark.parametrize("damaged", AZS)
 def test_a_damaged_record_that_both_others_lack_is_discarded(damaged: str) -> None:
-    """The damaged AZ has the only intact copy of the record before it, so it must lead."""
+    """The damaged log replica must lead, as it has the only intact copy of the previous record."""
     behind, other = (az for az in AZS if az != damaged)
 
     async def scenario(logs: Logs) -> None:

@@ -1,4 +1,4 @@
-"""Tests that an AZ's store keeps memory and disk consistent when its operations overlap."""
+"""Tests that overlapping operations keep a log replica's memory and disk consistent."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def record(index: int, term: int) -> Record:
 def run_with_store(
     seed: int, scenario: Callable[[Logs, Store], Awaitable[None]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Run a scenario in a process that has only a store, with many small segments."""
+    """Run a scenario on a log replica's storage alone, with many small segment files."""
     monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
 
     async def start_and_wait(logs: Logs) -> None:
@@ -60,7 +60,7 @@ async def append_up_to(store: Store, last: int, term: int = 1) -> None:
 
 
 async def check_stored_records(store: Store, terms: dict[int, int]) -> None:
-    """Check that the store has exactly the expected records: in memory, on disk and reopened.
+    """Check that exactly the expected records are stored: in memory, on disk and reopened.
 
     Args:
         terms: The expected term of each record, by index.

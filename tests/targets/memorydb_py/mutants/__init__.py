@@ -1,4 +1,4 @@
-"""Mutants of the reference: source changes that each add a defect for a named test to detect."""
+"""Mutants of the reference MemoryDB: deliberate defects that a named test must detect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutants of the reference's node: reply tracking, leases, elections, replicas and scripts."""
+"""Mutants of a MemoryDB node: delayed replies, leases, elections, replicas and scripts."""
 
 from __future__ import annotations
 

@@ -131,7 +131,7 @@ def observe_acl_load(port, path):
         for text in (*INVALID_ACL_FILES, f"{REDUCED_USERS}user default on nopass ~* +@all -get\n"):
             path.write_text(text)
             seen.append(reply_prefix(operator, "ACL", "LOAD"))
-            # Plain GETs and SETs take the reference's native fast path.
+            # Plain GETs and SETs take the reference MemoryDB's C++ fast path.
             for command in (("GET", "k"), ("SET", "k", "v"), ("GET", "k")):
                 seen.append({name: reply_prefix(user, *command) for name, user in users.items()})
         return [*seen, operator.call("ACL", "USERS")]

@@ -1,8 +1,8 @@
-"""Tests a node with an asynchronous engine: no write is lost, duplicated or partly applied.
+"""Tests a node whose command engine is asynchronous.
 
-The engine is the Python engine wrapped in awaitables. The tests depend on two rules: the node and
-its shard make one engine call at a time, and they check after each call that the node's role has
-not changed.
+No write may be lost, duplicated or partly applied. The engine is the Python engine wrapped in
+awaitables. The tests depend on two rules: the node and its `Shard` object make one engine call at a
+time, and they check after each call that the node's role has not changed.
 """
 
 from __future__ import annotations
@@ -67,6 +67,7 @@ class DelayedEngine:
 
 @pytest.fixture(autouse=True)
 def later(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give every node a `DelayedEngine`, whose calls complete asynchronously."""
     monkeypatch.setattr(Parts, "engine", lambda self, host: DelayedEngine())
 
 

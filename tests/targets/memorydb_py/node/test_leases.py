@@ -192,7 +192,10 @@ def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
 
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_failover_without_a_replica_is_refused_and_the_primary_keeps_its_lease(nodes: int) -> None:
-    """Regression test: FAILOVER replied OK and left the shard without a primary for a backoff."""
+    """Regression test: FAILOVER replied OK and left the shard without a primary.
+
+    The outage lasted for the backoff, the time that a node waits before an election.
+    """
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -216,7 +219,8 @@ def test_a_command_waits_for_a_late_lease_renewal(renewed: bool) -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         client = await shards.connect(primary)
-        shards.hold(primary)  # the primary can send renewals, but receives no acknowledgements
+        # the primary can send lease renewals, but receives no acknowledgements
+        shards.hold(primary)
         await asyncio.sleep(0.31)
         client.send("SET a 1", "WAIT 0 100")
         assert await client.reply(0.03) is TIMED_OUT
@@ -335,9 +339,10 @@ def test_backoff_must_exceed_the_lease_under_maximum_clock_drift() -> None:
 
 @pytest.mark.parametrize("fresh", [False, True])
 def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
-    """The backoff counts from the last renewal that the replica observed, or from its own start.
+    """The wait before an election (backoff) counts from the last observed lease renewal.
 
-    The clocks drift by nearly the maximum allowed, in opposite directions.
+    For a replica that has observed none, it counts from the replica's start. The clocks drift by
+    nearly the maximum allowed, in opposite directions.
     """
 
     async def scenario(shards: Shards) -> None:
@@ -366,13 +371,13 @@ def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
             await shards.settled()
         assert not watchdog.done()
 
-    # The backoff is long enough for a drift of 20 %.
+    # Replicas wait long enough before an election to tolerate a clock drift of 20 %.
     Shards(28, options=SHORT | {"backoff-ms": "520"}).run(scenario)
 
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
-    """While the log is empty, no node can hold a lease, so the nodes campaign without a backoff.
+    """While the log is empty, no node can hold a lease, so the nodes campaign at once.
 
     Exactly one of the concurrent candidates must win.
     """
@@ -460,7 +465,8 @@ def test_exactly_one_of_five_concurrent_candidates_becomes_primary(
             while shards.serving() == [primary]:
                 await asyncio.sleep(0.001)
             for shard in (node.shard for node in shards.nodes.values()):
-                shard.election._observed = 0  # ends the backoff of every node at the same time
+                # makes all nodes stop waiting for the lease and campaign at the same time
+                shard.election._observed = 0
             await shards.primary()
         assert not watchdog.done()
         leaders = [
@@ -521,7 +527,7 @@ def test_one_fresh_node_recovers_all_data_from_the_log(nodes: int) -> None:
 def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
     """The old primary stops serving before it appends the entry that releases its lease.
 
-    The named successor can therefore campaign without a backoff.
+    The named successor can therefore campaign without waiting for the lease to expire.
     """
 
     async def scenario(shards: Shards) -> None:
@@ -598,7 +604,10 @@ def test_shutdown_waits_a_bounded_time_for_the_log() -> None:
 
 
 def test_candidate_that_missed_a_renewal_is_refused() -> None:
-    """Renewals are log entries, so a campaign that is conditional on an older tail is refused."""
+    """Lease renewals are log entries, so a candidate that missed one appends at a stale position.
+
+    The log refuses that conditional append.
+    """
 
     async def scenario(shards: Shards) -> None:
         for round in range(ROUNDS):
@@ -647,8 +656,10 @@ def test_shard_recovers_without_loss_after_log_outage() -> None:
 
 @pytest.mark.parametrize("how", ["kill", "cut", "pause", "power"])
 def test_writes_resume_within_backoff_and_election(how: str) -> None:
-    """After the loss of the primary, alone or with its AZ of the log, writes resume within the
-    backoff plus an election."""
+    """Writes resume soon after the loss of the primary, alone or with its nearest log replica.
+
+    The bound is the replicas' wait before an election (backoff), plus the election.
+    """
 
     async def scenario(shards: Shards) -> None:
         for _ in range(ROUNDS):
@@ -683,7 +694,7 @@ def test_writes_resume_within_backoff_and_election(how: str) -> None:
 
 
 def test_corrupted_log_entry_is_detected_by_the_next_checksum() -> None:
-    """The test changes a byte of a record in every AZ and recomputes the record's CRC.
+    """The test changes a byte of a record in every log replica, and recomputes its CRC.
 
     A restarted replica then computes a running checksum that differs from the primary's next
     checksum entry, and must exit.

@@ -25,7 +25,7 @@ from tests.targets.memorydb_py.node.test_leases import assert_single_primary_for
 from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shards
 
 CONSTANT_DELAYS = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
-# The loop makes this script potentially long-running, so the primary first requests a long lease.
+# The loop makes this script potentially long-running, so the primary first extends its lease.
 LONG_LEASE_SCRIPT = ("EVAL", "for i = 1, 10 do end return 1", 0)
 
 
@@ -61,7 +61,7 @@ def test_a_long_pipeline_does_not_starve_other_clients(command: str) -> None:
 
 
 def test_pipeline_log_backlog_is_bounded() -> None:
-    """A lease renewal queues behind the backlog and must commit before the lease expires."""
+    """A lease renewal queues behind pending writes, and must commit before the lease ends."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -105,7 +105,8 @@ def test_a_very_long_command_lengthens_only_its_own_lease() -> None:
         lease = shards.nodes[await shards.primary()].shard.lease
         while not lease.covers_work_or_extend(5_000_000, lambda: None):
             await asyncio.sleep(0.01)
-        for _ in range(20):  # keep requesting long leases of the ordinary length
+        # keep requesting extended leases, but only of the minimum extended length
+        for _ in range(20):
             lease.covers_work_or_extend(LONG_WORK_ELEMENTS, lambda: None)
             await asyncio.sleep(0.2)
         found = [e for b in await shards.log() for e in entries.decode(b.payload)]
@@ -117,7 +118,7 @@ def test_a_very_long_command_lengthens_only_its_own_lease() -> None:
 
 
 def test_many_pipelining_clients_share_a_time_slice() -> None:
-    """With 100 long pipelines, no single client may use a whole time slice."""
+    """With 100 long pipelines, no one client may use all the time of an event loop iteration."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -145,7 +146,10 @@ def test_keys_that_expire_together_are_deleted_in_few_log_entries() -> None:
 
 
 def test_an_entry_of_expired_keys_is_bounded() -> None:
-    """Bytes are limited because an entry cannot be split, elements because freeing them is slow."""
+    """A log entry that deletes expired keys is limited in bytes and in collection elements.
+
+    Bytes are limited because an entry cannot be split, elements because freeing them is slow.
+    """
 
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -215,7 +219,7 @@ def test_the_lease_outlasts_an_atomic_command(work_ms: int) -> None:
 
 @pytest.mark.parametrize("one_way_ms", [20, 170, 210])
 def test_slow_log_delays_an_atomic_command_by_only_one_round_trip(one_way_ms: int) -> None:
-    """The long lease that the command waits for is not shortened before it is acknowledged."""
+    """The command waits for a lease extension, which is not shortened before it commits."""
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -286,7 +290,7 @@ def test_short_scripts_and_commands_request_no_long_lease() -> None:
 
 
 def test_version_1_nodes_request_no_long_leases() -> None:
-    """Replicas of engine version 1 ignore the lease duration in a renewal entry."""
+    """Replicas that run version 1 of the command engine ignore a lease renewal's duration."""
 
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -325,7 +329,7 @@ def test_replicas_respect_the_first_lease_duration_announced_by_the_primary() ->
 
 @pytest.mark.parametrize("ppm", [soak(0), 190_000])
 def test_shorter_lease_applies_before_renewal_is_sent(ppm: int) -> None:
-    """A replica that observes a short renewal bases its backoff on that short lease.
+    """A replica that observes a short lease renewal waits only for that lease to expire.
 
     The primary must therefore shorten its lease even if it never learns that the renewal committed.
     """
@@ -340,7 +344,8 @@ def test_shorter_lease_applies_before_renewal_is_sent(ppm: int) -> None:
             client = await shards.connect(primary)
             assert await client.ask(LONG_LEASE_SCRIPT) == 1
             await asyncio.sleep(0.1)
-            shards.hold(primary)  # the primary can send renewals, but receives no acknowledgements
+            # the primary can send lease renewals, but receives no acknowledgements
+            shards.hold(primary)
             await asyncio.sleep((0.1, 0.3, 0.6)[i % 3])
             shards.cut_from_log(primary)
             async with asyncio.timeout(12):

@@ -60,9 +60,9 @@ def test_write_reply_waits_for_the_log_acknowledgement() -> None:
 
 
 def test_log_contains_the_effects_that_redis_would_replicate() -> None:
-    """The log contains the engine's effects unchanged, and all nodes end with the same data.
+    """The log contains the engine's replicated writes unchanged, and all nodes converge.
 
-    The engine's own tests compare these effects with the replication stream of Redis.
+    The engine's own tests compare these writes with the replication stream of Redis.
     """
 
     async def scenario(shards: Shards) -> None:
@@ -439,8 +439,10 @@ def test_scripts_wait_for_the_keys_that_they_accessed() -> None:
 
 
 def test_unblocked_client_waits_for_push_and_pop_to_commit() -> None:
-    """A blocked client's reply waits for the write that woke it and for its own effect, in this
-    order in the log."""
+    """A blocked client's reply waits for the push that woke it and for its own pop to commit.
+
+    The push precedes the pop in the log.
+    """
 
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -479,7 +481,7 @@ def test_reads_of_committed_keys_are_not_delayed_by_pending_writes() -> None:
 
 
 def test_writes_beyond_max_waiting_get_tryagain() -> None:
-    """Beyond `max-waiting` a write gets TRYAGAIN and is not executed."""
+    """Once `max-waiting` replies await a commit, a write gets TRYAGAIN and is not executed."""
 
     async def scenario(shards: Shards) -> None:
         writer, reader = await connect_with_acks_withheld(shards)

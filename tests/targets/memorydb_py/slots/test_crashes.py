@@ -45,7 +45,10 @@ async def wait_for_migration_step(cluster: Cluster, step: Step) -> None:
 
 
 async def inject_and_heal_fault(cluster: Cluster, fault: str, victim: str) -> None:
-    """Apply a fault to a node or to its nearest AZ for longer than the backoff, then heal it."""
+    """Inject a fault into a node or its nearest log replica, long enough for an election.
+
+    Then heal the fault.
+    """
     world, process = cluster.world, cluster.processes[victim]
     near = AZS[(int(victim[1:]) - 1) % 3]
     if fault == "kill":

@@ -63,9 +63,10 @@ def test_slots_move_to_one_shard_only() -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_target_completes_a_migration_only_once(seed: int) -> None:
-    """Bug: the target restarted the import while its `Own` entry was unacknowledged.
+    """Bug: the target restarted the import while its takeover of the slots was uncommitted.
 
-    It then restored old values. To reproduce this, the source's primary loses contact with the log
+    It then restored old values. The source logs `Commit` to give up the slots, and the target logs
+    `Own` to take them over. To reproduce this, the source's primary loses contact with the log
     after sending `Commit`, and the log's replies to the target are delayed for 40 ms.
     """
 
@@ -133,10 +134,10 @@ def test_stale_announcement_starts_no_migration() -> None:
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_new_primary_finds_migration_commit(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    """Bug: the target's new primary resumed the import after `Commit`, and waited forever.
+    """Bug: the target's new primary resumed an import that had ended, and waited forever.
 
-    The old primary is killed after it has recorded the batch that ends with `Commit`, but before it
-    appends `Own`.
+    The old primary is killed after it has recorded the source's last batch, which ends with the
+    migration's `Commit` entry, but before it appends the `Own` entry that takes over the slots.
     """
     original_receive = Imports._receive
     seen: list[int] = []
@@ -211,7 +212,7 @@ def test_keys_that_have_moved_are_not_seen_at_the_source() -> None:
 
 
 def test_uncommitted_report_from_primary_is_eventually_discarded() -> None:
-    """Bug: other shards ignored the reports of a new primary.
+    """Bug: other shards ignored the topology updates of a new primary.
 
     The old primary had reported an uncommitted log position that was ahead of its successor's
     position.
@@ -241,7 +242,10 @@ def test_uncommitted_report_from_primary_is_eventually_discarded() -> None:
 def test_primary_that_releases_its_lease_rejects_writes_waiting_for_a_migration(
     command: str,
 ) -> None:
-    """Bug: a write that waited for the migration was acknowledged after `Commit`, and lost."""
+    """Bug: a write that waited for a migration was acknowledged after the slots had moved.
+
+    The write was lost.
+    """
 
     async def scenario(cluster: Cluster) -> None:
         (key,) = keys_in_slots(*SLOTS, 1)
@@ -264,8 +268,8 @@ def test_primary_that_releases_its_lease_rejects_writes_waiting_for_a_migration(
 def test_migration_is_announced_only_once_it_is_in_the_log() -> None:
     """Bug: the target waited forever for a migration that was never in the source's log.
 
-    The source's primary can reach only a follower AZ. It announced the migration through that AZ
-    and was then replaced.
+    The source's primary can reach only a follower among the log's replicas. It announced the
+    migration through that follower and was then replaced.
     """
 
     async def scenario(cluster: Cluster) -> None:
@@ -380,7 +384,7 @@ def test_the_last_node_of_a_shard_with_slots_is_not_forgotten() -> None:
 
 
 def test_slots_do_not_move_to_a_shard_of_an_older_engine_version() -> None:
-    """Bug: the older shard skipped effects that it did not know, and lost acknowledged writes."""
+    """Bug: the older shard skipped unknown write commands, and lost acknowledged writes."""
 
     async def scenario(cluster: Cluster) -> None:
         cluster.kill(*cluster.nodes_of("s1"))

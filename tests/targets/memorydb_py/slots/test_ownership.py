@@ -16,8 +16,8 @@ from targets.memorydb_py.slots.ownership import (
 from tests.support.exploration import amount
 
 EDGES = [0, 1, 5460, 5461, SLOTS - 2, SLOTS - 1]
-# The slots that are checked: every edge, and one slot in each gap between edges. Checking all slots
-# would take seconds.
+# The slots that are checked: every possible end of a range (`EDGES`), and one slot in each gap
+# between them. Checking all slots would take seconds.
 LOOKED_AT = sorted([*EDGES, 2000, 9000])
 
 
@@ -28,7 +28,7 @@ def ranges(draw: st.DrawFn) -> Range:
 
 
 def among(ranges):
-    """Return (slot, migration count) for each slot of LOOKED_AT that lies in one of `ranges`."""
+    """Return (slot, times migrated) for each checked slot that lies in one of `ranges`."""
     return [(slot, moves) for a, b, moves in ranges for slot in LOOKED_AT if a <= slot <= b]
 
 

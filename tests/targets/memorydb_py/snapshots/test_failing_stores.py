@@ -1,5 +1,6 @@
-"""Tests that a store or disk failure at any step leaves no partial object listed or permanently on
-disk.
+"""Tests that no failure of the snapshot store or its disk leaves a partial object behind.
+
+A partial object must never be listed, and must not stay on disk permanently.
 """
 
 from __future__ import annotations

@@ -323,7 +323,10 @@ def test_older_node_stops_at_the_first_entry_of_a_newer_engine_version() -> None
 
 
 def test_demoted_node_accepts_valid_snapshots_under_load() -> None:
-    """A demoted node must not reject a snapshot as unconfirmed before it knows the log's tail."""
+    """Until a demoted node knows the log's end, it must not reject a snapshot as unconfirmed.
+
+    A snapshot is confirmed by a checksum in the log.
+    """
 
     async def scenario(shards: Shards) -> None:
         shards.start_snapshotter(every=30)
@@ -398,7 +401,7 @@ def test_snapshotter_exits_if_the_engine_does_not_support_snapshots(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     class EngineWithoutSnapshots:
-        """An engine without `rdb` and `load`."""
+        """A command engine that can neither save nor load snapshots (`rdb` and `load`)."""
 
         def __init__(self) -> None:
             inner = PythonEngine(sharded=True)

@@ -1,4 +1,4 @@
-"""Trimming of the log, and recovery of AZs and nodes that lack trimmed entries."""
+"""Trimming of the log, and recovery of log replicas and nodes that lack trimmed entries."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ async def append_and_trim(logs: Logs, last: Id, count: int, *, trim: int = 0) ->
 
 
 async def trim_point_of(az: str) -> int:
-    """Return the number of the last entry that an AZ has trimmed from its copy of the log."""
+    """Return the number of the last entry that a log replica has trimmed from its copy."""
     return (await read_az_log(az))[0]
 
 
 async def read_az_log(az: str) -> tuple[int, list[Batch]]:
-    """Read an AZ's copy of the log; return (number of the last trimmed entry, batches)."""
+    """Read a log replica's copy; return (number of the last trimmed entry, batches of entries)."""
     batches: list[Batch] = []
     trimmed = await inspect.read_committed_entries(
         az, (f"{az}@operator", 6379), 0, lambda after, more: batches.extend(more)
@@ -150,9 +150,10 @@ def test_uncommitted_entries_are_not_trimmed() -> None:
 @pytest.mark.parametrize("power_losses", [0, 8])
 @pytest.mark.parametrize("how", ["dead", "wiped", "alone"])
 def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: int) -> None:
-    """An AZ that was down, wiped or an isolated leader resumes from the leader's trim point.
+    """A lagging log replica resumes from the position to which the leader has trimmed.
 
-    Entries that no other AZ has are discarded.
+    The replica was down, wiped or an isolated leader. Entries that no other replica has are
+    discarded.
     """
 
     async def scenario(logs: Logs) -> None:
@@ -180,7 +181,8 @@ def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: 
         assert max([await trim_point_of(az) for az in AZS if az != lagging]) > 20
         logs.world.cut(())
         logs.start(lagging)
-        for _ in range(power_losses):  # it may lose power while it installs the base
+        # the log replica may lose power while it adopts the leader's trim point
+        for _ in range(power_losses):
             await asyncio.sleep(rng.random() * 0.06)
             logs.world.power_off(logs.azs[lagging].machine)
             logs.start(lagging)
@@ -210,9 +212,10 @@ def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: 
 def test_installed_log_base_replaces_conflicting_records(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """Installing the leader's base (its trim point) discards an AZ's conflicting records.
+    """A log replica discards conflicting records when it adopts the leader's trim point.
 
-    This includes records after the base, and must hold whenever the AZ loses power.
+    This includes records after the trim point (the log's base), and must hold whenever the replica
+    loses power.
     """
     monkeypatch.setattr(store, "SEGMENT_BYTES", 50)
 
@@ -325,7 +328,7 @@ def test_retried_append_is_refused_if_its_position_was_trimmed() -> None:
 
 @pytest.mark.parametrize("seed", seeds(1, 16))
 def test_log_survives_random_faults_during_trim(seed: int) -> None:
-    """AZs are killed, wiped, partitioned or powered off, one at a time.
+    """Log replicas (AZs) are killed, wiped, partitioned or powered off, one at a time.
 
     Each AZ must still have every acknowledged entry after its trim point.
     """
@@ -527,10 +530,10 @@ def test_replica_restored_from_a_snapshot_knows_the_primary() -> None:
 def test_lagging_az_reports_no_trim_to_an_up_to_date_reader(
     seed: int,
 ) -> None:
-    """An up-to-date reader follows a wiped AZ that has not yet installed the leader's base.
+    """An up-to-date reader follows a wiped log replica that lacks the leader's trim point.
 
-    Regression test: the AZ reported that the reader's next entries were trimmed. Replicas then
-    rebuilt their state, and a shard that was importing slots dropped them.
+    Regression test: the log replica reported that the reader's next entries were trimmed. Replica
+    nodes then rebuilt their state, and a shard that was importing slots dropped them.
     """
 
     async def scenario(logs: Logs) -> None:
@@ -544,7 +547,8 @@ def test_lagging_az_reports_no_trim_to_an_up_to_date_reader(
         logs.world.kill(logs.azs[lost])
         logs.wipe(lost)
         logs.start(lost)
-        logs.world.disk(lost).fsync_ns = (200 * MS, 300 * MS)  # makes installing the base slow
+        # slows down the adoption of the leader's trim point
+        logs.world.disk(lost).fsync_ns = (200 * MS, 300 * MS)
         for _ in range(40):
             last = await append_one_entry(logs, last)
             await asyncio.sleep(0.02)
