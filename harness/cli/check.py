@@ -329,7 +329,9 @@ class _BatchChecker:
         for note in row.notes:
             text = note.removeprefix(f"{path}: ")
             if text not in self._printed_notes or not text.startswith("fields used"):
-                live(f"note: {note}\n")  # identical "fields used" notes are printed only once
+                # Print the note that lists a file's used fields only once if several files share
+                # it.
+                live(f"note: {note}\n")
             self._printed_notes.add(text)
         for warning in row.results.warnings:
             live(f"warning: {warning}\n")
@@ -339,7 +341,8 @@ class _BatchChecker:
 
     def write_report(self, live: LiveLine) -> Path | None:
         """Write the HTML report for a check with `--model`. Return the report's path, or None."""
-        # Without --model, `_check_path` has already written the run's report.
+        # Without --model, the input is a run, and `_check_path` has already written that run's
+        # report.
         if self._report is None or self._file_options is None:
             return None if self.rows[0].failed else self._report
         from harness.report.history_page import write_histories

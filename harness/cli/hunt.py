@@ -32,7 +32,8 @@ from harness.results import plan_run
 from harness.spec import Spec, parse_concurrency
 
 DEFAULT_BUDGET_S = 600.0
-# Options of `harness run` that a hunt redefines, or that control the output of a single run.
+# Options of `harness run` that `harness hunt` redefines, or that control the output of a single
+# run.
 EXCLUDED_RUN_OPTIONS = frozenset(
     {"seed", "test_count", "repeat", "repeat_s", "trace", "results_dir", "expect", "form", "junit",
      "summary", "baseline", "allow_unknown"}
@@ -40,7 +41,7 @@ EXCLUDED_RUN_OPTIONS = frozenset(
 ALLOWED_WITH_RESUME = frozenset(
     {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"}
 )
-# Defaults to show in --help for the `harness run` options that a hunt does not randomize.
+# Defaults to show in --help for the `harness run` options that `harness hunt` does not randomize.
 HELP_DEFAULTS = {
     "target": "redis",
     "environment": "simulated if possible, otherwise as in `harness run`",
@@ -152,7 +153,8 @@ def _run_hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
             write_page(state, folder)
         return state
     except KeyboardInterrupt as e:
-        with contextlib.suppress(HarnessError, OSError):  # the hunt may have written nothing yet
+        # fuzzing may have stopped before it wrote any file
+        with contextlib.suppress(HarnessError, OSError):
             state = STATE.read(folder)
             write_page(state, folder, interrupted=True)
             print_hunt(state, folder, interrupted=True)
@@ -160,7 +162,7 @@ def _run_hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
 
 
 def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntOptions:
-    """Build a hunt's options from the flags that it shares with `harness run`.
+    """Build the options of `harness hunt` from the flags that it shares with `harness run`.
 
     Raises `UsageError` for invalid flags.
     """
@@ -180,7 +182,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
 
 
 def _fixed_fields(spec: Spec) -> list[str]:
-    """Return the spec fields that the hunt must not randomize.
+    """Return the names of the run settings (fields of `Spec`) that fuzzing must not randomize.
 
     These are the fields that the command line implies or sets, even to their default values.
     """
@@ -209,7 +211,7 @@ def _refuse_new_options() -> None:
 def _without_default(option: click.Parameter) -> click.Parameter:
     """Return a copy of a `harness run` option whose help omits the default.
 
-    A hunt randomizes the value, so the default of `harness run` does not apply.
+    `harness hunt` randomizes the value, so the default of `harness run` does not apply.
     """
     option = copy.copy(option)
     if isinstance(option, click.Option):

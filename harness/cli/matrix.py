@@ -154,7 +154,8 @@ def command(
         jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
     with workers(jobs, scheduler) as executor:
         codes = _run_remaining_cells(state, folder, outputs, executor)
-    # An interrupted run was repeated in a new folder, so ignore its stale `running` entry.
+    # With --resume, an interrupted run is repeated in a new folder. Skip its old folder, whose
+    # verdict is still `running`.
     found = [each for each in entries(folder) if each.verdict != "running"]
     write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs")
     if _uses_terminal_layout(outputs):
@@ -167,7 +168,10 @@ def command(
 def _load_matrices(
     file: Path | None, axes: Mapping[str, object], options: tuple[str, ...]
 ) -> list[Matrix]:
-    """Return the matrices that the --file or the command line defines. Raises `UsageError`."""
+    """Return the combinations of runs that --file or the command line defines.
+
+    Raises `UsageError`.
+    """
     if file is not None and axes:
         raise UsageError(
             "--file defines the combinations: remove --target, --workload, --nemesis, --seed and "

@@ -1,4 +1,4 @@
-"""`harness run`: turn options into a spec and run it through the pipeline."""
+"""`harness run`: turns the options into a run, then executes and checks it."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from harness.inputs.addresses import parse_server_addresses
 from harness.inputs.credentials import merge_credentials
 from harness.inputs.files import read_toml
 from harness.inputs.placement import Place
-from harness.inputs.placement import environment_of as environment_of  # was made here
+from harness.inputs.placement import environment_of as environment_of  # kept for old imports
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
 from harness.results import Run, plan_run
@@ -435,7 +435,10 @@ def command(
     interrupted = False
 
     def run_seed(seed: int) -> bool:
-        """Execute and print one run. Return whether --repeat until-invalid should stop."""
+        """Execute one run and print its result.
+
+        Returns whether `--repeat until-invalid` should stop.
+        """
         nonlocal interrupted
         index = outputs.announce_runs(name)
         if interrupted:
@@ -455,7 +458,7 @@ def command(
 
 
 def make_spec(seed: int, *, concurrency: str, **given: Any) -> Spec:
-    """Build the complete spec of one run from the command's parameters.
+    """Build the complete configuration (`Spec`) of one run from the command's parameters.
 
     `read_login` and `read_faults` must have processed the parameters first. Raises `UsageError`.
     """
@@ -472,7 +475,7 @@ def unresolved_spec(
     env_options: tuple[str, ...],
     **given: Any,
 ) -> Spec:
-    """Build a spec from the command's parameters, without filling in any defaults.
+    """Build a run's configuration from the command's parameters, without defaults.
 
     The defaults that depend on the target and the seed are resolved later, as is --concurrency.
     """
@@ -490,12 +493,13 @@ def unresolved_spec(
 def read_login(given: dict[str, Any]) -> str | None:
     """Replace --nodes in the parameters `given` with a node count, or addresses and credentials.
 
-    Returns the password, which is never part of a spec. Raises `UsageError`.
+    Returns the password, which is never stored in a run's configuration. Raises `UsageError`.
     """
     texts: tuple[str, ...] = given["nodes"]
     password: str | None = given.pop("password")
     count_indices = [index for index, text in enumerate(texts) if text.strip().isdecimal()]
-    # Addresses accumulate. A number replaces all earlier values, and any later value replaces it.
+    # --nodes may be repeated. Addresses accumulate. A node count replaces all earlier values, and
+    # any later value replaces the count.
     last = count_indices[-1] if count_indices else -1
     addresses = texts[last + 1 :]
     given["nodes"] = int(texts[last]) if count_indices and not addresses else None
@@ -509,10 +513,10 @@ def read_login(given: dict[str, Any]) -> str | None:
 
 
 def read_application(given: dict[str, Any]) -> None:
-    """Parse the application and driver options in the parameters `given`, in place.
+    """Parse the options for an application or client library under test, in place.
 
-    This also sets the default workload and an application's default time limit. Raises
-    `UsageError`.
+    `given` holds the command's parameters. This also sets the default workload and an application's
+    default time limit. Raises `UsageError`.
     """
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
@@ -561,7 +565,8 @@ def read_fault_commands(given: tuple[tuple[str, str], ...], file: Path | None) -
         if not isinstance(table, dict) or not all(isinstance(v, str) for v in table.values()):
             raise UsageError(f"--fault-commands {file}: {name!r} must be a table of strings")
         commands[name] = ";".join(f"{part}={text}" for part, text in table.items())
-        # Parse the joined text again, to catch wrong keys and values that contain a separator.
+        # The TOML table was joined into the syntax of --fault-command. Parse that text, to catch
+        # wrong keys and values that contain a separator.
         if parse_command(name, commands[name]) != {n: t.strip() for n, t in table.items()}:
             raise UsageError(
                 f"--fault-commands {file}: {name!r} must have exactly the keys begin, heal and "

@@ -1,7 +1,10 @@
-"""Aliases and adapters that keep programs for earlier releases working.
+"""Aliases and adapters that keep programs written for earlier releases working.
 
-Current code never imports this package. It is connected in two places: `harness/__init__.py`
-installs the import hook of `imports`, and `harness.registry` finds `plugins` by entry point. When
-you move or rename something that a release had, add a row to `old_names`, `old_members` or
-`old_parameters`. Do not rename a parameter of a function that keeps its module and its name.
+Current code never imports this package directly. It is connected in two places:
+`harness/__init__.py` installs the import hook in the module `imports`, and `harness.registry` loads
+the module `plugins` by entry point.
+
+When you move or rename something that was released, add an entry to the tables in `old_names`,
+`old_members` or `old_parameters`. Do not rename a parameter of a function that keeps its module and
+its name.
 """

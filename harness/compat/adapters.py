@@ -1,4 +1,7 @@
-"""Functions and classes with the arguments of earlier releases; see `old_names.ADAPTERS`."""
+"""Functions and classes that keep the signatures of earlier releases.
+
+`old_names.ADAPTERS` lists the old import paths that lead here.
+"""
 
 from __future__ import annotations
 
@@ -37,13 +40,13 @@ from harness.spec import Spec
 
 
 class _MeterByKeyword(linearizability.Budget, frozen=True, kw_only=True):
-    """Leaves the third position of the constructor to `seconds`."""
+    """Makes `meter` keyword-only, so that `seconds` is the third positional argument."""
 
     meter: Meter | None = None
 
 
 class Budget(_MeterByKeyword, frozen=True):
-    """The limits of a check. `seconds` are counted from the beginning of each check."""
+    """The resource limits of a linearizability check. The time limit `seconds` is per check."""
 
     seconds: float | None = None
 
@@ -63,12 +66,17 @@ def check(
     of_reads: bool = False,
     observe_differed: bool = False,
 ) -> Verdict:
-    """Return the verdict on a history. `keep`: the operations that belong to the claim."""
+    """Check whether a history is linearizable with respect to a model.
+
+    Args:
+        keep: A predicate that selects the operations to check; by default all are checked.
+    """
     if keep is not None:
         kept = [op for pair in history.pairs() if keep(pair) for op in (pair.invoke, pair.done)]
         history = History(sorted((op for op in kept if op is not None), key=lambda op: op.index))
     if isinstance(budget, Budget):
-        budget = Budget(budget.configurations, budget.bytes, budget.seconds)  # restarts the clock
+        # a new `Budget` restarts the time limit
+        budget = Budget(budget.configurations, budget.bytes, budget.seconds)
     return linearizability.check(
         history, model, independent=independent, budget=budget, witnesses=witnesses,
         of_reads=of_reads, observe_differed=observe_differed,
@@ -76,14 +84,17 @@ def check(
 
 
 class Linearizable(linearizability.Linearizable):
-    """The claim, also of a history alone."""
+    """The linearizability checker, which also accepts a plain `History`."""
 
     def check(self, recorded: Recorded | History, /) -> Verdict:
         return super().check(_recorded(recorded))
 
 
 class Demoted(AnsweredByReplica):
-    """The claim, also of a history alone."""
+    """Finds operations that were meant for the primary but served by a replica.
+
+    Unlike its base class, this checker also accepts a plain `History`.
+    """
 
     def check(self, recorded: Recorded | History, /) -> Verdict:
         return super().check(_recorded(recorded))
@@ -94,7 +105,7 @@ def _recorded(given: Recorded | History) -> Recorded:
 
 
 def judge(recorded: Recorded, record: RunRecord, warnings: Sequence[str] = ()) -> Results:
-    """Judge a run by the claims of its workload, which is found by its name."""
+    """Check a recorded run with the checkers of the workload that `record` names."""
     record = complete_record(record)
     return judge_recorded(recorded, record, workload_of(record), warnings)
 
@@ -108,7 +119,7 @@ def chosen(
     env: Environment,
     commands: Mapping[str, str] = catalogue.NO_COMMANDS,
 ) -> list[Fault]:
-    """Return the faults of `--nemesis` that are possible."""
+    """Return the faults in a `--nemesis` value that the target and environment support."""
     return selection.select_available_faults(
         text, catalogue.parse_nemesis_option(text, commands), target, env
     )
@@ -117,7 +128,7 @@ def chosen(
 def draw_plan(
     spec: Spec, system: System[Any, Any], depends_on: frozenset[Disturbance] = frozenset()
 ) -> Plan:
-    """Draw the plan of a spec, whose faults are found by their names."""
+    """Generate a random schedule of the faults that `spec.nemesis` names."""
     named = catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
     return plan.generate_plan(spec, system, named, depends_on)
 
@@ -125,7 +136,7 @@ def draw_plan(
 def complete(
     given: Sequence[PlannedFault], spec: Spec, system: System[Any, Any], where: str = "the plan"
 ) -> Plan:
-    """Check the faults of a plan, which are found by their names, and draw what is left out."""
+    """Validate a fault schedule, and choose the values that it omits at random."""
     kinds = {each.fault: catalogue.fault(each.fault, spec.fault_commands) for each in given}
     return plan.complete_plan(given, spec, system, kinds, where)
 
@@ -134,7 +145,7 @@ def complete(
 
 
 class MultiRegister(Transactions):
-    """Registers from 0 that are read and written together."""
+    """A model of `size` registers, numbered from 0, that are accessed in transactions."""
 
     def __init__(self, size: int = 3) -> None:
         super().__init__(registers=range(size))
@@ -149,12 +160,12 @@ def read_text(path: Path) -> str:
 
 
 def write_edn(history: Iterable[Op]) -> Iterator[str]:
-    """Yield a line per operation, as it is in the history."""
+    """Yield one line of EDN for each operation, with its name and value unchanged."""
     return exports.write_edn(_as_they_are(history))
 
 
 def write_json(history: Iterable[Op]) -> Iterator[str]:
-    """Yield a line per operation, as it is in the history."""
+    """Yield one line of JSON for each operation, with its name and value unchanged."""
     return exports.write_json(_as_they_are(history))
 
 
@@ -167,20 +178,23 @@ def _as_they_are(history: Iterable[Op]) -> Iterator[ExportedEvent]:
 
 
 def number(reply: Any) -> int | None:
-    """Return a stored number, or what a script made of it; None where there is none."""
+    """Return an integer reply unchanged, or parse a decimal string. Return None for nil."""
     return reply if type(reply) is int else replies.number("GET", reply)
 
 
 class Reserve(msgspec.Struct, frozen=True):
-    """The first `counts[0]` workers run the first part, the next ones the second, the others
-    `rest`."""
+    """A generator that reserves workers for other generators, like Jepsen's `reserve`.
+
+    The first `counts[0]` workers run `parts[0]`, the next `counts[1]` workers run `parts[1]`, and
+    so on. The remaining workers run `rest`.
+    """
 
     counts: tuple[int, ...]
     parts: tuple[Generator, ...]
     rest: Generator
 
     def next(self, ctx: Context, /) -> Step:
-        """Become the parts on their workers, now that it is known which workers there are."""
+        """Assign the workers in `ctx` to their generators, and delegate to those generators."""
         workers = [1 << w for w in range(ctx.workers.bit_length()) if ctx.workers >> w & 1]
         parts: list[Generator] = []
         for count, part in zip(self.counts, self.parts, strict=True):

@@ -1,4 +1,4 @@
-"""`DatabaseClient` and its collaborators, which `harness.clients` exported before `Worker`."""
+"""`DatabaseClient` and related types, which `harness.clients` had before `Worker`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ KeysOf = Callable[[Op], Sequence[str]]
 
 
 class Router(Protocol):
-    """The part of a target that its clients use."""
+    """The methods of a target with which clients discover its topology and open connections."""
 
     def topology(self) -> Topology: ...
     def open_to(
@@ -25,7 +25,7 @@ class Router(Protocol):
 
 
 class DatabaseClient(RedisWorker):
-    """A worker that takes the members of a workload as separate arguments."""
+    """A `RedisWorker` that takes a workload's methods and attributes as separate arguments."""
 
     def __init__(
         self,

@@ -1,7 +1,9 @@
-"""Routes direct calls of built-in workloads to their bindings.
+"""Keeps direct calls of the built-in workloads' Redis methods working.
 
-In earlier releases a class such as `Set` contained its Redis commands. Two kinds of call bypass the
-binding that has them today: `Set.method(self)` in a subclass, and `Set(options).apply(...)`.
+In earlier releases a workload class such as `Set` contained its Redis commands. They are now in a
+Redis-specific subclass, called the workload's binding. Two kinds of call would bypass that
+subclass, and are redirected to it: `Set.method(self)` in a user's subclass, and
+`Set(options).apply(...)`.
 """
 
 from __future__ import annotations
@@ -17,17 +19,25 @@ from harness.workloads.base import Workload
 
 @functools.cache
 def redirect_base_calls(base: type, binding: type) -> None:
-    """Make `base.method(self)` call the binding's method if `self` has that binding."""
+    """Make `base.method(self)` call the override in `binding` if `self` is an instance of it.
+
+    Args:
+        base: A built-in, database-neutral workload class.
+        binding: The subclass of `base` that sends the commands of one protocol, such as Redis.
+    """
     for name, method in inspect.getmembers(binding, inspect.isfunction):
-        # `apply` identifies a neutral workload, so it must stay inherited: see `redis_apply`.
+        # A database-neutral workload is recognized by inheriting `Workload.apply`, so `apply` must
+        # not be replaced. `redis_apply` handles direct calls of it.
         is_overridden = name != "apply" and getattr(base, name, method) is not method
         if is_overridden and inspect.getattr_static(binding, name) is method:
             setattr(base, name, _BaseMethod(base, binding, name))
 
 
 class _BaseMethod:
-    """A method that is redirected when it is read from the class. `self.method` and the binding's
-    own `super().method` are unchanged."""
+    """A descriptor that redirects `Base.method(self)` to the protocol-specific subclass.
+
+    The calls `self.method()`, and `super().method()` within that subclass, are unaffected.
+    """
 
     def __init__(self, base: type, binding: type, name: str) -> None:
         self._base, self._name, self._own = base, name, vars(base).get(name)
@@ -50,12 +60,13 @@ class _BaseMethod:
 
 
 async def redis_apply(workload: Any, connection: Any, op: Op) -> Op | None:
-    """Perform an operation with a workload's Redis binding. Return None if it has no binding."""
+    """Perform an operation with a workload's Redis-specific subclass; None if it has none."""
     kind: type = type(workload)
     bound_kind, binding = _redis_classes(kind)
     if binding.apply is Workload.apply:
         return None
-    if kind is not bound_kind:  # the program created the workload, and no worker notifies it
+    # The user's program created this workload directly, so no worker calls its `on_send`.
+    if kind is not bound_kind:
         workload.on_send(op)
         state = vars(workload)
         if "_bound_view" not in state:
@@ -69,7 +80,7 @@ async def redis_apply(workload: Any, connection: Any, op: Op) -> Op | None:
 
 @functools.cache
 def _redis_classes(kind: type) -> tuple[Any, Any]:
-    """Return a workload class with its Redis binding, and that binding alone."""
+    """Return the Redis-specific classes for a workload class and for its built-in base class."""
     built_in = (each for each in kind.__mro__ if each.__module__.startswith("harness.workloads."))
     base = next((each for each in built_in if "name" in vars(each)), Workload)
     return with_protocol_binding(kind, "redis"), with_protocol_binding(base, "redis")

@@ -1,4 +1,7 @@
-"""Adapts environments that were written before named ports, and knew only Redis Cluster's bus."""
+"""Adapts environments that were written before a process could have arbitrary named ports.
+
+Besides the client port, those environments support only Redis Cluster's bus port.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +14,11 @@ from harness.host import Address
 
 
 def with_named_ports(kind: Any) -> type:
-    """Return a subclass that implements `HasNamedPorts` and `CanAnnounce` with the class's
-    `announce(bus=…)` and `bus_address`."""
+    """Extend an old environment class to implement `HasNamedPorts` and `CanAnnounce`.
+
+    The subclass calls the old methods `announce(bus=…)` and `bus_address`, so the only named port
+    that it supports is Redis Cluster's `bus`.
+    """
 
     class Adapted(kind):  # type: ignore[misc]
         _uses_bus = False

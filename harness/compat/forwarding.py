@@ -1,7 +1,9 @@
-"""Keeps an adapter's defaults from hiding the members that a wrapper forwards.
+"""Keeps default methods from hiding those that a user's class forwards with `__getattr__`.
 
-Python calls `__getattr__` only for a name that no base class has. An adapter adds a base class with
-defaults, so a wrapper would silently lose the final reads or the audit of the object it wraps.
+A user's workload or target may wrap another object and forward unknown attributes to it. Adapting
+such a class to the current interface adds a base class with defaults. Python calls `__getattr__`
+only for a name that no base class has, so those defaults would silently replace methods of the
+wrapped object, such as its final reads or its audit.
 """
 
 from __future__ import annotations
@@ -12,8 +14,13 @@ from typing import Any
 
 
 def forwarded_members(kind: type, defaults: type, skip: Collection[str] = ()) -> dict[str, Any]:
-    """Return the members with which a subclass of both classes tries `kind.__getattr__` before
-    each default. `skip`: the defaults that apply in any case."""
+    """Return descriptors that try `kind.__getattr__` before each attribute of `defaults`.
+
+    The descriptors are meant for a class that inherits from both `kind` and `defaults`.
+
+    Args:
+        skip: The names of attributes that are never forwarded.
+    """
     if not hasattr(kind, "__getattr__"):
         return {}
     return {
@@ -24,6 +31,8 @@ def forwarded_members(kind: type, defaults: type, skip: Collection[str] = ()) ->
 
 
 class _Forwarded:
+    """A descriptor that tries the instance's `__getattr__` first, and falls back to a default."""
+
     def __init__(self, name: str, default: Any) -> None:
         self._name = name
         self._default = default

@@ -1,8 +1,8 @@
-"""An import hook that serves the names in `old_names`, with a `DeprecationWarning`.
+"""An import hook that resolves the old names in `old_names`, with a `DeprecationWarning`.
 
-A module that is gone becomes an alias without a file, so the source tree shows only current code. A
-module that has lost names gets a `__getattr__` when it is imported. Aliases written into each
-module would need no hook, but nothing could check that they are complete.
+A removed module becomes an alias without a file, so the source tree shows only current code. A
+module whose classes or functions were moved or renamed gets a `__getattr__` when it is imported.
+Aliases written into each module would need no hook, but nothing could check that they are complete.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MODULES_WITH_OLD_NAMES: Final = frozenset(
 
 
 def install() -> None:
-    """Install the hook. It comes first, so that it also sees modules that still have a file."""
+    """Install the import hook first in `sys.meta_path`, so that it also sees existing modules."""
     sys.meta_path.insert(0, _Finder())
 
 
@@ -38,16 +38,22 @@ class _Finder:
             if spec is not None:
                 spec.loader = _ExtendingLoader(spec.loader)  # type: ignore[assignment]
             return spec
-        if spec is not None and spec.has_location:  # a user's module in a folder `targets`
+        # The user has a real module with the old name, as in a folder of their own called
+        # `targets`.
+        if spec is not None and spec.has_location:
             return spec
-        # Any alias may have been a package, except the `__main__` of one, which runpy rejects.
+        # Treat every alias as a package, because the old module may have had submodules. The
+        # exception is `__main__`, which runpy refuses to run if it is a package.
         is_package = not name.endswith(".__main__")
         return ModuleSpec(name, _AliasLoader(), is_package=is_package)  # type: ignore[arg-type]
 
 
 class _Alias(ModuleType):
-    """A module that is gone. Attributes are read from its replacement, and also written to it, so
-    that `mock.patch` with the old name still takes effect."""
+    """Stands in for a removed module.
+
+    Attributes are read from the replacement module, and also written to it, so that `mock.patch`
+    with the old name still takes effect.
+    """
 
     def __getattr__(self, name: str) -> Any:
         if f"{self.__name__}:{name}" in NAMES:
@@ -84,13 +90,13 @@ class _AliasLoader:
         warn_renamed(module.__name__, MODULES[module.__name__])
 
     def get_code(self, name: str) -> CodeType:
-        """Return the program that `python -m` runs for an old name."""
+        """Return the code that `python -m OLD_NAME` runs, which runs the replacement module."""
         source = f"import runpy; runpy.run_module({MODULES[name]!r}, run_name='__main__')"
         return compile(source, f"<{name}>", "exec")
 
 
 class _ExtendingLoader:
-    """Wraps the loader of a module that has lost names."""
+    """Wraps a module's loader, and adds the names that the module had in earlier releases."""
 
     def __init__(self, loader: Any) -> None:
         self._loader = loader

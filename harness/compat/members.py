@@ -1,6 +1,7 @@
-"""Methods that released classes have lost. The import hook adds them when their module is loaded.
+"""Restores methods that were removed from released classes.
 
-The hook loads this module in every process, so each function imports what it needs.
+The import hook adds the methods when the class's module is loaded. The hook loads this module in
+every process, so its functions import their dependencies lazily.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from typing import Any, Final
 
 
 def _restore_bus(environment: Any) -> None:
-    """Add `announce(bus=…)` and `bus_address`, which preceded named ports."""
+    """Add the old methods for Redis Cluster's bus: `announce(bus=…)` and `bus_address`."""
     current = environment.announce
 
     def announce(self: Any, *, bus: bool = False) -> None:
@@ -19,7 +20,8 @@ def _restore_bus(environment: Any) -> None:
         current(self)
 
     def bus_address(self: Any, process: str) -> tuple[int, tuple[str, int]]:
-        """Return the port on which a process listens for the bus, and its address for peers."""
+        """Return a process's cluster bus port, and the address at which its peers reach that
+        port."""
         _, port = self.control_address(process, port="bus")
         return port, self.address(process, seen_from=process, port="bus")
 
@@ -37,7 +39,7 @@ def _restore_tls_arguments(credentials: Any) -> None:
 
 
 def _restore_queries(context: Any) -> None:
-    """Add the methods with which a user's phase queried the primary."""
+    """Add the old `RunContext` methods with which user-defined run phases queried the primary."""
 
     async def ask_primary(self: Any, *arguments: Any, **keywords: Any) -> None:
         await self.probes.ask_primary(*arguments, **keywords)
@@ -49,7 +51,7 @@ def _restore_queries(context: Any) -> None:
 
 
 def _restore_apply(workload: Any) -> None:
-    """Let the `apply` that built-in workloads inherit send their Redis commands."""
+    """Make `Workload.apply` send a built-in workload's Redis commands, as in earlier releases."""
     current = workload.apply
 
     async def apply(self: Any, connection: Any, op: Any, /) -> Any:

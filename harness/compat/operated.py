@@ -1,8 +1,8 @@
-"""A target as the first release had it: one primary, and an operator who promotes replicas.
+"""The first release's base class for targets in which an operator promotes replicas.
 
-`targets.replicated.operator.OperatorFailover` knows several shards. A class that is made from this
-one names the primary `_announced`, asks nodes by methods of its own, and describes itself by a
-dictionary.
+Its replacement, `targets.replicated.operator.OperatorFailover`, supports several shards. Subclasses
+of the old class assume a single primary: they read its name from `_announced`, query nodes with
+`ask` and `role`, and return a dictionary from `describe`.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Operated(OperatorFailover):
 
 
 def _typed(describe: Callable[[Any], Any]) -> Callable[[Any], TargetInfo]:
-    """Return a method that makes a `TargetInfo` of what another one returns."""
+    """Wrap a `describe` method so that a dictionary that it returns becomes a `TargetInfo`."""
 
     def described(self: Any) -> TargetInfo:
         found = describe(self)

@@ -1,4 +1,4 @@
-"""The hooks of `harness.registry` for classes that were written for an earlier release."""
+"""Hooks through which `harness.registry` adapts classes written for an earlier release."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from harness.printing import echo
 
 @functools.cache
 def current_name(group: str, name: str) -> str:
-    """Return the current name of an entry point or a `module:Class`. Print a note, once, if it has
-    changed."""
+    """Return the current name of an entry point or a `module:Class`.
+
+    If the name has changed, a note is printed once.
+    """
     module, _, attribute = name.partition(":")
     new = NAMES.get(name) if attribute else ENTRY_POINTS.get(f"{group}/{name}")
     if new is None and attribute and module in MODULES:
@@ -25,8 +27,11 @@ def current_name(group: str, name: str) -> str:
 
 
 def adapt(kind: str, plugin: type) -> type:
-    """Return a user's class, with the members that were added to its interface since it was
-    written. `kind`: "workload", "target", "fault", "environment" or "model"."""
+    """Return a user's class, extended with the members that its interface has gained since.
+
+    Args:
+        kind: "workload", "target", "fault", "environment" or "model".
+    """
     if kind == "workload":
         from harness.compat.workloads import adapt_workload  # slow to import
 
@@ -46,14 +51,18 @@ def adapt(kind: str, plugin: type) -> type:
 
 
 def adapt_base(base: type, binding: type) -> None:
-    """Prepare a built-in workload for a user's subclass, which may call its methods by class."""
+    """Let a user's subclass of the built-in workload `base` call `base.method(self)`.
+
+    Such calls are redirected to `binding`, the subclass of `base` that sends the database's
+    commands.
+    """
     from harness.compat.direct_calls import redirect_base_calls  # slow to import
 
     redirect_base_calls(base, binding)
 
 
 def extend_document(shown: Any, results: Any, recorded: Any) -> Any:
-    """Return the document of a report with the fields that earlier releases had."""
+    """Return a report's data, extended with the fields that earlier releases had."""
     from harness.compat.report import extended  # only reports need it
 
     return extended(shown, results, recorded)

@@ -1,4 +1,4 @@
-"""The entry of the model's server, as the first release had it."""
+"""The first release's function for starting a server of the target `redis-model`."""
 
 from __future__ import annotations
 
@@ -9,5 +9,9 @@ from targets.replicated.redis_model.settings import Settings
 
 
 async def serve(host: Host, settings: Settings, primary: str | None) -> None:
-    """Run a node until it ends. `primary`: the process that it is a replica of."""
+    """Run a `redis-model` server until it stops.
+
+    Args:
+        primary: The name of the process to replicate from, if any.
+    """
     await Node(host, settings, COMMANDS).run(primary)

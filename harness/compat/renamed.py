@@ -54,7 +54,9 @@ class _RenamedMember:
         self._label = f"{cls.__name__}.{old}"
 
     def __get__(self, instance: Any, owner: type) -> Any:
-        if instance is not None:  # introspection reads every member of a class, so only warn here
+        # Warn only on access through an instance, because introspection reads every member of a
+        # class.
+        if instance is not None:
             warn_renamed(self._label, self._new)
         members = [vars(each)[self._new] for each in owner.__mro__ if self._new in vars(each)]
         if members and isinstance(members[0], _OldOverride):
@@ -113,6 +115,6 @@ def _translate_keywords(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def warn_renamed(old: str, new: str) -> None:
-    """Warn about the line that imports or uses an old name."""
+    """Emit a `DeprecationWarning` that points to the line that imports or uses an old name."""
     message = f"{old} has been renamed to {new}".replace(":", ".")
     warnings.warn(message, DeprecationWarning, stacklevel=3)

@@ -1,4 +1,4 @@
-"""The fields of a report's document that only programs written for an earlier release read."""
+"""The fields of a report's data that only programs for earlier releases read."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ROLES: Final = {
 
 
 class ViolationRow(msgspec.Struct, kw_only=True):
-    """A violation of a claim: a sentence with what belongs to it, and its operations."""
+    """A violation: the check that found it (`claim`), its explanation, and its operations."""
 
     claim: str
     finding: Finding
@@ -33,14 +33,17 @@ class ViolationRow(msgspec.Struct, kw_only=True):
 
 
 class Mark(msgspec.Struct, kw_only=True):
-    """When a fault began, or a cut link was mended. `time`: nanoseconds."""
+    """A labelled time, in nanoseconds, at which a fault began or a partition was healed."""
 
     label: str
     time: int
 
 
 class Span(msgspec.Struct, kw_only=True):
-    """A time during which a node was the primary (`role`), or said so, or a fault acted on it."""
+    """A period in which a node was the primary, reported itself as such, or had a fault.
+
+    `role` describes the node's state, or names the fault.
+    """
 
     node: str
     start_s: float
@@ -49,13 +52,13 @@ class Span(msgspec.Struct, kw_only=True):
 
 
 class ExtendedDocument(Document, kw_only=True):
-    """A document with the fields of earlier releases.
+    """A report's data with the additional fields of earlier releases.
 
     Attributes:
-        sentence: The headline.
-        violations: The findings in the evidence of all checks.
-        more_violations: The number of violations that the evidence omits.
-        witnesses: The counterexamples in the evidence.
+        sentence: The run's result in one sentence.
+        violations: The violations that the checks listed individually.
+        more_violations: The number of violations that were counted but not listed.
+        witnesses: The counterexamples of all checks.
         marks: The times at which faults began and partitions ended.
         roles: The periods in which a node was the primary, or the victim of a fault.
     """
@@ -90,7 +93,7 @@ def extended(shown: Document, results: Results, recorded: Recorded) -> ExtendedD
 
 
 def violations(results: Results, recorded: Recorded) -> list[ViolationRow]:
-    """Return what the claims tell, the first of each kind before all others."""
+    """Return the violations that the checks listed, starting with the first of each kind."""
     rows = [
         ViolationRow(claim=name, finding=finding, operations=list(_operations(finding, recorded)))
         for name, claim in results.claims.items()
@@ -124,8 +127,11 @@ def _shown(pair: Pair) -> dict[str, Any]:
 
 
 def contradictions(results: Results, recorded: Recorded) -> list[dict[str, Any]]:
-    """Return the witnesses in the evidence, each with its claim, and with rows that have the faults
-    that stood."""
+    """Return the counterexamples of all checks as JSON data.
+
+    Each includes the name of its check, and table rows that show its operations with the faults
+    that were active.
+    """
     surroundings = TableBuilder(recorded)
     return [
         {**witness.as_json(), "claim": name, "rows": surroundings.rows(
@@ -136,6 +142,7 @@ def contradictions(results: Results, recorded: Recorded) -> list[dict[str, Any]]
 
 
 def marks(recorded: Recorded) -> list[Mark]:
+    """Return the times at which faults began and partitions were healed, with labels."""
     found = []
     for event in recorded.events:
         what = event.what
@@ -152,7 +159,7 @@ def marks(recorded: Recorded) -> list[Mark]:
 
 
 def roles(recorded: Recorded, shown: Axis, nodes: Sequence[str]) -> list[Span]:
-    """Return when each node was the primary, or said that it was, and when a fault acted on it."""
+    """Return the periods in which nodes were the primary, reported so, or had a fault."""
     spans = [
         Span(node=lane.name, start_s=its.begin / 1e6, end_s=its.end / 1e6, role=ROLES[its.kind])
         for lane in shown.lanes

@@ -1,4 +1,7 @@
-"""`Target` and its capability protocols, and the adapter from a `Target` to a `Database`."""
+"""The `Target` interface of earlier releases, its optional protocols, and an adapter.
+
+The adapter turns a `Target` class into a `Database`, the current interface.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +16,23 @@ from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.topology import Topology
 
-# These derive from the other members, so a wrapper's overrides must take part in them.
+# These members are computed from the target's other members. They are never forwarded to a wrapped
+# target, because that would ignore the overrides of the wrapping class.
 _DERIVED = ("client_discovery", "features", "leaderless", "probes", "protocol")
 
 
 class _Defaults(RedisDatabase):
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
-        """Do nothing: a `Target` that calls `super().__init__()` expects that of `object`."""
+        """Do nothing: an old `Target` that calls `super().__init__()` expects `object`'s."""
 
 
 @functools.cache
 def adapted(target: Any) -> type:
-    """Return a `Target` class as a `RedisDatabase`, which reads its features from the attributes
-    that a `Target` has, and provides defaults for the optional methods."""
+    """Adapt a class with the old `Target` interface to `RedisDatabase`.
+
+    The result derives its features from the old attributes, and has defaults for the optional
+    methods.
+    """
     if issubclass(target, RedisDatabase):
         return target  # type: ignore[no-any-return]
     # test.json and the code hash identify a target by its module and name.
@@ -38,7 +45,7 @@ def adapted(target: Any) -> type:
 
 @runtime_checkable
 class Target(Protocol):
-    """The interface of a Redis-like database before `harness.Database`."""
+    """The interface of a Redis-like database in the releases before `harness.Database`."""
 
     name: str
     promises: frozenset[str]
@@ -61,7 +68,7 @@ class Target(Protocol):
 
 
 def _capability(name: str, *members: str, base: Any = Target) -> Any:
-    """Return a protocol that `isinstance` accepts for objects with some attributes or methods."""
+    """Create a protocol for which `isinstance` tests that an object has all of `members`."""
     bases = (Protocol,) if base is None else (base, Protocol)
     body = {"__annotations__": dict.fromkeys(members, Any), "__module__": __name__}
     return runtime_checkable(type(Target)(name, bases, body))  # type: ignore[misc]

@@ -22,7 +22,7 @@ _wrapping = ContextVar("wrapping", default=False)  # set while a `_Wrapper` is c
 
 @functools.cache
 def adapt_workload(kind: type) -> type:
-    """Return a subclass of `Workload` for a class with the methods of one, else the argument."""
+    """Adapt a workload class of an earlier release to `Workload`; return others unchanged."""
     if not (hasattr(kind, "generator") and hasattr(kind, "claims")):
         return kind
     members = {name: getattr(kind, name) for name in ("__module__", "__qualname__", "__doc__")}
@@ -35,7 +35,8 @@ def adapt_workload(kind: type) -> type:
         return type(kind.__name__, (*bases, _Defaults), members)
     has_commands = kind.apply is not Workload.apply  # type: ignore[attr-defined]
     if Workload in kind.__bases__ and has_commands and not _is_built_in(kind):
-        return type(kind.__name__, (_Wrapper, kind), members)  # it inherited from the protocol
+        # The class was written when `Workload` was only a protocol, and inherits from it.
+        return type(kind.__name__, (_Wrapper, kind), members)
     return kind
 
 
@@ -44,11 +45,15 @@ def _is_built_in(kind: type) -> bool:
 
 
 class _Wrapper:
-    """For a workload with Redis commands, which may delegate to built-in workloads. These had
-    their own `apply`, so any that the constructor creates get their Redis binding."""
+    """A mixin for an old workload that sends Redis commands and may delegate to built-in ones.
+
+    Built-in workloads used to send Redis commands themselves. Any that the constructor creates are
+    therefore replaced with their Redis-specific subclasses.
+    """
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
-        # The built-in classes kept their names, so the import hook cannot substitute bindings.
+        # The built-in workload classes kept their names, so the import hook cannot replace them
+        # with their Redis-specific subclasses. Intercept their construction instead.
         Workload.__new__ = staticmethod(_new_workload)  # type: ignore[assignment]
         token = _wrapping.set(True)
         try:
@@ -59,13 +64,15 @@ class _Wrapper:
 
 @functools.cache
 def _wrapped(kind: type) -> type:
-    """Return a workload class with its Redis binding, for use without a worker."""
+    """Return a Redis-specific subclass of a workload, for another workload to delegate to."""
     from harness.running.resolving import with_protocol_binding  # slow to import
 
     binding: Any = with_protocol_binding(kind, "redis")
 
     async def apply(self: Workload, connection: Any, op: Op, /) -> Any:
-        self.on_send(op)  # selects the final reads; the worker notifies only the wrapper
+        # `on_send` records which keys need a final read. The worker calls it only on the outer
+        # workload, which delegates to this one.
+        self.on_send(op)
         return await binding.apply(self, connection, op)
 
     return type(kind.__name__, (binding,), {"__module__": kind.__module__, "apply": apply})
@@ -84,14 +91,17 @@ class _Defaults(Workload):
 
 
 class _FirstRelease:
-    """For a workload that adds its server keys to `keys` as it sends them, and whose checkers take
-    only the history. It cannot be used with several shards."""
+    """A mixin for workloads that were written for the first release.
+
+    Such a workload adds each Redis key to `keys` when it uses the key, and its checkers take a
+    plain `History`. It cannot be used with several shards.
+    """
 
     keys: Any
     _reported = 0
 
     def keys_of(self, op: Op) -> Sequence[str]:
-        """Return the keys that were added since the last call."""
+        """Return the Redis keys that the workload has added to `keys` since the last call."""
         new = list(islice(self.keys, self._reported, None))
         self._reported += len(new)
         return new
@@ -104,7 +114,7 @@ class _FirstRelease:
 
 
 class _OfHistory:
-    """A claim of the user's own, which takes the history alone."""
+    """Adapts a user's checker that takes a plain `History` to the current checker interface."""
 
     def __init__(self, checker: Any) -> None:
         self._checker = checker
@@ -119,32 +129,46 @@ class _OfHistory:
 
 @runtime_checkable
 class Patient(Protocol):
+    """A workload whose operations need a timeout of at least `least_timeout_s`."""
+
     least_timeout_s: float
 
 
 @runtime_checkable
 class TellsTime(Protocol):
+    """A workload whose operations contain timestamps, which must be updated for a replay."""
+
     def asked_now(self, f: str, value: Any, /) -> Any: ...
 
 
 @runtime_checkable
 class UsesOtherKeys(Protocol):
+    """A workload that writes auxiliary keys, which must be deleted after the run too."""
+
     def other_keys(self) -> Iterable[str]: ...
 
 
 @runtime_checkable
 class Divisible(Protocol):
+    """A workload with independent integer keys; `used` has those that need a final read."""
+
     used: dict[int, None]
 
 
 @runtime_checkable
 class Noting(Protocol):
+    """A workload that reports the limitations of its checks, to print with the verdict."""
+
     def notes(self) -> Sequence[str]: ...
 
 
 def read_without(op: Op, shown: Sequence[Effect], effects: Set[Effect]) -> Op:
-    """Return a completed read of a list without the elements that some writes appended. `shown`:
-    the write of each element."""
+    """Return a completed list read without the elements that certain writes appended.
+
+    Args:
+        shown: For each element that was read, the write that appended it.
+        effects: The writes whose elements to remove.
+    """
     key, elements = op.value
     kept = [each for each, effect in zip(elements, shown, strict=True) if effect not in effects]
     return replace(op, value=[key, kept])

@@ -39,7 +39,7 @@ PASSWORD = "HARNESS_PASSWORD"
 
 
 def journal_directory() -> Path:
-    """Return this user's journal directory, creating it if necessary.
+    """Return this user's directory for journals of cleanup commands, creating it if necessary.
 
     Raises OSError if it belongs to another user or is a symbolic link.
     """
@@ -55,10 +55,10 @@ def journal_directory() -> Path:
 
 
 class Guard:
-    """The harness's handle to the guard process.
+    """The harness's handle to the guard, the process that cleans up after the harness exits.
 
     The servers' `password` reaches cleanup commands in the environment variable `PASSWORD`, so that
-    it never appears in a journal.
+    it never appears in the journal, the file that lists those commands.
     """
 
     def __init__(self, log: Path, *, password: str | None = None) -> None:
@@ -110,7 +110,7 @@ class Guard:
         return self._process is not None and self._process.returncode is not None
 
     async def close(self) -> None:
-        """Stop the guard, which first runs the commands that are still registered."""
+        """Stop the cleanup process, which first runs the commands that are still registered."""
         process, self._process = self._process, None
         if process is None or process.stdin is None:
             return
@@ -134,13 +134,17 @@ def clean_earlier_runs() -> None:
 
 
 def clean_leftovers(tries: int = TRIES) -> list[str]:
-    """Execute the journals of guards that were killed. Return a message for each failure."""
+    """Run the cleanup commands that killed cleanup processes left in their journal files.
+
+    Returns a message for each failure.
+    """
     failed: list[str] = []
     for journal in sorted(journal_directory().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
-            # Raises OSError, which skips the journal, if a live guard holds the lock.
+            # Raises OSError, which skips this journal file, if a live cleanup process holds its
+            # lock.
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            # a new guard has created the file, but not locked it yet
+            # A new cleanup process has created the file, but not locked it yet.
             if journal.stat().st_size == 0:
                 continue
             remaining = run_cleanup_commands(
@@ -156,7 +160,7 @@ def clean_leftovers(tries: int = TRIES) -> list[str]:
 
 
 def live_journal_text() -> str:
-    """Return the concatenated journals of all live guards."""
+    """Return the concatenated journal files of all cleanup processes that are still running."""
     texts = []
     for journal in sorted(journal_directory().glob("*.jsonl")):
         with contextlib.suppress(OSError), journal.open("r+b") as file:
@@ -219,7 +223,8 @@ def _open_output_file() -> IO[bytes]:
 
 
 def main() -> None:
-    # Ctrl-C and a closed terminal signal the whole group; only the end of stdin stops the guard.
+    # Ctrl-C and a closed terminal signal the whole process group. Ignore them: only the end of
+    # stdin stops this process.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     path = Path(sys.argv[1])

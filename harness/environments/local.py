@@ -57,7 +57,7 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
         return self._process_manager.damage(process, part)
 
     async def _spawn(self, spec: ProcessSpec, *prefix: str) -> None:
-        """Start a process, and register it with the proxy, which kills it at exit.
+        """Start a process, and register it with the fault proxy, which kills it at exit.
 
         Args:
             prefix: A command that wraps the process's command line, such as nsenter.
@@ -93,7 +93,8 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
     async def stop(self) -> None:
         await self._process_manager.stop_all()
         with contextlib.suppress(EnvironmentFailed):
-            # Unregister the dead processes, so that the proxy does not kill a reused pid.
+            # Unregister the dead processes from the fault proxy, which kills registered pids when
+            # it exits. The pids may have been reused by then.
             for name in self._process_manager.names():
                 await self.proxy.guard(name, self._process_manager.pid(name), guard=False)
         await self.close_helpers()
@@ -148,7 +149,8 @@ class LocalEnvironment(LocalProcesses):
         """Open the proxy ports for a server that announces its address to its peers.
 
         All peers share one proxy port for each of the server's ports. Applications use the shared
-        port too, because the servers announce it to them. Client hosts get dedicated ports.
+        port too, because the servers announce it to them. The harness's own clients get a dedicated
+        port for each client host.
         """
         for port in self._port_names:
             application_host = self.client_hosts[0] if self.admits and port == CLIENT else ""

@@ -91,7 +91,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         await self.install_library()
 
     def _create_namespaces(self) -> None:
-        """Create the namespaces, and connect each to the switch."""
+        """Create the network namespaces, and connect each to the run's bridge."""
         from pyroute2 import IPRoute, NetlinkError, NetNS, netns
 
         number = self._network_number
@@ -144,7 +144,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         await self.proxy.handle_killed(process, drop_held=drop_held)
 
     async def stop(self) -> None:
-        await super().stop()  # the guard removes the namespaces
+        await super().stop()  # the cleanup process removes the namespaces
         if self._network_lock is not None:
             os.close(self._network_lock)
             self._network_lock = None

@@ -24,7 +24,8 @@ from harness.inputs.credentials import Credentials
 
 EXECUTABLES = "harness.executables"
 
-SELECTION_FLAG = "--label"  # the option that selects containers, for a `Discovery`'s messages
+# The command-line option that selects containers, for the error messages of `Discovery` plugins.
+SELECTION_FLAG = "--label"
 
 
 class Executable(NamedTuple):

@@ -85,8 +85,8 @@ class ProcessTree:
         for pid, each in living.items():
             children.setdefault(each.parent, []).append(pid)
         order = [pid for pid in sorted(known) if living[pid].parent not in known]
-        # Breadth-first search: `order` grows during the loop. Unmarked children count too, because
-        # `su` and `sudo` may reset the limit that holds the marker.
+        # Breadth-first search: `order` grows during the loop. Children count even without the
+        # tree's RLIMIT_LOCKS value, because `su` and `sudo` may reset that limit.
         for pid in order:
             order += children.pop(pid, ())
         return {pid: living[pid] for pid in order}

@@ -43,8 +43,9 @@ LOG_FLUSH_S = 0.05  # time for a descendant such as `tee` to copy a dead server'
 def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
     """Return the function that a child process runs between fork and exec.
 
-    The function sets the `ProcessTree` marker, asks Linux to kill the child when the harness
-    (`parent`) exits, and exits if the harness already has.
+    The function sets RLIMIT_LOCKS to `marker`, by which `ProcessTree` recognizes descendants. It
+    also asks Linux to kill the child when the harness (`parent`) exits, and exits if the harness
+    already has.
     """
 
     def prepare() -> None:
@@ -134,7 +135,7 @@ class ProcessManager:
             file.seek(offset)
             file.write(bytes([byte ^ bit]))
         # Restore the mtime. Bit rot does not change it, and a new mtime would look like a write
-        # that bypassed the disk fault library.
+        # that bypassed the LD_PRELOAD library that injects disk faults.
         os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
         return path.name
 
@@ -144,7 +145,8 @@ class ProcessManager:
             raise EnvironmentFailed(
                 f"{spec.name} has no command line, so it cannot run as a real process"
             )
-        # The previous exit must record the log's length before the new process appends to it.
+        # The record of the previous exit includes the log's length, so it must be complete before
+        # the new process appends to the log.
         await self._await_exit_recorded(spec.name)
         marker = new_marker()
         logs = self._run_dir / "logs" / spec.node
@@ -180,7 +182,8 @@ class ProcessManager:
         exit = self._describe_exit(running, code, expected=running.killed and was_killed(code))
         self._exits.append(exit)
         if code == 0 and await _find_daemon(running):
-            # The process only launched a daemon, so withdraw its exit and watch the daemon.
+            # The process only launched a daemon, so delete the record of its exit and watch the
+            # daemon.
             launcher = exit.process, exit.time
             self._exits[:] = [e for e in self._exits if (e.process, e.time) != launcher]
             assert running.server_pid is not None
@@ -273,7 +276,7 @@ class ProcessManager:
             return "paused" if running.tree.is_stopped() else "running"
         server = status(running.server_pid)
         if server is None:
-            # Until the watcher has the exit code, the dead process may be a launcher whose daemon
+            # Until `_watch` has recorded the exit, the dead process may be a launcher whose daemon
             # is still running.
             undecided = not running.killed and not running.exited
             return "running" if undecided and running.tree.members() else "dead"

@@ -70,7 +70,7 @@ class Row:
 
     @property
     def strongest_models(self) -> Sequence[str]:
-        """The strongest models or levels that were found to hold."""
+        """The strongest consistency models or isolation levels that the history satisfies."""
         found = (
             strongest_satisfied_models(claim.evidence) for claim in self.results.claims.values()
         )
@@ -116,7 +116,7 @@ def print_single_result(row: Row) -> None:
 
 
 def _has_multiple_checks(row: Row) -> bool:
-    """Return whether a row has all checks of a run, rather than the verdict of one model."""
+    """Return whether a file has results of several checks, as a run does, or just one."""
     return len(row.results.claims) > 1
 
 

@@ -1,4 +1,4 @@
-"""Prints the progress, findings and verdict of `harness hunt` and `harness selftest`."""
+"""Prints the progress, failures and verdict of `harness hunt` and `harness selftest`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from harness.violations.titles import title
 
 
 class HuntProgress:
-    """Prints each new group of failures, and keeps the progress line up to date."""
+    """Shows the progress of `harness hunt`, and prints each new kind of failure that it finds."""
 
     def __init__(self, line: LiveLine, folder: Path) -> None:
         self._line, self._folder = line, folder
@@ -41,7 +41,7 @@ class HuntProgress:
     def _minimization_progress(self) -> str:
         """Return the current attempt number of each running minimization, for the progress line.
 
-        Each worker writes its progress to a file in the hunt's folder.
+        Each worker process writes its progress to a file in the results folder of `harness hunt`.
         """
         trials = []
         for path in sorted(self._folder.glob(f"*/{PROGRESS}")):
@@ -78,7 +78,7 @@ def _format_hunt_totals(state: HuntState) -> str:
 
 
 def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
-    """Print a hunt's groups of failures, its totals, and the path of its HTML report."""
+    """Print the failures that fuzzing found, by kind, then totals and the report's path."""
     crashes = f"a process exited unexpectedly in {format_count(state.crashed, 'run')}"
     if screen.is_terminal():
         _print_for_terminal(state, folder, crashes, interrupted=interrupted)

@@ -134,7 +134,7 @@ def _refuse_unwritable(option: str, path: Path) -> None:
 
 @dataclass
 class _AnnouncedRun:
-    """A planned or running run. `suite` is None until the run ends."""
+    """A planned or running run. `suite`, its JUnit test suite, is None until the run ends."""
 
     name: str
     started_at: datetime = field(default_factory=lambda: datetime.now(UTC))
@@ -153,7 +153,7 @@ class _AnnouncedRun:
 class Outputs:
     """Writes the results of runs in the formats that the user requested.
 
-    Files are updated after each run, so they survive a failure of the next run. Runs are announced
+    Files are updated after each run, so they survive a failure of the next run. Runs are registered
     before they start, so a run that never finishes appears as an error.
 
     Attributes:
@@ -307,13 +307,14 @@ class Outputs:
     def close(
         self, runs: str, *, errors: int = 0, with_links: bool = False, interrupted: bool = False
     ) -> None:
-        """Print the final verdict of several runs on a terminal, citing the first worst run.
+        """Print the final verdict of several runs on a terminal, citing the worst run.
+
+        If several runs have the worst verdict, the first of them is cited.
 
         Args:
             runs: The text that introduces the totals, such as `5 runs`.
             errors: The number of runs that ended without a verdict.
-            with_links: Also print the first worst run's report path and the command that repeats
-                it.
+            with_links: Also print that run's report path and the command that repeats it.
             interrupted: The series was interrupted, so its verdict is at best unknown.
         """
         valid = worst(results.valid for results, _, _ in self._checked_runs)
@@ -359,7 +360,7 @@ def _junit_error_suite(run: _AnnouncedRun, why: str) -> Suite:
 
 
 def _weakened_fault_notes(faults: str, results: Results) -> list[str]:
-    """Return a note if the faults had a weaker effect than their names suggest."""
+    """Return a note that names the faults that affected only client links, if there are any."""
     actual = label_faults(faults, results.tested)
     return [] if actual == faults else [f"faults {actual}"]
 

@@ -12,9 +12,9 @@ from unicodedata import combining, east_asian_width
 import click
 
 from harness.cli.output import screen
-from harness.cli.output.screen import PipeSafeStdout as PipeSafeStdout  # was defined here
-from harness.printing import COLOUR as COLOUR  # was defined here
-from harness.printing import display_path as display_path  # was defined here
+from harness.cli.output.screen import PipeSafeStdout as PipeSafeStdout  # kept for old imports
+from harness.printing import COLOUR as COLOUR  # kept for old imports
+from harness.printing import display_path as display_path  # kept for old imports
 from harness.printing import format_safe_line
 
 RESULTS = click.option(

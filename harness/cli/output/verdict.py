@@ -18,7 +18,8 @@ from harness.spec import APPLICATION
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
 
-MAX_TERMS: Final = 5  # the number of primary terms whose lost writes are listed
+# Lost writes are listed for each term (a period with one primary), for at most this many terms.
+MAX_TERMS: Final = 5
 PROMPT_ROWS: Final = 1  # the shell's prompt follows the output
 # The labels of checks on a terminal and their colours, the most important last.
 STATUSES: Final = {"passed": "green", "measured": None, "unknown": "yellow", "failed": "red"}
@@ -36,9 +37,9 @@ def print_verdict(
     """Print the verdict, its reason, the report's path and the commands that repeat the run.
 
     Args:
-        known: Notes about the baseline.
-        remarks: Sentences for the closing block on a terminal.
-        interrupted: Whether Ctrl-C stopped the run. The closing block then says so first.
+        known: Notes about the known failures that the baseline file lists.
+        remarks: Sentences to print with the final verdict on a terminal.
+        interrupted: Whether Ctrl-C stopped the run. The final verdict then says so first.
     """
     if screen.is_terminal():
         reasons = [
@@ -100,7 +101,8 @@ def _print_for_terminal(
         - screen.height([*notes, *failures, (), *link_lines, *end])
     )
     for optional in (tested, anomalies, replay):
-        # A valid verdict means little without what was tested, so it always shows that section.
+        # A valid verdict is always printed with the section that says what was tested, even if the
+        # screen is too small for it.
         required = verbose or (optional is tested and results.valid is True)
         if required or screen.height(optional) <= spare_rows:
             spare_rows -= screen.height(optional)
@@ -245,7 +247,10 @@ def _coverage_lines(results: Results) -> list[str]:
 
 
 def _lost_write_lines(results: Results) -> list[str]:
-    """Return a line for each primary term that lost writes, for at most `MAX_TERMS` terms."""
+    """Return a line for each term (a period with one primary) in which writes were lost.
+
+    At most `MAX_TERMS` terms are listed.
+    """
     from harness.report.data import lost_writes
 
     terms = [str(term) for term in lost_writes(results)]
