@@ -1,4 +1,4 @@
-"""Background databases, used through the command line."""
+"""Test databases that run as background daemons, used through the command line."""
 
 from __future__ import annotations
 

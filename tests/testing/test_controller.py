@@ -1,4 +1,4 @@
-"""Tests the fault controller under requests that arrive at any time and may be cancelled."""
+"""Tests on-demand fault injection, with requests that arrive or are cancelled at any time."""
 
 from __future__ import annotations
 

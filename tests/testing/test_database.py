@@ -1,4 +1,4 @@
-"""The database of the pytest fixture: its errors, and its clean-up when the tests are killed."""
+"""The database that the pytest plugin provides: errors, and clean-up when pytest is killed."""
 
 from __future__ import annotations
 

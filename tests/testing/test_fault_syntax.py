@@ -19,7 +19,7 @@ from harness.testing.fault_syntax import parse_fault
 
 @pytest.fixture
 def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> System[Any, Any]:
-    """A system that was not started, with n1 as its primary."""
+    """A database and its environment, neither of them started, with n1 as the primary."""
     spec = Spec(target="redis-model", environment="simulated")
     assembled = assemble(spec, tmp_path, plan=Plan()).system
     topology = assembled.target.topology().with_primary("n1")

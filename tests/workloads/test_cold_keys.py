@@ -29,8 +29,10 @@ def make_cold_keys(keys: int, **options: object) -> ColdKeys:
 
 
 def test_each_batch_is_written_once_and_all_are_read() -> None:
-    """The log audit can distinguish a failed write from a later write only if their data
-    differs."""
+    """A failed write must not be repeated with the same data.
+
+    The check of the transaction log could not distinguish it from the later write.
+    """
     done = generate_invocations(make_cold_keys(200).mix_into(Nothing()))
     assert [op.value[0] for op in done if op.f == "write"] == [FIRST_BATCH + i for i in range(4)]
     assert {op.value[0] for op in done if op.f == "read"} == {FIRST_BATCH + i for i in range(4)}

@@ -1,6 +1,7 @@
 """Tests the WATCH operation of the `commands` workload.
 
-Its transaction may run only if the watched key is still as the operation's first command left it.
+The operation sends a command, watches that command's key, and runs a transaction. The transaction
+may run only if the key is still as the first command left it.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ def test_pfcount_counts_as_a_write() -> None:
 
 
 def test_server_older_than_the_model_is_refused_as_a_usage_error() -> None:
-    """Regression test: Redis 5.0.6 was reported for rejecting options of later versions."""
+    """Regression test: Redis 5.0.6 was reported as faulty for rejecting newer options."""
 
     class OldServer:
         async def call(self, *command: Any) -> str:
@@ -135,9 +135,10 @@ def test_engine_without_bugs_matches_the_model(honest: list[Op]) -> None:
 def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
     honest: list[Op],
 ) -> None:
-    """A client could otherwise see the first command's effect on an unwatched key before EXEC.
+    """The operation sends one command and then a transaction that is guarded by WATCH.
 
-    A correct server would then not be linearizable against the model, which executes the first
+    If the command changed an unwatched key, another client could see that change before EXEC. A
+    correct server would then not be linearizable against the model, which executes the first
     command and the transaction in one step.
     """
     watched = [op.value[1][0] for op in honest if op.f == "watched"]
@@ -151,7 +152,7 @@ def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
 
 
 def test_generator_favours_commands_that_have_had_few_effects(honest: list[Op]) -> None:
-    """Without this bias, XACK and other commands had no effect in 2,500 operations.
+    """Without this bias, XACK and others never changed or found data in 2,500 operations.
 
     That is a sixth of the operations of a run.
     """
@@ -191,7 +192,7 @@ def test_unrecognized_reply_is_a_violation_only_if_the_server_shares_the_models_
 ) -> None:
     """Other servers may support more than the model does, so their unknown replies are skipped.
 
-    Regression test: such replies were also skipped for the reference.
+    Regression test: such replies were also skipped for the reference MemoryDB.
     """
     replies: list[tuple[list[str], Any]] = [
         (["RPUSH", "k", "a"], 1), (["LLEN", "k"], "one"), (["LRANGE", "k", "0", "-1"], ["a"]),
@@ -218,7 +219,10 @@ def sequential_history(ops: Sequence[Op]) -> Recorded:
 
 
 def test_failed_follow_up_read_does_not_trigger_another_follow_up_read() -> None:
-    """Regression test: a client mistook a list for a sorted set, and repeated that read forever."""
+    """Regression test: a client read a list as a sorted set, and retried on every error.
+
+    It repeated that read forever.
+    """
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0"))
     command_names = []
 
@@ -250,7 +254,8 @@ def test_failed_follow_up_read_does_not_trigger_another_follow_up_read() -> None
 def test_arity_error_is_not_attributed_to_a_role(refusal: str, role: str | None) -> None:
     """Any node may reject a wrong number of arguments.
 
-    Regression test: a replica that did so was reported for replying in place of the primary.
+    Regression test: a replica that did so was wrongly reported for replying in place of the
+    primary.
     """
 
     class Replica:

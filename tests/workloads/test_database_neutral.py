@@ -1,4 +1,7 @@
-"""The database-neutral workloads work without a binding, on a store that knows no Redis command."""
+"""Tests that the database-neutral workloads run on a store that knows no Redis command.
+
+They need no code that translates their operations to commands.
+"""
 
 from __future__ import annotations
 

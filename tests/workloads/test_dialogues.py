@@ -44,8 +44,8 @@ def run_dialogues(folder: Path, **spec_fields) -> Results:
 
 
 KEY = "{d}a"
-# For each bug: the expected violation, the fault, and the steps of a dialogue that exposes the bug.
-# A step is [connection, commands, delay].
+# For each bug: the expected violation, the fault, and the steps of a multi-connection scenario that
+# exposes the bug. A step is [connection, commands, delay].
 BUGS = {
     # Slow disks lose nothing, so only the time of the reply shows this bug.
     "deletions-not-tracked": (
@@ -82,8 +82,9 @@ def test_scripted_dialogue_fails_only_with_the_bug_enabled(
 def test_generated_dialogues_find_a_bug(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, seed: int
 ) -> None:
-    # A script with a loop makes the primary request a long lease. If the primary is then
-    # partitioned, the shard has no primary for ten seconds, and the remaining faults are skipped.
+    # Disable scripts with a loop, because they make the primary extend its lease. If the primary is
+    # then partitioned, the shard has no primary for ten seconds, and the remaining faults are
+    # skipped.
     monkeypatch.setattr("harness.redis.workloads.dialogues.LOOP_WINDOW", range(0))
     kind, planned, _ = BUGS[bug]
     faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
@@ -112,7 +113,8 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
 ) -> None:
     """Regression test: a client that was slow to connect timed out inside a transaction.
 
-    The next dialogue reused its connection, and Valkey was reported for refusing the nested MULTI.
+    The next multi-connection scenario reused its connection, and Valkey was wrongly reported for
+    refusing the nested MULTI.
     """
     connection = AsyncMock(**{"receive.return_value": "OK"})
     pool = Mock(lend=AsyncMock(return_value=connection))
@@ -133,7 +135,9 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
 
 
 def test_slow_reply_to_time_does_not_skew_the_clock_offset() -> None:
-    """Regression test: a reply to TIME took 80 ms, and correct PTTL replies were then reported.
+    """Regression test: a reply to TIME took 80 ms, which skewed the measured clock offset.
+
+    Correct PTTL replies were then reported as wrong.
 
     Seen with workload `dialogues`, nemesis `all`, seed 401815.
     """
@@ -156,8 +160,9 @@ def test_slow_reply_to_time_does_not_skew_the_clock_offset() -> None:
 def test_no_long_lease_is_requested_before_the_looping_scripts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """During a long lease, no other node could take over for the rest of a short run."""
-    events: list[int | str] = []  # the numbers of generated dialogues, and the marks reached
+    """A looping script extends the primary's lease, which prevents failovers in a short run."""
+    # the numbers of the generated scenarios, and the names of the coverage marks that were reached
+    events: list[int | str] = []
     generate_steps = Dialogues._generate_steps
 
     def recording(workload: Dialogues, rng: random.Random, number: int) -> list[Step]:
@@ -188,8 +193,8 @@ def test_dialogues_are_valid_on_a_real_server(tmp_path: Path, any_server: Path) 
 def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     """No primary can hold a lease while every node is partitioned from the log."""
     steps = [["r", [["GET", KEY]], AWAIT_REPLY], ["a", [["GET", KEY]], AWAIT_REPLY]]
-    # A dialogue's number selects its replica. These numbers avoid the former primary, which closes
-    # connections.
+    # A scenario's number selects the replica that it reads from. These numbers avoid the former
+    # primary, which closes connections.
     dialogues = [operation(0.1 * n, 0, "dialogue", [3 * n + 1, steps]) for n in range(1, 14)]
     grudge = {node: list(AZS) for node in ("n1", "n2", "n3")}
     done = simulate(

@@ -1,4 +1,4 @@
-"""Tests the pub/sub workload `messages`: the reference passes, and injected bugs are detected."""
+"""Tests the pub/sub workload `messages`: the reference MemoryDB passes, and bugs are found."""
 
 from __future__ import annotations
 

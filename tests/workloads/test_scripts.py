@@ -1,4 +1,4 @@
-"""Tests that the reference estimates the scripts of the workloads as short-running."""
+"""Tests that the reference MemoryDB classifies the workloads' Lua scripts as short-running."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests that a subscriber records no false evidence when its node replies unusually."""
+"""Tests that a subscriber's record causes no false positive when its node replies unusually."""
 
 from __future__ import annotations
 

@@ -69,6 +69,7 @@ def test_a_correct_server_passes_the_scenarios(tmp_path: Path, seed: int) -> Non
 @pytest.mark.parametrize("seed", seeds(1))
 def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> None:
     def shape(op: Any) -> tuple[Any, ...]:
+        """Return an operation's structure, without its keys and exact values."""
         steps = op.value[1]
         reads = sum(kind == "r" for kind, _, _ in steps)
         return (
@@ -87,7 +88,7 @@ def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> No
 
 
 def failed_scripts_are_not_logged(original: Callable[..., int]) -> Callable[..., int]:
-    """Wrap `Execution.log_outcome` so that the effects of a script that fails are dropped."""
+    """Wrap `Execution.log_outcome` so that the writes of a script that fails are not logged."""
 
     def settle(execution: Execution, session: Any, outcome: Outcome) -> int:
         if isinstance(outcome.reply, Error):
@@ -98,7 +99,7 @@ def failed_scripts_are_not_logged(original: Callable[..., int]) -> Callable[...,
 
 
 def nothing_is_logged_after_an_error(original: Callable[..., None]) -> Callable[..., None]:
-    """Wrap `Outcome.add` so that a transaction's effects are dropped from its first error on."""
+    """Wrap `Outcome.add` so that a transaction's writes after its first error are not logged."""
 
     def add(combined: Outcome, other: Outcome) -> None:
         combined.reply = combined.reply or isinstance(other.reply, Error)

@@ -55,7 +55,8 @@ def test_a_damaged_value_is_a_wrong_reply(number: int, place: int, how: str) -> 
         "doubled": whole + whole,
         "of another": str(number) + other[len(str(LONG)) :] + ".",
     }[how]
-    # A number whose end is cut off is a smaller one, which may have no payload.
+    # A stored value is a number plus an optional payload. Truncation may leave a smaller number
+    # without a payload, which is a valid value.
     with contextlib.suppress(WrongReply):
         assert VALUES.number("GET", damaged) != number
 

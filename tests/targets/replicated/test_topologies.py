@@ -62,7 +62,7 @@ def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
 
     The Sentinels' timeout is short only from the injection of a fault until they have replaced the
     primary, so a busy machine causes no other failover. Until then the fault is not healed, and the
-    clock of the fault plan is stopped.
+    schedule of further faults is paused.
     """
     inject = Nemesis._inject_after_election
 
@@ -187,7 +187,7 @@ def test_clients_follow_redirects_during_slot_migration(
 
 
 def test_node_creates_a_new_shard_and_rejoins_its_old_one(nothing_left: Path) -> None:
-    """The node rejoins with a new id, and the shard that it leaves keeps no slots."""
+    """The node rejoins with a new id, and the temporary shard that it leaves keeps no slots."""
     results, recorded = run_with_fault(
         nothing_left, "membership",
         {"slot": 0, "count": 500, "to": 0, "replica": "replica 1 of s1", "founds": True},

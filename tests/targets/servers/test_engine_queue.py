@@ -1,4 +1,4 @@
-"""Tests that the engine's work queue runs work in order, with sync and async engines."""
+"""Tests that the queue in front of a command engine keeps order, for sync and async engines."""
 
 from __future__ import annotations
 

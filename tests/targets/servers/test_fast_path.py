@@ -1,4 +1,7 @@
-"""Tests the native fast path with a stub server whose clock and polling the test controls."""
+"""Tests the C++ fast path for client requests, with a stub server.
+
+The test controls the server's clock and polling.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,8 @@ pytestmark = pytest.mark.skipif(not AVAILABLE, reason="the native fast path requ
 class StubServer:
     """A server that replies to each command with the command's name.
 
-    The command LOOK also updates the idle state of every session and uses up the time slice.
+    The command LOOK also marks each session as idle or busy, which decides whether the fast path
+    may serve it. LOOK uses up the time allowed for one event loop iteration.
     """
 
     committed = parked = now_ns = 0

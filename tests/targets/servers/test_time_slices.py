@@ -1,4 +1,4 @@
-"""Tests that sessions share the event loop, using at most one time slice per iteration."""
+"""Tests that client sessions share the event loop, with a time budget for each iteration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests command execution in the Redis model: replies, effects, and keys read and written."""
+"""Tests commands in the Python model of Redis: replies, replicated writes, and keys used."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def state_after(*texts: str) -> State:
     ],
 )
 def test_effects_match_redis(before, command, effects) -> None:
-    """The expected effects were recorded from the replication stream of redis-server 7.0.15."""
+    """The expected writes were recorded from the replication stream of redis-server 7.0.15."""
     assert execute_text(state_after(*before), command).effects == [split_args(e) for e in effects]
 
 

@@ -1,4 +1,4 @@
-"""Nodes of the model in the simulation: replication, transactions, the append-only file."""
+"""Simulated nodes of the Python model of Redis: replication, transactions and the AOF."""
 
 from __future__ import annotations
 
@@ -173,7 +173,7 @@ def test_a_demoted_primary_discards_writes_that_only_it_had() -> None:
 
 
 def test_a_sub_replica_follows_its_primary_to_another_history() -> None:
-    """A replica's replica must not keep a history that its primary has discarded."""
+    """A replica's replica must not keep a replication history that its primary has discarded."""
     n = SimulatedNodes()
 
     async def scenario() -> None:

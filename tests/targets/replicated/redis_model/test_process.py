@@ -1,4 +1,4 @@
-"""Tests the Redis model with its nodes running as local processes."""
+"""Tests the Python model of Redis with its nodes running as local processes."""
 
 from __future__ import annotations
 
